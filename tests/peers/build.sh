@@ -9,7 +9,7 @@
 # versitygw, minio, kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
 # raft tests). Built only when named: etcd-suites (a folder: upstream's own test programs and their
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
-# make robustness), benchmark (upstream's load client), kube-apiserver, kubectl (these two take many
+# make robustness), benchmark (upstream's load client), helm, kube-apiserver, kubectl (these two take many
 # minutes). Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
@@ -27,7 +27,7 @@ declare -A version=(
   [etcd-3.5]=v3.5.35 [etcd-3.6]=v3.6.16 [etcd-3.7]=v3.7.3
   [bbolt]=v1.4.3 [versitygw]=v1.8.0 [kms-plugin-ref]=1 [raft-testdata]=v3.6.0 [raft-scripts]=1
   [bolt-peer]=1 [etcd-suites]=v3.6.16 [etcd-robustness]=v3.6.16
-  [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4
+  [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2
   # The proxy does not have every version of etcd's root module.
   [benchmark]=v3.6.14
   # MinIO's tags are not valid module versions; this is its last commit.
