@@ -163,7 +163,12 @@ impl State {
                 let gap = entry.index > previous.saturating_add(1);
                 // After a snapshot from the leader, the log doesn't contain the entries before it.
                 let covered = || summary.snapshots.iter().any(|it| it.index >= entry.index - 1);
-                if summary.first_index == 0 || gap && covered() {
+                // A new leader can replace uncommitted entries of a segment that is purged since.
+                let replaces_all = entry.index < summary.first_index
+                    && entry.index > summary.hard_state.commit
+                    && summary.first_index > 1
+                    && (entry.kind == crate::raftpb::EntryKind::Normal || !entry.data.is_empty());
+                if summary.first_index == 0 || replaces_all || gap && covered() {
                     summary.first_index = entry.index;
                 } else if gap || entry.index < summary.first_index {
                     let (name, found) = (name.to_owned(), entry.index);

@@ -151,3 +151,43 @@ fn segments_on_a_real_disk_are_reserved_and_locked() {
     assert!(!dir.join("0.tmp").exists(), "the spare of a killed member is removed");
     wal.close().unwrap();
 }
+
+/// A deposed leader has entries that were never committed, also above the index of a later
+/// snapshot. Its log must open without them.
+#[test]
+fn uncommitted_entries_of_a_former_leader_do_not_survive_a_snapshot() {
+    for is_received in [true, false] {
+        let (disk, dir) = (SimDisk::default(), Path::new(DIR));
+        create_parent_dirs(&disk);
+        let mut wal = Wal::create(disk.clone(), dir, METADATA, options(), Box::new(())).unwrap();
+        let of = |term| move |index| Entry { kind: EntryKind::Normal, term, index, data: b"x" };
+        let state = |term, commit| Some(HardState { term, vote: 0, commit });
+        wal.append((1..=9).map(of(2)), state(2, 2), true).unwrap();
+        if !is_received {
+            wal.append((3..=5).map(of(3)), state(3, 5), true).unwrap();
+        }
+        wal.save_snapshot(&SnapshotRecord { index: 5, term: 3, conf_state: None }).unwrap();
+        for last in 5..8 {
+            wal.append((last.max(6)..=last).map(of(3)), state(3, 5), true).unwrap();
+            let start = LogStart { index: 5, term: 3 };
+            let read = Wal::open(disk.copy(), dir, start, options(), Box::new(())).unwrap().1;
+            let found = read.entries.iter().map(|entry| (entry.term, entry.index));
+            assert!(found.eq((6..=last).map(|index| (3, index))));
+        }
+    }
+}
+
+#[test]
+fn entries_of_a_purged_segment_can_be_replaced() {
+    let (disk, dir) = (SimDisk::default(), Path::new(DIR));
+    create_parent_dirs(&disk);
+    let mut wal = Wal::create(disk.clone(), dir, METADATA, options(), Box::new(())).unwrap();
+    let entry = |term, index| Entry { kind: EntryKind::Normal, term, index, data: &[1; 2_000] };
+    for (term, index) in (1..8).map(|index| (2, index)).chain([(3, 2)]) {
+        wal.append([entry(term, index)], Some(HardState { term, vote: 0, commit: 1 }), true)
+            .unwrap();
+    }
+    let names = segment_names(&disk, dir).unwrap();
+    let read = |name: &str| Ok::<_, WalError>(disk.read(&dir.join(name)).unwrap());
+    assert_eq!(summarize(&names[1..], read).unwrap().last_index, 2);
+}

@@ -28,12 +28,22 @@ pub(super) struct LogReader {
     has_metadata: bool,
     /// The term in the log's record of the snapshot `start`.
     recorded_term: Option<u64>,
+    /// Whether the entries being read belong to a history that the snapshot `start` has replaced:
+    /// a former leader appended them, and they were never committed.
+    is_superseded: bool,
 }
 
 impl LogReader {
     pub(super) fn new(start: LogStart) -> Self {
         let contents = LogContents::default();
-        LogReader { start, contents, chain: None, has_metadata: false, recorded_term: None }
+        LogReader {
+            start,
+            contents,
+            chain: None,
+            has_metadata: false,
+            recorded_term: None,
+            is_superseded: false,
+        }
     }
 
     fn last_index(&self) -> u64 {
@@ -84,7 +94,7 @@ impl LogReader {
                 if found != term {
                     return Err(WalOpenError::OtherSnapshot { index, term, found });
                 }
-                self.recorded_term = Some(found);
+                (self.recorded_term, self.is_superseded) = (Some(found), false);
             }
             Record::Snapshot(_) => {}
             Record::Metadata(metadata) => {
@@ -100,7 +110,18 @@ impl LogReader {
     }
 
     fn entry(&mut self, name: &str, entry: &Entry<'_>) -> Result<(), WalOpenError> {
-        let Some(at) = entry.index.checked_sub(self.start.index + 1) else { return Ok(()) };
+        // An empty membership change is a damaged hard state; see `entry_problem`.
+        let is_plausible = entry.kind == EntryKind::Normal || !entry.data.is_empty();
+        if entry.index <= self.start.index
+            && entry.index > self.contents.hard_state.commit
+            && is_plausible
+        {
+            // It replaces all later entries. They continue the snapshot only from its last entry.
+            self.contents.entries.clear();
+            self.is_superseded = entry.index == self.start.index && entry.term != self.start.term;
+        }
+        let at = entry.index.checked_sub(self.start.index + 1).filter(|_| !self.is_superseded);
+        let Some(at) = at else { return Ok(()) };
         let (previous, found) = (self.last_index(), entry.index);
         let place = usize::try_from(at).ok().filter(|at| *at <= self.contents.entries.len());
         let name = name.to_owned();
