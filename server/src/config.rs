@@ -6,6 +6,7 @@
 
 mod check;
 mod command_line;
+mod discovery;
 mod file;
 mod flags;
 mod gates;
@@ -14,6 +15,7 @@ mod member_url;
 mod settings;
 mod values;
 
+pub use discovery::{Discovery, DiscoveryService, without_secrets};
 pub use gates::Gates;
 pub use member_url::{MemberUrl, parse_cluster};
 pub use settings::{Compaction, Config, KeepAlive, LogConfig, TlsConfig, TlsVersion};

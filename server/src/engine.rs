@@ -1,6 +1,7 @@
 //! The running member: threads around the state machine of `holdfast_core`, and the RPC handlers.
 //!
 //! ```text
+//!                     ▲▼ messages: crate::peer
 //! Handle ─ Input ─► raft thread ─ Work ─► apply thread ─ CommitOrder ─► commit thread
 //!   ▲ Reply, by request id ◄─────────────────┘ └─ events ─► watch thread
 //! ```
@@ -18,20 +19,25 @@ mod database;
 mod gauges;
 mod handle;
 mod identity;
-mod locks;
+mod joining;
+mod leadership;
+mod leases;
 mod machine;
 mod member;
 mod opening;
+mod peer_requests;
 mod periodic;
 mod prototext;
 mod raft_thread;
 mod raft_view;
 mod read_batches;
+mod receiving;
 mod request_ids;
 mod request_metrics;
 mod services;
 mod slow_requests;
 mod snapshots;
+mod stored_state;
 mod threads;
 mod versions;
 mod waiters;

@@ -27,6 +27,8 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 /// Open files reserved for the log, the database and peers.
 const RESERVED_FILES: u64 = 150;
+/// Connections on the peer ports. Followers of upstream open one for each waiting keep-alive.
+const MAX_PEER_CONNECTIONS: usize = 4_096;
 
 /// Why the listeners cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -103,8 +105,6 @@ pub struct Handlers {
     pub pages: Handler,
     /// Pages of the metrics listeners.
     pub metrics: Handler,
-    /// The peer port.
-    pub peers: Handler,
 }
 
 /// Listeners that are being served.
@@ -116,7 +116,8 @@ pub struct Running {
     permits: Arc<Semaphore>,
     transport: Arc<Transport>,
     logger: Logger,
-    handlers: Handlers,
+    /// Ends the peer port when it is dropped. Calls of clients need that port until they have ended.
+    stop_peers: watch::Sender<bool>,
 }
 
 /// Generates certificates for `--auto-tls` and `--peer-auto-tls`, and enters their files into the
@@ -136,6 +137,7 @@ pub fn make_certificates(config: &mut Config, logger: &Logger) -> Result<(), Tls
         }
         if !tls.is_empty() {
             logger.warn(&format!("ignoring {kind} auto TLS since certs given"), &[]);
+            tls.auto = false;
             continue;
         }
         logger.warn("automatically generate certificates", &[("kind", json!(kind))]);
@@ -225,7 +227,7 @@ impl Listeners {
     }
 
     /// Serves peers at once, and clients after [`Running::serve_clients`].
-    pub fn serve(self, config: &Config, handlers: Handlers, logger: &Logger) -> Running {
+    pub fn serve(self, config: &Config, answer: &Handler, logger: &Logger) -> Running {
         let (peers, rest): (Vec<Listener>, Vec<Listener>) =
             self.list.into_iter().partition(|listener| listener.purpose == Purpose::Peers);
         let (alive, all_closed) = mpsc::channel(1);
@@ -237,10 +239,22 @@ impl Listeners {
             permits: self.permits,
             transport: Arc::new(Transport::new(config)),
             logger: logger.clone(),
-            handlers,
+            stop_peers: watch::channel(false).0,
         };
+        // Clients must not use up the connections for peers.
+        let permits = Arc::new(Semaphore::new(MAX_PEER_CONNECTIONS));
         for listener in peers {
-            running.start(listener);
+            let serving = Serving {
+                permits: Arc::clone(&permits),
+                alive: None,
+                stop: running.stop_peers.subscribe(),
+                checks_address: !config.peer_skip_client_san_verification,
+                write_timeout: Some(config.raft_write_timeout),
+                rejected_message: messages::REJECTED_PEER,
+                ..running.serving(&listener, connection::with_date(answer.clone()))
+            };
+            logger.info(messages::SERVING_PEERS, &[("address", json!(listener.bound.name()))]);
+            tokio::spawn(serving.run(listener.bound));
         }
         running
     }
@@ -248,43 +262,42 @@ impl Listeners {
 
 impl Running {
     /// Serves clients and metrics, once the member is ready.
-    pub fn serve_clients(&mut self) {
+    pub fn serve_clients(&mut self, handlers: &Handlers) {
         for listener in std::mem::take(&mut self.rest) {
-            self.start(listener);
+            self.start(listener, handlers);
         }
     }
 
-    fn start(&self, listener: Listener) {
+    fn serving(&self, listener: &Listener, answer: Handler) -> Serving {
+        Serving {
+            tls: listener.tls.clone(),
+            plain: listener.plain,
+            answer,
+            transport: self.transport.clone(),
+            permits: self.permits.clone(),
+            alive: Some(self.alive.clone()),
+            stop: self.stop.subscribe(),
+            checks_address: false,
+            write_timeout: None,
+            logger: self.logger.clone(),
+            rejected_message: messages::REJECTED_CLIENT,
+        }
+    }
+
+    fn start(&self, listener: Listener, handlers: &Handlers) {
         let address = json!(listener.bound.name());
-        let (grpc, pages) = (self.handlers.grpc.clone(), self.handlers.pages.clone());
+        let (grpc, pages) = (handlers.grpc.clone(), handlers.pages.clone());
         let (traffic, answer) = match listener.purpose {
             Purpose::Both => ("grpc+http", connection::grpc_or_pages(grpc, pages)),
             Purpose::Grpc => ("grpc", connection::grpc_only(grpc)),
             Purpose::Pages => ("http", connection::with_date(pages)),
-            Purpose::Peers => ("", connection::with_date(self.handlers.peers.clone())),
-            Purpose::Metrics => ("", connection::with_date(self.handlers.metrics.clone())),
+            Purpose::Peers => return,
+            Purpose::Metrics => ("", connection::with_date(handlers.metrics.clone())),
         };
         let logger = self.logger.clone();
         let (secure, plain) = (listener.tls.is_some(), listener.plain);
-        let rejected_message = match listener.purpose {
-            Purpose::Peers => messages::REJECTED_PEER,
-            _ => messages::REJECTED_CLIENT,
-        };
-        let serving = Serving {
-            tls: listener.tls,
-            plain,
-            answer,
-            transport: self.transport.clone(),
-            // Clients must not use up the connections for peers.
-            permits: (listener.purpose != Purpose::Peers).then(|| self.permits.clone()),
-            alive: self.alive.clone(),
-            stop: self.stop.subscribe(),
-            logger: logger.clone(),
-            rejected_message,
-        };
-        tokio::spawn(serving.run(listener.bound));
+        tokio::spawn(self.serving(&listener, answer).run(listener.bound));
         match listener.purpose {
-            Purpose::Peers => logger.info(messages::SERVING_PEERS, &[("address", address)]),
             Purpose::Metrics => {
                 let address = json!(listener.url.to_string());
                 logger.info(messages::SERVING_METRICS, &[("address", address)]);

@@ -12,7 +12,7 @@ mod announce;
 use crate::config::{self, Config, ConfigError, LogConfig, Mode, Notice};
 use crate::grpc::{Gate, GateConfig, RpcMetrics, Services};
 use crate::http::{Access, Pages, PagesConfig, PeerPages};
-use crate::listen::{Handlers, Listeners, Running, handler, make_certificates};
+use crate::listen::{Handler, Handlers, Listeners, Running, handler, make_certificates};
 use crate::log::{Level, Logger, messages};
 use crate::member::Member;
 use crate::metrics::{Metrics, Runtime};
@@ -20,7 +20,7 @@ use crate::version;
 use futures::future::BoxFuture;
 use serde_json::json;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -33,8 +33,12 @@ pub struct Started {
     pub member: Arc<dyn Member>,
     /// Its gRPC services.
     pub services: Services,
+    /// Answers other members: raft messages and forwarded requests.
+    pub peers: Handler,
+    /// Hands the leadership to another member, if this one has it. Awaited after a signal.
+    pub hand_over: BoxFuture<'static, ()>,
     /// Resolves when the member has joined its cluster and may serve clients.
-    pub ready: BoxFuture<'static, Result<(), String>>,
+    pub ready: BoxFuture<'static, ()>,
     /// Resolves when the member stops by itself; with the reason if it failed.
     pub ended: BoxFuture<'static, Result<(), String>>,
     /// Stops the member and closes the log and the database.
@@ -44,7 +48,7 @@ pub struct Started {
 /// Starts a member.
 #[async_trait::async_trait]
 pub trait Boot: Send {
-    /// Starts the member. The listeners are already bound but don't serve yet.
+    /// Starts the member. The listeners are bound; peers are told to come back later.
     ///
     /// # Errors
     /// Why it cannot start, for the log.
@@ -63,6 +67,7 @@ pub fn run(
     boot: Box<dyn Boot>,
 ) -> ExitCode {
     let reading = config::read(arguments.get(1..).unwrap_or_default(), environment);
+    let arguments = &config::without_secrets(arguments);
     let config = match reading.mode {
         Ok(Mode::Help(text)) => {
             eprint!("{}", config::USAGE);
@@ -207,30 +212,33 @@ async fn serve(
     let metrics = Metrics::new();
     announce::set_constant_metrics(&config, &metrics);
     let config = Arc::new(config);
+    let peer_port = Arc::new(OnceLock::new());
+    let mut running = listeners.serve(&config, &peer_handler(Arc::clone(&peer_port)), logger);
     let booting = boot.boot(config.clone(), logger.clone(), metrics.clone());
-    let started = tokio::select! {
+    let mut started = tokio::select! {
         started = booting => started.map_err(EndReason::Start)?,
         number = signals.next(logger) => return Ok(Some(number)),
     };
     let handlers = handlers(&config, &started, logger, &metrics, arguments);
-    let mut running = listeners.serve(&config, handlers, logger);
-    let ready = tokio::select! {
-        ready = started.ready => ready,
-        number = signals.next(logger) => {
-            end(running, started.stop).await;
-            return Ok(Some(number));
-        }
+    let _ = peer_port.set((PeerPages::new(started.member.clone()), started.peers));
+    let early_end = tokio::select! {
+        () = started.ready => None,
+        number = signals.next(logger) => Some(Ok(Some(number))),
+        ended = &mut started.ended => Some(ended.map(|()| None).map_err(EndReason::Start)),
     };
-    if let Err(why) = ready {
+    if let Some(outcome) = early_end {
         end(running, started.stop).await;
-        return Err(EndReason::Start(why));
+        return outcome;
     }
     announce::log_serving(&config, &*started.member, logger);
-    running.serve_clients();
+    running.serve_clients(&handlers);
     // If this fails, systemd notices it by its own timeout.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     let outcome = tokio::select! {
-        number = signals.next(logger) => Ok(Some(number)),
+        number = signals.next(logger) => {
+            started.hand_over.await;
+            Ok(Some(number))
+        }
         ended = started.ended => ended.map(|()| None).map_err(EndReason::Running),
     };
     end(running, started.stop).await;
@@ -273,7 +281,7 @@ fn handlers(
     });
     let pages = Pages::new(pages_config, member(), metrics.clone(), logger.clone(), gate.clone());
     let of_metrics = pages.clone();
-    let peers = PeerPages::new(member());
+
     Handlers {
         grpc: handler(move |request| {
             let gate = gate.clone();
@@ -287,11 +295,24 @@ fn handlers(
             let pages = of_metrics.clone();
             async move { pages.answer_metrics(request).await }
         }),
-        peers: handler(move |request| {
-            let response = peers.answer(&request);
-            async move { response }
-        }),
     }
+}
+
+/// The peer port. It answers while the member starts, because members that start together ask each
+/// other and would otherwise wait for a timeout.
+fn peer_handler(started: Arc<OnceLock<(PeerPages, Handler)>>) -> Handler {
+    Arc::new(move |request| {
+        let response = match started.get() {
+            None => {
+                crate::http::error(http::StatusCode::SERVICE_UNAVAILABLE, "the member is starting")
+            }
+            Some((pages, engine)) => match pages.answer(&request) {
+                Some(page) => page,
+                None => return engine(request),
+            },
+        };
+        Box::pin(std::future::ready(response))
+    })
 }
 
 /// Signals that end the process.

@@ -8,11 +8,14 @@
 mod ciphers;
 mod error_text;
 mod names;
+mod peer;
 mod revoked;
 mod self_signed;
 mod server_certificate;
 
 pub use error_text::go_error_text;
+pub(crate) use names::check_address;
+pub(crate) use peer::PeerTls;
 pub use self_signed::make as make_self_signed;
 
 use crate::config::{TlsConfig, TlsVersion};

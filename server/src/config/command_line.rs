@@ -104,7 +104,10 @@ pub(crate) fn apply_environment(
             Ok(()) => notices.push(
                 Notice::new(Level::Info, "recognized and used environment variable")
                     .with("variable-name", &variable)
-                    .with("variable-value", text),
+                    .with(
+                        "variable-value",
+                        if super::discovery::is_secret(flag.name) { "***" } else { text },
+                    ),
             ),
             Err(why) => {
                 wrong = Some(format!("invalid value {text:?} for {variable}: {why}"));

@@ -1,5 +1,6 @@
 //! The configuration as the member uses it: typed, checked, with older flag names resolved.
 
+use super::discovery::Discovery;
 use super::flags;
 use super::gates::Gates;
 use super::member_url::MemberUrl;
@@ -145,6 +146,7 @@ pub struct Config {
     /// `--initial-cluster` is not set.
     pub is_default_initial_cluster: bool,
     pub is_new_cluster: bool,
+    pub discovery: Discovery,
     pub initial_cluster_token: String,
     pub max_snapshots: u64,
     pub max_wals: u64,
@@ -195,6 +197,12 @@ impl Config {
     /// Timeout of a request: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election
+    }
+
+    /// The election timeout in heartbeats.
+    pub(crate) fn election_ticks(&self) -> u32 {
+        u32::try_from(self.election.as_millis() / self.heartbeat.as_millis().max(1))
+            .unwrap_or(u32::MAX)
     }
 
     /// Maximum size of a received message: `--max-request-bytes` plus 512 KiB.
@@ -249,6 +257,7 @@ pub(super) fn config(values: &Values, unary: GoDuration) -> Config {
         advertise_client_urls: values.urls("advertise-client-urls"),
         is_default_initial_cluster: initial_cluster == default_cluster,
         initial_cluster,
+        discovery: Discovery::of(values),
         is_new_cluster: values.text("initial-cluster-state") == "new",
         initial_cluster_token: values.text("initial-cluster-token"),
         max_snapshots: values.number("max-snapshots", u64::MAX),

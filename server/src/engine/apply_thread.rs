@@ -14,19 +14,19 @@
 
 mod compacting;
 mod members;
+mod transfers;
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use holdfast_api::mvccpb::Event;
 use holdfast_core::backend::BackendError;
 use holdfast_core::buckets::META;
 use holdfast_core::membership::{Cluster, ClusterError, Scope};
 use holdfast_core::meta::{CONF_STATE, CONSISTENT_INDEX, ConfState, TERM};
 use holdfast_core::mvcc::{CompactionBatch, MvccError};
-use holdfast_core::raft::Entry;
+use holdfast_core::raft::{Entry, Message};
 use holdfast_core::raftpb::EntryKind;
 use holdfast_core::request::{EntryRequest, Payload, PayloadError};
 use holdfast_core::versions::EtcdVersion;
@@ -38,14 +38,19 @@ use super::applied::AppliedIndex;
 use super::background::BackgroundTasks;
 use super::backpressure::Backpressure;
 use super::commit_thread::{CommitOrder, Defragmented};
+use super::database::Database;
 use super::machine::{Answer, ApplyFailed, StateMachine};
 use super::raft_thread::{Committed, Input};
+use super::receiving::ReceivedSnapshot;
 use super::slow_requests::SlowRequestLog;
 use super::snapshots::Snapshots;
 use super::waiters::Waiters;
+use super::watching::WatchRegistry;
 use crate::log::Logger;
+use crate::peer::Transport;
 pub(crate) use compacting::CompactionSettings;
 use compacting::Step;
+pub(super) use members::to_status as member_status;
 
 /// Pending changes are frozen early once they hold this many bytes.
 const PENDING_BYTES: usize = 16 << 20;
@@ -57,6 +62,10 @@ pub(crate) type Reply = (Result<Answer, Status>, i64);
 pub(crate) enum Work {
     /// Committed entries, in order.
     Committed(Committed),
+    /// Replace the whole state with the leader's.
+    Install(Box<ReceivedSnapshot>),
+    /// Complete raft's snapshot message with the database, and send it.
+    SendSnapshot(Message),
     /// The result of scanning one step of a compaction.
     Compaction(Result<CompactionBatch, MvccError>),
     /// Write everything applied so far to the database's file, then signal.
@@ -90,13 +99,10 @@ pub(crate) enum ApplyEnd {
     /// A compaction found damaged records.
     #[error("compaction: {0}")]
     Compaction(MvccError),
-    /// This member was removed from the cluster.
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
+    /// The leader's database cannot take the place of this member's.
+    #[error("cannot install the database from the leader: {0}")]
+    Install(#[from] holdfast_bolt::StoreError),
 }
-
-/// Publishes the events of one revision to the watchers.
-pub(crate) type Publish = Box<dyn FnMut(i64, Vec<Event>) + Send>;
 
 /// The apply thread's state and channels.
 pub(crate) struct ApplyThread {
@@ -108,7 +114,9 @@ pub(crate) struct ApplyThread {
     pub(crate) background: BackgroundTasks,
     /// Sends work to this thread itself, for results of background tasks.
     pub(crate) to_self: Sender<Work>,
-    pub(crate) publish: Publish,
+    pub(crate) watching: WatchRegistry,
+    pub(crate) database: Arc<Database>,
+    pub(crate) peers: Transport,
     pub(crate) waiters: Waiters<Reply>,
     pub(crate) applied: Arc<AppliedIndex>,
     pub(crate) snapshots: Snapshots,
@@ -138,6 +146,8 @@ struct ApplyState {
     /// Requests that wait until a compaction is on disk: revision and request id.
     physical: Vec<(i64, u64)>,
     step: Step,
+    /// Snapshots that are sent after the next commit.
+    to_send: Vec<Message>,
 }
 
 impl ApplyState {
@@ -175,8 +185,18 @@ impl ApplyThread {
             };
             match work {
                 Work::Committed(entries) => self.apply_all(&entries, backpressure, &mut state)?,
+                Work::Install(received) => self.install(*received, &mut state)?,
+                Work::SendSnapshot(message) => {
+                    state.to_send.push(message);
+                    self.commit_now(&mut state)?;
+                }
                 Work::Compaction(batch) => self.step_scanned(batch, &mut state)?,
-                Work::Flush(done) => self.flush(done, &mut state)?,
+                Work::Flush(done) => {
+                    self.snapshots.after_commit(move || {
+                        let _ = done.send(());
+                    });
+                    self.commit_now(&mut state)?;
+                }
                 Work::Defragment(done) => {
                     self.freeze(&mut state)?;
                     backpressure.defragmenting.store(true, Ordering::Release);
@@ -216,7 +236,9 @@ impl ApplyThread {
             self.apply(entry, state)?;
             state.last = (entry.index, entry.term);
             self.applied.advance_to(entry.index);
-            if self.is_full() || self.snapshots.is_due(entry.index) {
+            if self.is_full()
+                || entry.index > self.consistent_index && self.snapshots.is_due(entry.index)
+            {
                 self.freeze(state)?;
             }
             let backend = self.machine.store.backend().clone();
@@ -274,7 +296,7 @@ impl ApplyThread {
         self.slow_requests.log_apply(took, request, &outcome.answer, (revision, entry.term));
         if !outcome.events.is_empty() {
             self.machine.request_metrics.count_events(&outcome.events);
-            (self.publish)(revision, outcome.events);
+            self.watching.publish(revision, &outcome.events);
         }
         if let (Some(compaction), Ok(_)) = (&request.request.compaction, &outcome.answer) {
             self.start_compaction(state);
@@ -294,7 +316,9 @@ impl ApplyThread {
         match self.machine.store.backend().freeze()? {
             Some(commit) => {
                 state.due = None;
-                let actions = self.snapshots.due(state.last, &self.cluster);
+                self.send_snapshots_after_commit(state);
+                let is_replaying = state.last.0 < self.consistent_index;
+                let actions = self.snapshots.due(state.last, is_replaying, &self.cluster);
                 let _ = self.commits.send(CommitOrder::Write(commit, actions));
             }
             None => state.due = Some(Instant::now() + self.commit_interval),
@@ -302,11 +326,7 @@ impl ApplyThread {
         Ok(())
     }
 
-    fn flush(&mut self, done: oneshot::Sender<()>, state: &mut ApplyState) -> Result<(), ApplyEnd> {
-        self.store_position(state);
-        self.snapshots.after_commit(move || {
-            let _ = done.send(());
-        });
+    fn commit_now(&mut self, state: &mut ApplyState) -> Result<(), ApplyEnd> {
         // Stores the consistent index again, so that there is always something to commit.
         let backend = self.machine.store.backend();
         let (index, _) = state.last;

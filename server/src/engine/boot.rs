@@ -5,31 +5,19 @@
 //! - A failure before that ends the start with its reason.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
-use holdfast_api::etcdserverpb::RangeRequest;
-use holdfast_api::etcdserverpb::auth_server::AuthServer;
-use holdfast_api::etcdserverpb::cluster_server::ClusterServer;
-use holdfast_api::etcdserverpb::kv_server::KvServer;
-use holdfast_api::etcdserverpb::lease_server::LeaseServer;
-use holdfast_api::etcdserverpb::maintenance_server::MaintenanceServer;
-use holdfast_api::health::health_server::HealthServer;
-use holdfast_api::holdfast::records_server::RecordsServer;
-use holdfast_api::v3electionpb::election_server::ElectionServer;
-use holdfast_api::v3lockpb::lock_server::LockServer;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::disk::FileSystem;
-use holdfast_core::mvcc::{self, AutoCompaction, ByRevision, Periodic};
+use holdfast_core::mvcc::{AutoCompaction, ByRevision, Periodic};
 use holdfast_core::raft::{MemoryLog, Node};
 use holdfast_core::snap::SnapFiles;
-use holdfast_core::wal::{self, Wal};
+use holdfast_core::wal::Wal;
 use tokio::sync::watch;
-use tonic::codec::CompressionEncoding;
-use tonic::service::Routes;
 
 use super::applied::AppliedIndex;
 use super::apply_thread::{ApplyThread, CompactionSettings, Reply, Work};
@@ -40,15 +28,17 @@ use super::corruption;
 use super::gauges::{FsyncTimer, register_gauges};
 use super::handle::{Handle, Inner, Limits};
 use super::identity::Authenticator;
+use super::joining::{StartMode, start_mode};
+use super::leases;
 use super::machine::StateMachine;
 use super::opening::{Opened, open};
 use super::periodic;
 use super::raft_thread::{Input, RaftSettings, RaftThread};
 use super::raft_view::RaftView;
+use super::receiving::PeerInbox;
 use super::request_ids::RequestIds;
 use super::request_metrics::RequestMetrics;
-use super::services::WatchService;
-use super::services::records::RecordsService;
+use super::services::services;
 use super::slow_requests::SlowRequestLog;
 use super::snapshots::Snapshots;
 use super::threads::{ThreadMonitor, Threads};
@@ -56,14 +46,18 @@ use super::versions;
 use super::waiters::Waiters;
 use super::watching::WatchRegistry;
 use crate::config::{Compaction, Config};
-use crate::grpc::{HealthService, Services};
+use crate::listen::handler;
+use crate::locks::read;
 use crate::log::Logger;
 use crate::member::Member;
 use crate::metrics::Metrics;
+use crate::peer::{PeerClient, Transport};
 use crate::run::{Boot, Started};
 
 /// Upstream's default of `--quota-backend-bytes`.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+/// A removed member runs this much longer, to answer the request that removed it.
+const AFTER_REMOVAL: Duration = Duration::from_secs(1);
 
 /// Starts the bundled etcd engine.
 #[derive(Debug, Default)]
@@ -77,24 +71,31 @@ impl Boot for EngineBoot {
         logger: Logger,
         metrics: Metrics,
     ) -> Result<Started, String> {
-        let (settings, log, request_metrics) =
-            (Arc::clone(&config), logger.clone(), metrics.clone());
-        let opening = tokio::task::spawn_blocking(move || {
-            let observer = Box::new(FsyncTimer::new(&request_metrics));
-            let dirs = MemberDirs::new(&settings.data_dir, settings.wal_dir.as_deref());
-            let existed = wal::exists(&FileSystem, dirs.wal());
-            let opened = open(&settings, &log, observer, random_u64()?)?;
-            if existed && settings.gates.enabled("InitialCorruptCheck") {
-                let (store, id) = (opened.store.handle(), opened.wal.metadata().node_id);
-                corruption::check_at_start(&store, id, &settings, &log)?;
-            }
-            Ok::<_, String>(opened)
-        });
+        let client = PeerClient::new(&config).map_err(|error| error.to_string())?;
+        let mode = start_mode(&config, &client, &logger).await?;
+        let is_restart = matches!(mode, StartMode::Restart(_));
+        let (settings, log, timer) =
+            (Arc::clone(&config), logger.clone(), Box::new(FsyncTimer::new(&metrics)));
+        let opening =
+            tokio::task::spawn_blocking(move || open(&settings, mode, &log, timer, random_u64()?));
         let opened = opening.await.map_err(|error| error.to_string())??;
+        if is_restart && config.gates.enabled("InitialCorruptCheck") {
+            corruption::check_at_start(
+                opened.store.handle(),
+                &opened.cluster,
+                &client,
+                config.request_timeout(),
+                &logger,
+            )
+            .await?;
+        }
         let monitor = ThreadMonitor::new();
-        let (handle, threads) = start_threads(&config, opened, &logger, &metrics, &monitor)?;
+        let (links, ends) =
+            ThreadLinks::new(&config, &opened, client, &logger, &metrics, &monitor)?;
+        let removed = links.removed.subscribe();
+        let (handle, threads) = start_threads(&config, opened, links, ends, &monitor)?;
         register_gauges(&handle, &metrics);
-        Ok(started(&config, handle, threads, &logger, &monitor))
+        Ok(started(&config, handle, threads, removed, &logger, &monitor))
     }
 }
 
@@ -111,47 +112,90 @@ struct ThreadLinks {
     request_metrics: RequestMetrics,
     slow_requests: SlowRequestLog,
     started_at: Instant,
+    peers: Transport,
+    /// Whether the member was removed from its cluster.
+    removed: watch::Sender<bool>,
+    logger: Logger,
+    metrics: Metrics,
 }
 
-/// Starts the thread that sends events to watchers. Its failure ends the server.
-fn start_watching(
-    opened: &Opened,
-    monitor: &ThreadMonitor,
-) -> std::io::Result<(WatchRegistry, JoinHandle<()>)> {
-    let monitor = monitor.clone();
-    WatchRegistry::start(opened.store.handle(), move |error| {
-        monitor.record_end(Err(error));
-    })
+/// The other ends of [`ThreadLinks`].
+struct LinkEnds {
+    inbox: Receiver<Input>,
+    to_apply: Receiver<Work>,
+    /// The background thread and the watch thread, which are running already.
+    threads: [JoinHandle<()>; 2],
 }
 
-/// Starts the threads and connects them.
+impl ThreadLinks {
+    fn new(
+        config: &Arc<Config>,
+        opened: &Opened,
+        client: PeerClient,
+        logger: &Logger,
+        metrics: &Metrics,
+        monitor: &ThreadMonitor,
+    ) -> Result<(ThreadLinks, LinkEnds), String> {
+        let ((raft, inbox), (work, to_apply)) = (mpsc::channel(), mpsc::channel());
+        let failed = |error: std::io::Error| format!("cannot start a thread: {error}");
+        let (background, background_thread) =
+            BackgroundTasks::start(raft.clone(), logger.clone()).map_err(failed)?;
+        let monitor = monitor.clone();
+        let (watching, watch_thread) = WatchRegistry::start(opened.store.handle(), move |error| {
+            monitor.record_end(Err(error));
+        })
+        .map_err(failed)?;
+        let (ids, removed) = (opened.wal.metadata(), watch::Sender::new(false));
+        let recipient = Box::new(PeerInbox {
+            raft: raft.clone(),
+            removed: removed.clone(),
+            config: Arc::clone(config),
+            ids,
+            snap_dir: opened.dirs.snap(),
+            logger: logger.clone(),
+            metrics: metrics.clone(),
+        });
+        let links = ThreadLinks {
+            raft,
+            work,
+            background,
+            view: Arc::new(RaftView::new(opened.term, opened.committed)),
+            applied: Arc::new(AppliedIndex::new(opened.snapshot_index)),
+            authenticator: Arc::new(Authenticator::new(&config.auth_token, config.auth_token_ttl)?),
+            watching,
+            waiters: Waiters::new(),
+            request_metrics: RequestMetrics::new(metrics),
+            slow_requests: SlowRequestLog::new(
+                config.warning_apply,
+                (ids.cluster_id, ids.node_id),
+                logger.clone(),
+                metrics,
+            ),
+            started_at: Instant::now(),
+            peers: Transport::new(config, ids, client, recipient, logger.clone(), metrics.clone()),
+            removed,
+            logger: logger.clone(),
+            metrics: metrics.clone(),
+        };
+        links.request_metrics.set_key_count(opened.keys);
+        links.peers.connect(opened.named_members.iter());
+        links.peers.follow(&read(&opened.cluster));
+        Ok((links, LinkEnds { inbox, to_apply, threads: [background_thread, watch_thread] }))
+    }
+}
+
+/// Starts the raft, apply and commit threads.
 fn start_threads(
     config: &Config,
     opened: Opened,
-    logger: &Logger,
-    metrics: &Metrics,
+    links: ThreadLinks,
+    ends: LinkEnds,
     monitor: &ThreadMonitor,
 ) -> Result<(Handle, Threads), String> {
-    let ((raft, inbox), (work, to_apply)) = (mpsc::channel(), mpsc::channel());
+    let LinkEnds { inbox, to_apply, threads: [background_thread, watch_thread] } = ends;
+    let (logger, metrics) = (&links.logger, &links.metrics);
     let (commits, to_commit) = mpsc::channel();
     let (tell_written, written) = mpsc::sync_channel(1);
-    let failed = |error: std::io::Error| format!("cannot start a thread: {error}");
-    let (background, background_thread) =
-        BackgroundTasks::start(raft.clone(), logger.clone()).map_err(failed)?;
-    let (watching, watch_thread) = start_watching(&opened, monitor).map_err(failed)?;
-    let links = ThreadLinks {
-        raft,
-        work,
-        background,
-        view: Arc::new(RaftView::new(opened.term, opened.committed)),
-        applied: Arc::new(AppliedIndex::new(opened.snapshot_index)),
-        authenticator: Arc::new(Authenticator::new(&config.auth_token, config.auth_token_ttl)?),
-        watching,
-        waiters: Waiters::new(),
-        request_metrics: request_metrics(metrics, &opened.store.handle())?,
-        slow_requests: slow_requests(config, &opened, logger, metrics),
-        started_at: Instant::now(),
-    };
     let inner = inner(config, &opened, &links);
     let raft_thread = raft_thread(config, (opened.node, opened.wal, &opened.dirs), inbox, &links)?;
     let snapshots = snapshots(config, &opened.dirs, opened.snapshot_index, &links);
@@ -161,7 +205,7 @@ fn start_threads(
         written: tell_written,
         defragmenting: Arc::clone(&defragmenting),
         backend: opened.store.backend().clone(),
-        database: opened.database,
+        database: Arc::clone(&opened.database),
         logger: logger.clone(),
         metrics: CommitMetrics::new(metrics),
     };
@@ -169,7 +213,7 @@ fn start_threads(
         (Arc::clone(&links.authenticator), links.request_metrics.clone());
     let machine =
         StateMachine { store: opened.store, shared: opened.shared, authenticator, request_metrics };
-    let publisher = links.watching.clone();
+
     let apply_thread = ApplyThread {
         machine,
         cluster: opened.cluster,
@@ -177,7 +221,9 @@ fn start_threads(
         raft: links.raft.clone(),
         commits,
         to_self: links.work.clone(),
-        publish: Box::new(move |revision, events| publisher.publish(revision, &events)),
+        watching: links.watching.clone(),
+        database: opened.database,
+        peers: links.peers,
         waiters: links.waiters.clone(),
         applied: Arc::clone(&links.applied),
         snapshots,
@@ -215,7 +261,9 @@ fn raft_thread(
         wal,
         inbox,
         apply: links.work.clone(),
-        peers: Box::new(|_| {}),
+        peers: Box::new(links.peers.clone()),
+        waiters: links.waiters.clone(),
+        logger: links.logger.clone(),
         view: Arc::clone(&links.view),
         background: links.background.clone(),
         snaps: SnapFiles::new(FileSystem, &dirs.snap()),
@@ -234,20 +282,17 @@ fn compaction(config: &Config) -> CompactionSettings {
 fn raft_settings(config: &Config) -> RaftSettings {
     RaftSettings {
         tick: config.heartbeat,
+        // Two ticks are left for the heartbeat of a leader that exists already.
+        head_start: if config.initial_election_tick_advance {
+            config.election_ticks().saturating_sub(3)
+        } else {
+            0
+        },
+        pre_vote: config.pre_vote,
         catch_up_entries: config.snapshot_catchup_entries,
         kept_segments: kept(config.max_wals),
         kept_snapshots: kept(config.max_snapshots),
     }
-}
-
-/// Request metrics, with the number of live keys as a start value.
-fn request_metrics(metrics: &Metrics, store: &mvcc::Handle) -> Result<RequestMetrics, String> {
-    let all =
-        RangeRequest { key: vec![0], range_end: vec![0], count_only: true, ..Default::default() };
-    let alive = store.range(&all).map_err(|error| error.to_string())?;
-    let request_metrics = RequestMetrics::new(metrics);
-    request_metrics.set_key_count(alive.count);
-    Ok(request_metrics)
 }
 
 fn snapshots(config: &Config, dirs: &MemberDirs, last: u64, links: &ThreadLinks) -> Snapshots {
@@ -278,6 +323,9 @@ fn inner(config: &Config, opened: &Opened, links: &ThreadLinks) -> Inner {
         authenticator: Arc::clone(&links.authenticator),
         watching: links.watching.clone(),
         limits: limits(config),
+        peers: links.peers.clone(),
+        metrics: links.metrics.clone(),
+        lease_term: AtomicU64::new(0),
         started_at: links.started_at,
         cluster_token: config.initial_cluster_token.clone(),
         progress_interval: config.watch_progress_notify_interval,
@@ -291,17 +339,6 @@ fn inner(config: &Config, opened: &Opened, links: &ThreadLinks) -> Inner {
     }
 }
 
-fn slow_requests(
-    config: &Config,
-    opened: &Opened,
-    logger: &Logger,
-    metrics: &Metrics,
-) -> SlowRequestLog {
-    let metadata = opened.wal.metadata();
-    let ids = (metadata.cluster_id, metadata.node_id);
-    SlowRequestLog::new(config.warning_apply, ids, logger.clone(), metrics)
-}
-
 fn limits(config: &Config) -> Limits {
     Limits {
         request_bytes: config.max_request_bytes,
@@ -313,6 +350,7 @@ fn limits(config: &Config) -> Limits {
         },
         strict_reconfig: config.strict_reconfig_check,
         request_timeout: config.request_timeout(),
+        election: config.election,
     }
 }
 
@@ -320,13 +358,13 @@ fn started(
     config: &Arc<Config>,
     handle: Handle,
     threads: Threads,
+    removed: watch::Receiver<bool>,
     logger: &Logger,
     monitor: &ThreadMonitor,
 ) -> Started {
     let mut tasks = vec![
-        tokio::spawn(periodic::follow_leadership(handle.clone(), config.election)),
         tokio::spawn(versions::sync_versions(handle.clone(), logger.clone())),
-        tokio::spawn(periodic::revoke_expired_leases(handle.clone())),
+        tokio::spawn(leases::keep_expiring(handle.clone())),
         tokio::spawn(periodic::purge_old_files(handle.clone())),
     ];
     tasks.extend(corruption_checks(config, &handle, logger));
@@ -334,35 +372,50 @@ fn started(
         let compacting = periodic::auto_compact(handle.clone(), compaction_policy, logger.clone());
         tasks.push(tokio::spawn(compacting));
     }
-    let ready: BoxFuture<'static, Result<(), String>> = {
-        let (handle, config, logger) = (handle.clone(), Arc::clone(config), logger.clone());
-        let failed = monitor.failure();
-        Box::pin(async move {
-            tokio::select! {
-                () = periodic::publish(&handle, &config, &logger) => Ok(()),
-                why = failed => Err(why),
-            }
-        })
-    };
-    let ended: BoxFuture<'static, Result<(), String>> = {
-        let failed = monitor.failure();
-        Box::pin(async move { Err(failed.await) })
-    };
-    let applied = Arc::clone(&handle.inner.applied);
+    let (own, settings, log) = (handle.clone(), Arc::clone(config), logger.clone());
+    let ready = Box::pin(async move { periodic::publish(&own, &settings, &log).await });
+    let ended = Box::pin(ended(monitor.failure(), removed, logger.clone()));
+    let (own, log) = (handle.clone(), logger.clone());
+    let hand_over = Box::pin(async move { own.hand_over(&log).await });
+    let own = handle.clone();
+    let peers = handler(move |request| own.clone().answer_peer(request));
+    let inner = Arc::clone(&handle.inner);
     let stop: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send> = Box::new(move || {
         Box::pin(async move {
             tasks.iter().for_each(tokio::task::JoinHandle::abort);
-            applied.close();
+            inner.applied.close();
+            inner.peers.close();
             let _ = tokio::task::spawn_blocking(move || threads.stop()).await;
         })
     });
     Started {
         services: services(&handle, logger, config.max_receive_bytes()),
         member: Arc::new(handle) as Arc<dyn Member>,
+        peers,
+        hand_over,
         ready,
         ended,
         stop,
     }
+}
+
+/// Waits until a thread fails or the member is removed.
+async fn ended(
+    failure: impl Future<Output = String>,
+    mut removed: watch::Receiver<bool>,
+    logger: Logger,
+) -> Result<(), String> {
+    tokio::select! {
+        why = failure => return Err(why),
+        _ = removed.wait_for(|is_removed| *is_removed) => {}
+    }
+    let advice = "to bring this machine back, add it as a new member with an empty data directory";
+    logger.warn(
+        "the member has been permanently removed from the cluster",
+        &[("advice", advice.into())],
+    );
+    tokio::time::sleep(AFTER_REMOVAL).await;
+    Ok(())
 }
 
 /// Starts the corruption checks that are configured.
@@ -397,30 +450,6 @@ fn compaction_policy(config: &Config, revision: i64) -> Option<AutoCompaction> {
     }
 }
 
-/// The gRPC services. All of them refuse messages above `most` bytes, compressed or not. Responses
-/// are never compressed: every client that accepts compressed ones accepts plain ones too.
-fn services(handle: &Handle, logger: &Logger, most: usize) -> Services {
-    macro_rules! limited {
-        ($server:ident of $service:expr) => {
-            $server::new($service)
-                .max_decoding_message_size(most)
-                .accept_compressed(CompressionEncoding::Gzip)
-        };
-    }
-    let records = RecordsService::new(handle.clone(), logger.clone());
-    let routes = Routes::new(limited!(KvServer of handle.clone()))
-        .add_service(WatchService::new(handle.clone(), most))
-        .add_service(limited!(LeaseServer of handle.clone()))
-        .add_service(limited!(ClusterServer of handle.clone()))
-        .add_service(limited!(AuthServer of handle.clone()))
-        .add_service(limited!(MaintenanceServer of handle.clone()))
-        .add_service(limited!(RecordsServer of records))
-        .add_service(limited!(LockServer of handle.clone()))
-        .add_service(limited!(ElectionServer of handle.clone()))
-        .add_service(limited!(HealthServer of HealthService::new(handle.serving())));
-    Services { routes, fast_path: Some(Arc::new(handle.clone())) }
-}
-
 fn random_u64() -> Result<u64, String> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).map_err(|error| format!("no randomness: {error}"))?;
@@ -433,4 +462,4 @@ fn unix_ms() -> u64 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -36,6 +36,8 @@ pub(crate) enum CommitOrder {
     Write(Commit, Vec<AfterCommit>),
     /// Rewrite the file without its free pages.
     Defragment(Defragmented),
+    /// Signal when all earlier orders are done.
+    Drain(SyncSender<()>),
 }
 
 /// Why the commit thread ended and the member must stop.
@@ -94,6 +96,7 @@ impl CommitThread {
                     self.metrics.commits.observe(started_at.elapsed().as_secs_f64());
                     actions.into_iter().for_each(|follow| follow());
                 }
+                CommitOrder::Drain(done) => drop(done.send(())),
                 CommitOrder::Defragment(done) => {
                     self.defragment(done)?;
                     self.defragmenting.store(false, Ordering::Release);

@@ -1,86 +1,193 @@
-//! Corruption checks.
-//!
-//! In a cluster the members compare their hashes. A single member has no peer to compare with. Like
-//! upstream, it still reads all its records and so finds unreadable ones: once at start, and
-//! periodically twice around a linearizable read, where the same revisions must give the same hash.
+//! Corruption checks: the members compare their HashKV at a start, periodically, and after
+//! compactions. A single member still reads all its records, and so finds unreadable ones.
 //!
 //! Invariants:
+//! - Hashes are compared only if they cover the same revisions.
 //! - A difference raises the CORRUPT alarm, which blocks nearly all requests until an operator
-//!   acts.
-//! - The checks write nothing else.
+//!   acts. It names the members that differ from the majority, or id 0 if there is no majority.
+//! - A member that differs from its peers at its start does not start.
 
+use std::sync::RwLock;
 use std::time::Duration;
 
 use holdfast_api::etcdserverpb::AlarmType;
-use holdfast_core::mvcc::{self, KvHash, MvccError};
+use holdfast_core::ids::hex;
+use holdfast_core::membership::{Cluster, Member};
+use holdfast_core::mvcc::{self, KvHash};
 use serde_json::json;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::sleep;
+use tonic::Status;
 
 use super::handle::Handle;
-use crate::config::Config;
+use super::machine::status;
+use crate::grpc::Refusal;
+use crate::locks::read;
 use crate::log::Logger;
+use crate::peer::PeerClient;
+use crate::peer::queries::{self, PeerHash};
 
-/// Reads all records of a member that restarts, if `--experimental-initial-corrupt-check` is set.
+/// The hashes of all members at one revision.
+struct Comparison {
+    own_id: u64,
+    own: KvHash,
+    /// The peers that answered.
+    answers: Vec<(u64, PeerHash)>,
+    members: usize,
+}
+
+impl Comparison {
+    /// Asks all peers at once.
+    async fn ask(
+        own: KvHash,
+        cluster: &RwLock<Cluster>,
+        client: &PeerClient,
+        logger: &Logger,
+    ) -> Comparison {
+        let cluster = read(cluster).clone();
+        let (own_id, cluster_id) = (cluster.local_id(), cluster.id());
+        let peers: Vec<Member> = cluster.members().filter(|it| it.id != own_id).cloned().collect();
+        let members = peers.len() + 1;
+        let ask = |peer: Member| async move {
+            let answer = queries::hashkv(client, &peer.peer_urls, cluster_id, own.revision).await;
+            if let Err(error) = &answer {
+                let fields =
+                    [("remote-peer-id", json!(hex(peer.id))), ("error", json!(error.to_string()))];
+                logger.warn("cannot compare the hash with a peer's", &fields);
+            }
+            Some((peer.id, answer.ok()?))
+        };
+        let answers = futures::future::join_all(peers.into_iter().map(ask)).await;
+        Comparison { own_id, own, answers: answers.into_iter().flatten().collect(), members }
+    }
+
+    /// The members whose hashes cover the same revisions as this member's, itself included.
+    fn comparable(&self) -> Vec<(u64, u32)> {
+        let same =
+            self.answers.iter().filter(|(_, it)| it.compact_revision == self.own.compact_revision);
+        same.map(|(id, it)| (*id, it.hash)).chain([(self.own_id, self.own.hash)]).collect()
+    }
+
+    /// The ids to raise the alarm for.
+    fn corrupt_members(&self) -> Vec<u64> {
+        let hashes = self.comparable();
+        let count = |hash: u32| hashes.iter().filter(|it| it.1 == hash).count();
+        match hashes.iter().find(|it| count(it.1) > self.members / 2 || count(it.1) == hashes.len())
+        {
+            Some((_, right)) => hashes.iter().filter(|it| it.1 != *right).map(|it| it.0).collect(),
+            None => vec![0],
+        }
+    }
+
+    fn log_mismatch(&self, logger: &Logger) {
+        let hashes: serde_json::Map<_, _> =
+            self.comparable().into_iter().map(|(id, hash)| (hex(id), json!(hash))).collect();
+        let fields = [
+            ("revision", json!(self.own.revision)),
+            ("compact-revision", json!(self.own.compact_revision)),
+            ("hashes", json!(hashes)),
+        ];
+        logger.error("found hash mismatch", &fields);
+    }
+
+    async fn raise_alarms(
+        &self,
+        corrupt: Vec<u64>,
+        handle: &Handle,
+        logger: &Logger,
+    ) -> Result<(), Status> {
+        if !corrupt.is_empty() {
+            self.log_mismatch(logger);
+        }
+        for id in corrupt {
+            handle.raise_alarm(AlarmType::Corrupt, id).await?;
+        }
+        Ok(())
+    }
+}
+
+/// HashKV at a revision, computed on a thread that may block.
+pub(super) async fn hash(store: &mvcc::Handle, revision: i64) -> Result<KvHash, Status> {
+    let store = store.clone();
+    let hashed = tokio::task::spawn_blocking(move || store.hashkv(revision)).await;
+    hashed.map_err(|_| Refusal::Stopped)?.map_err(status)
+}
+
+/// The check of a member that restarts, with the feature gate `InitialCorruptCheck`.
 ///
 /// # Errors
-/// Records that cannot be read, as one sentence.
-pub(crate) fn check_at_start(
-    store: &mvcc::Handle,
-    member_id: u64,
-    config: &Config,
+/// Records that cannot be read or that differ from the peers', as one sentence.
+pub(crate) async fn check_at_start(
+    store: mvcc::Handle,
+    cluster: &RwLock<Cluster>,
+    client: &PeerClient,
+    timeout: Duration,
     logger: &Logger,
 ) -> Result<(), String> {
-    let id = ("local-member-id", json!(format!("{member_id:x}")));
-    let timeout = ("timeout", json!(format!("{:?}", config.request_timeout())));
-    logger.info("starting initial corruption check", &[id.clone(), timeout]);
-    if let Err(error) = store.hashkv(0) {
-        logger.error("checkInitialHashKV failed", &[("error", json!(error.to_string()))]);
+    let own_id = read(cluster).local_id();
+    let id = ("local-member-id", json!(hex(own_id)));
+    logger.info(
+        "starting initial corruption check",
+        &[id.clone(), ("timeout", json!(format!("{timeout:?}")))],
+    );
+    let own = hash(&store, 0).await.map_err(|error| {
+        logger.error("checkInitialHashKV failed", &[("error", json!(error.message()))]);
+        format!(
+            "{own_id:x} failed to fetch hash ({}); restore this member from a backup",
+            error.message()
+        )
+    })?;
+    let comparison = Comparison::ask(own, cluster, client, logger).await;
+    let corrupt = comparison.corrupt_members();
+    if !corrupt.is_empty() {
+        comparison.log_mismatch(logger);
+    }
+    if corrupt.contains(&own_id) || corrupt.contains(&0) {
         return Err(format!(
-            "{member_id:x} failed to fetch hash ({error}); restore this member from a backup"
+            "{own_id:x} found data inconsistency with peers; remove this member and add it again with an empty data directory"
         ));
     }
     logger.info("initial corruption checking passed; no corruption", &[id]);
     Ok(())
 }
 
-/// Reads all records every `--corrupt-check-time`.
+/// The leader compares all records every `--corrupt-check-time`.
 pub(crate) async fn check_periodically(handle: Handle, every: Duration, logger: Logger) {
-    let id = format!("{:x}", handle.inner.member_id);
-    let fields = [("local-member-id", json!(id)), ("interval", json!(format!("{every:?}")))];
+    let fields = [
+        ("local-member-id", json!(hex(handle.inner.member_id))),
+        ("interval", json!(format!("{every:?}"))),
+    ];
     logger.info("enabled corruption checking", &fields);
-    let mut ticks = interval_at(Instant::now() + every, every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
-        if !handle.inner.view.leads() {
-            continue;
-        }
-        if let Err(why) = compare_two_reads(&handle, &logger).await {
-            logger.warn("failed to check hash KV", &[("error", json!(why))]);
+        sleep(every).await;
+        if handle.inner.view.leads()
+            && let Err(why) = check_now(&handle, &logger).await
+        {
+            logger.warn("failed to check hash KV", &[("error", json!(why.message()))]);
         }
     }
 }
 
-async fn compare_two_reads(handle: &Handle, logger: &Logger) -> Result<(), String> {
-    let first = hash(handle).await?;
-    handle.wait_until_current().await.map_err(|status| status.message().to_owned())?;
-    let second = hash(handle).await?;
-    if differ(&first, &second) {
-        logger.warn(
-            "found hash mismatch",
-            &[
-                ("revision-1", json!(first.revision)),
-                ("compact-revision-1", json!(first.compact_revision)),
-                ("hash-1", json!(first.hash)),
-                ("revision-2", json!(second.revision)),
-                ("compact-revision-2", json!(second.compact_revision)),
-                ("hash-2", json!(second.hash)),
-            ],
-        );
-        let raised = handle.raise_alarm(AlarmType::Corrupt).await;
-        raised.map_err(|status| status.message().to_owned())?;
+async fn check_now(handle: &Handle, logger: &Logger) -> Result<(), Status> {
+    let inner = &handle.inner;
+    let first = hash(&inner.store, 0).await?;
+    let comparison = Comparison::ask(first, &inner.cluster, inner.peers.client(), logger).await;
+    let mut corrupt = comparison.corrupt_members();
+    // After this, no correct member can have been ahead when it answered.
+    handle.wait_until_current().await?;
+    let now = (inner.store.revision(), inner.store.compacted());
+    let ahead = comparison
+        .answers
+        .iter()
+        .filter(|(_, it)| it.header.revision > now.0 || it.compact_revision > now.1);
+    corrupt.extend(ahead.map(|(id, _)| *id));
+    if comparison.answers.is_empty() && differ(&first, &hash(&inner.store, 0).await?) {
+        corrupt.push(inner.member_id);
     }
-    logger.info("finished peer corruption check", &[("number-of-peers-checked", json!(0))]);
+    comparison.raise_alarms(corrupt, handle, logger).await?;
+    logger.info(
+        "finished peer corruption check",
+        &[("number-of-peers-checked", json!(comparison.answers.len()))],
+    );
     Ok(())
 }
 
@@ -91,27 +198,40 @@ fn differ(first: &KvHash, second: &KvHash) -> bool {
         && first.compact_revision == second.compact_revision
 }
 
-async fn hash(handle: &Handle) -> Result<KvHash, String> {
-    let store = handle.inner.store.clone();
-    let hashed: Result<Result<KvHash, MvccError>, _> =
-        tokio::task::spawn_blocking(move || store.hashkv(0)).await;
-    hashed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-}
-
-/// Lists the hashes of the last compactions every `--compact-hash-check-time`. There are no peers
-/// to compare them with, so none is ever marked as checked.
+/// The leader compares the hashes that compactions have computed, every
+/// `--compact-hash-check-time`. The newest one that all members have stands for the older ones.
 pub(crate) async fn check_compactions(handle: Handle, every: Duration, logger: Logger) {
-    let id = ("local-member-id", json!(format!("{:x}", handle.inner.member_id)));
-    let timeout = ("timeout", json!(format!("{:?}", handle.inner.limits.request_timeout)));
+    let inner = &handle.inner;
+    let fields = [
+        ("local-member-id", json!(hex(inner.member_id))),
+        ("timeout", json!(format!("{:?}", inner.limits.request_timeout))),
+    ];
+    let mut agreed_revision = -1;
     loop {
         sleep(every).await;
-        if !handle.inner.view.leads() {
+        if !inner.view.leads() {
             continue;
         }
-        logger.info("starting compact hash check", &[id.clone(), timeout.clone()]);
-        let hashes = handle.inner.store.compaction_hashes().len();
-        let fields = [("number-of-hashes-checked", json!(hashes))];
-        logger.info("finished compaction hash check", &fields);
+        logger.info("starting compact hash check", &fields);
+        let (mut hashes, mut checked) = (inner.store.compaction_hashes(), 0);
+        while let Some(own) = hashes.pop().filter(|it| it.revision > agreed_revision) {
+            checked += 1;
+            let comparison =
+                Comparison::ask(own, &inner.cluster, inner.peers.client(), &logger).await;
+            let corrupt = comparison.corrupt_members();
+            if !corrupt.is_empty() {
+                // If this fails, the next check finds the same.
+                let _ = comparison.raise_alarms(corrupt, &handle, &logger).await;
+                break;
+            }
+            if comparison.members > 1 && comparison.comparable().len() == comparison.members {
+                agreed_revision = own.revision;
+            }
+        }
+        logger.info(
+            "finished compaction hash check",
+            &[("number-of-hashes-checked", json!(checked))],
+        );
     }
 }
 
@@ -119,13 +239,33 @@ pub(crate) async fn check_compactions(handle: Handle, every: Duration, logger: L
 mod tests {
     use super::*;
 
+    const OWN: KvHash = KvHash { hash: 7, revision: 5, compact_revision: 3 };
+
     #[test]
     fn different_hashes_of_the_same_records_are_detected() {
-        let hash = KvHash { hash: 1, revision: 5, compact_revision: 3 };
-        assert!(!differ(&hash, &hash));
-        assert!(differ(&hash, &KvHash { hash: 2, ..hash }));
-        for later in [KvHash { revision: 6, ..hash }, KvHash { compact_revision: 4, ..hash }] {
-            assert!(!differ(&hash, &KvHash { hash: 2, ..later }), "the records differ");
+        assert!(!differ(&OWN, &OWN));
+        assert!(differ(&OWN, &KvHash { hash: 2, ..OWN }));
+        for later in [KvHash { revision: 6, ..OWN }, KvHash { compact_revision: 4, ..OWN }] {
+            assert!(!differ(&OWN, &KvHash { hash: 2, ..later }), "the records differ");
         }
+    }
+
+    #[test]
+    fn members_outside_the_majority_are_corrupt() {
+        let corrupt = |peers: &[(u32, i64)]| {
+            let hashes = peers.iter().map(|&(hash, compact_revision)| PeerHash {
+                hash,
+                compact_revision,
+                ..PeerHash::default()
+            });
+            Comparison { own_id: 1, own: OWN, answers: (2..).zip(hashes).collect(), members: 3 }
+                .corrupt_members()
+        };
+        assert!(corrupt(&[]).is_empty());
+        assert!(corrupt(&[(7, 3), (8, 4)]).is_empty(), "3 has compacted further");
+        assert_eq!(corrupt(&[(7, 3), (8, 3)]), [3]);
+        assert_eq!(corrupt(&[(8, 3), (8, 3)]), [1]);
+        assert_eq!(corrupt(&[(8, 3), (9, 3)]), [0]);
+        assert_eq!(corrupt(&[(8, 3)]), [0]);
     }
 }

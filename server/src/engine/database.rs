@@ -15,7 +15,7 @@ use holdfast_bolt::{
 };
 use holdfast_core::backend::{Backend, BackendError, BoltBase};
 
-use super::locks::{read, write};
+use crate::locks::{read, write};
 
 /// Prefix of temporary files beside the database. Upstream also deletes such files at start.
 const TEMPORARY_PREFIX: &str = "db.tmp.";
@@ -82,6 +82,18 @@ impl Database {
     /// The last committed state.
     pub(crate) fn read(&self) -> ReadTx<FilePages> {
         self.store().read()
+    }
+
+    /// Renames the file, durably.
+    pub(crate) fn move_to(&self, path: &Path) -> Result<(), StoreError> {
+        self.store().move_to(path)
+    }
+
+    /// Puts another database in the place of this one. No commit may be running.
+    pub(crate) fn replace(&self, new: &Database) -> Result<(), StoreError> {
+        new.move_to(&self.path)?;
+        *write(&self.store) = new.store();
+        Ok(())
     }
 
     fn store(&self) -> Arc<Store> {

@@ -42,6 +42,8 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
     let gauge = |name: &str| metrics.gauge(name);
     let has_leader = gauge("etcd_server_has_leader");
     let is_leader = gauge("etcd_server_is_leader");
+    let is_learner = gauge("etcd_server_is_learner");
+    let pending = gauge("etcd_server_proposals_pending");
     let applied = gauge("etcd_server_proposals_applied_total");
     let committed = gauge("etcd_server_proposals_committed_total");
     let quota = gauge("etcd_server_quota_backend_bytes");
@@ -71,6 +73,8 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
         has_leader.set(flag(inner.view.leader() != holdfast_core::raft::NOBODY));
         changes.add(inner.view.leader_changes().saturating_sub(changes.get()));
         is_leader.set(flag(inner.view.leads()));
+        is_learner.set(flag(member.is_learner()));
+        pending.set(inner.waiters.count() as f64);
         applied.set(inner.applied.index() as f64);
         committed.set(inner.view.committed() as f64);
         quota.set(inner.limits.quota_bytes as f64);

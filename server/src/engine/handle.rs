@@ -6,6 +6,7 @@
 //! - Every wait has a deadline.
 
 use std::future::Future;
+use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
@@ -29,9 +30,8 @@ use super::applied::AppliedIndex;
 use super::apply_thread::{Reply, Work};
 use super::database::Database;
 use super::identity::Authenticator;
-use super::locks::read;
 use super::machine::{Answer, Shared};
-use super::raft_thread::Input;
+use super::raft_thread::{Content, Input, Proposal};
 use super::raft_view::RaftView;
 use super::request_ids::RequestIds;
 use super::request_metrics::RequestMetrics;
@@ -41,6 +41,9 @@ use super::watching::WatchRegistry;
 use crate::grpc::Refusal;
 use crate::grpc::deadline::waiting_for_proposal;
 use crate::grpc::metadata::{self, Peer};
+use crate::locks::read;
+use crate::metrics::Metrics;
+use crate::peer::Transport;
 
 /// Requests are refused while more than this many committed entries are not applied: as upstream.
 const MAX_UNAPPLIED: u64 = 5_000;
@@ -58,6 +61,8 @@ pub(crate) struct Limits {
     pub(crate) strict_reconfig: bool,
     /// How long a proposal may take: 5 s and two election timeouts, as upstream.
     pub(crate) request_timeout: Duration,
+    /// `--election-timeout`.
+    pub(crate) election: Duration,
 }
 
 /// The running member, for RPC handlers. Cheap to clone.
@@ -82,8 +87,12 @@ pub(crate) struct Inner {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) watching: WatchRegistry,
     pub(crate) limits: Limits,
+    pub(crate) peers: Transport,
+    pub(crate) metrics: Metrics,
+    /// The last term in which this member started the leases' clocks.
+    pub(crate) lease_term: AtomicU64,
     pub(crate) started_at: Instant,
-    /// `--initial-cluster-cluster_token`.
+    /// `--initial-cluster-token`.
     pub(crate) cluster_token: String,
     /// `--watch-progress-notify-interval`.
     pub(crate) progress_interval: Duration,
@@ -137,19 +146,26 @@ impl Handle {
         identity: &Identity,
         request: InternalRaftRequest,
     ) -> impl Future<Output = Result<(Answer, i64), Status>> + Send + use<'a> {
-        let proposal = self.proposal(identity, request);
-        async move {
-            let (id, data) = proposal?;
-            self.wait_for(id, Input::Propose(data)).await
-        }
+        self.submit(self.encode(identity, request, Content::Request))
+    }
+
+    /// Proposes a request of the server itself, unless this member has stopped leading in `term`.
+    pub(crate) fn propose_as_leader(
+        &self,
+        term: u64,
+        request: InternalRaftRequest,
+    ) -> impl Future<Output = Result<(Answer, i64), Status>> + Send + use<'_> {
+        let root = read(&self.inner.shared.auth).server_identity();
+        self.submit(self.encode(&root, request, |data| Content::AsLeader(data, term)))
     }
 
     /// A request's id, and the request encoded for the log.
-    fn proposal(
+    fn encode(
         &self,
         identity: &Identity,
         mut request: InternalRaftRequest,
-    ) -> Result<(u64, Bytes), Status> {
+        content: impl FnOnce(Bytes) -> Content,
+    ) -> Result<Proposal, Status> {
         let inner = &self.inner;
         if inner.view.committed() > inner.applied.index() + MAX_UNAPPLIED {
             return Err(Refusal::RequestTooManyRequests.into());
@@ -161,57 +177,38 @@ impl Handle {
         if data.len() > inner.limits.request_bytes {
             return Err(Refusal::RequestTooLarge.into());
         }
-        Ok((id, Bytes::from(data)))
+        Ok(Proposal { id, content: content(data.into()) })
     }
 
-    /// Proposes a request that adds at most `bytes` bytes to the database. If that exceeds the
-    /// quota, the request is refused and the NOSPACE alarm raised. A request of 0 bytes always
+    /// Refuses a request that adds up to `bytes` bytes if that exceeds the quota, and raises the
+    /// NOSPACE alarm; if that fails, the next request tries again. A request of 0 bytes always
     /// passes, so a full database can still be emptied.
-    pub(crate) fn propose_with_quota<'a>(
-        &'a self,
-        identity: &Identity,
-        request: InternalRaftRequest,
-        bytes: usize,
-    ) -> impl Future<Output = Result<(Answer, i64), Status>> + Send + use<'a> {
-        let proposal = self.fits_quota(bytes).then(|| self.propose(identity, request));
-        async move {
-            let Some(proposal) = proposal else {
-                return Err(self.refuse_for_quota().await);
-            };
-            proposal.await
+    pub(crate) async fn check_quota(&self, bytes: usize) -> Result<(), Status> {
+        let quota = self.inner.limits.quota_bytes;
+        if bytes == 0
+            || quota == 0
+            || self.inner.database.stats().size_bytes.saturating_add(bytes as u64) < quota
+        {
+            return Ok(());
         }
-    }
-
-    /// Raises the NOSPACE alarm if it isn't raised yet, and returns the refusal. If the alarm
-    /// cannot be raised, the request is refused all the same and the next one tries again.
-    async fn refuse_for_quota(&self) -> Status {
         let nospace = AlarmType::Nospace;
         let raised = read(&self.inner.shared.alarms).list(nospace as i32);
         if !raised.iter().any(|alarm| alarm.member_id == self.inner.member_id) {
-            let _ = self.raise_alarm(nospace).await;
+            let _ = self.raise_alarm(nospace, self.inner.member_id).await;
         }
-        Refusal::NoSpace.into()
+        Err(Refusal::NoSpace.into())
     }
 
-    /// Raises an alarm for this member with the server's own rights.
+    /// Raises an alarm for a member, with the server's own rights.
     pub(crate) fn raise_alarm(
         &self,
         kind: AlarmType,
+        member_id: u64,
     ) -> impl Future<Output = Result<(Answer, i64), Status>> + Send + '_ {
-        let alarm = AlarmRequest {
-            action: AlarmAction::Activate as i32,
-            member_id: self.inner.member_id,
-            alarm: kind as i32,
-        };
+        let alarm =
+            AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm: kind as i32 };
         let root = read(&self.inner.shared.auth).server_identity();
         self.propose(&root, InternalRaftRequest { alarm: Some(alarm), ..Default::default() })
-    }
-
-    fn fits_quota(&self, bytes: usize) -> bool {
-        let quota = self.inner.limits.quota_bytes;
-        bytes == 0
-            || quota == 0
-            || self.inner.database.stats().size_bytes.saturating_add(bytes as u64) < quota
     }
 
     /// The user that sent a request with these headers over this connection.
@@ -239,18 +236,23 @@ impl Handle {
         change: impl FnOnce(u64) -> ConfChange,
     ) -> Result<(Answer, i64), Status> {
         let id = self.inner.ids.next();
-        self.wait_for(id, Input::ChangeMembers(change(id))).await
+        self.submit(Ok(Proposal { id, content: Content::Members(change(id)) })).await
     }
 
-    async fn wait_for(&self, id: u64, input: Input) -> Result<(Answer, i64), Status> {
-        let inner = &self.inner;
-        let (waiter, _proposing) = (inner.waiters.register(id), waiting_for_proposal());
-        inner.raft.send(input).map_err(|_| Refusal::Stopped)?;
-        match timeout(inner.limits.request_timeout, waiter.answer()).await {
-            Ok(Some((answer, revision))) => answer.map(|answer| (answer, revision)),
-            Ok(None) => Err(Refusal::Stopped.into()),
-            Err(_) => Err(self.timed_out()),
-        }
+    async fn submit(&self, proposal: Result<Proposal, Status>) -> Result<(Answer, i64), Status> {
+        let (inner, proposal) = (&self.inner, proposal?);
+        let (waiter, _proposing) = (inner.waiters.register(proposal.id), waiting_for_proposal());
+        let term = inner.view.term();
+        inner.raft.send(Input::Propose(proposal)).map_err(|_| Refusal::Stopped)?;
+        // Never "no leader": clients take that to mean that nothing was written.
+        let refusal = match timeout(inner.limits.request_timeout, waiter.answer()).await {
+            Ok(Some((answer, revision))) => return answer.map(|answer| (answer, revision)),
+            Ok(None) => Refusal::Stopped,
+            Err(_) if inner.view.term() != term => Refusal::TimeoutDueToLeaderFail,
+            Err(_) => Refusal::Timeout,
+        };
+        inner.metrics.counter("etcd_server_proposals_failed_total").inc();
+        Err(refusal.into())
     }
 
     /// Waits until everything applied so far is in the database's file. This takes as long as the
@@ -280,14 +282,6 @@ impl Handle {
         defragmenting.await.map_err(|_| Status::from(Refusal::Stopped))?
     }
 
-    fn timed_out(&self) -> Status {
-        if self.inner.view.leader() == holdfast_core::raft::NOBODY {
-            Refusal::NoLeader.into()
-        } else {
-            Refusal::Timeout.into()
-        }
-    }
-
     /// Waits until this member has applied everything that was acknowledged before the call.
     pub(crate) async fn wait_until_current(&self) -> Result<(), Status> {
         let inner = &self.inner;
@@ -308,7 +302,10 @@ impl Handle {
         };
         match timeout(inner.limits.request_timeout, caught_up).await {
             Ok(outcome) => outcome.map_err(Status::from),
-            Err(_) => Err(self.timed_out()),
+            Err(_) => {
+                inner.metrics.counter("etcd_server_read_indexes_failed_total").inc();
+                Err(Refusal::Timeout.into())
+            }
         }
     }
 }
@@ -324,8 +321,7 @@ mod tests {
             std::mem::size_of::<F>()
         }
         let request = std::mem::size_of::<InternalRaftRequest>();
-        let waiting =
-            size(|handle, identity, request| handle.propose_with_quota(identity, request, 0));
+        let waiting = size(|handle, identity, request| handle.propose(identity, request));
         assert!(waiting < request, "{waiting} bytes to wait, {request} a request");
     }
 }

@@ -16,9 +16,9 @@ use http::HeaderMap;
 use tonic::Status;
 use zeroize::Zeroizing;
 
-use super::locks::read;
 use super::machine::{Shared, status};
 use crate::grpc::metadata::{self, Peer};
+use crate::locks::read;
 
 /// The tokens of the type that `--auth-token` selects.
 pub(crate) struct Authenticator {

@@ -24,8 +24,8 @@ use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
 use super::identity::Authenticator;
-use super::locks::{read, write};
 use super::request_metrics::RequestMetrics;
+use crate::locks::{read, write};
 
 /// The answer to a request, without the ids in its header.
 pub(crate) enum Answer {
@@ -109,18 +109,14 @@ impl StateMachine {
         })
     }
 
-    /// Checks in upstream's order: administrator rights, then alarms, then key permissions.
+    /// Checks in upstream's order: alarms, then key permissions. The right to compact or to change
+    /// alarms is checked before proposing: upstream's members propose their own without a user.
     fn check_allowed(
         &self,
         request: &InternalRaftRequest,
         identity: &Identity,
     ) -> Result<(), Status> {
         let auth = read(&self.shared.auth);
-        let is_admins = request.compaction.is_some()
-            || request.alarm.as_ref().is_some_and(|alarm| alarm.action != 0);
-        if is_admins {
-            auth.check_admin(identity).map_err(status)?;
-        }
         read(&self.shared.alarms).check(request).map_err(status)?;
         auth.check_operation(identity, request, &read(&self.shared.leases)).map_err(status)
     }

@@ -7,8 +7,8 @@ use holdfast_core::versions::V3_5;
 use tokio::sync::watch;
 
 use super::handle::Handle;
-use super::locks::read;
 use crate::grpc::Refusal;
+use crate::locks::read;
 use crate::member::{Member, Position};
 
 /// The key that health checks read; it need not exist.

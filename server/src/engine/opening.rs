@@ -1,38 +1,29 @@
 //! Opens the data directory and restores the state that the threads start from.
 //!
 //! Invariants:
-//! - [`bootstrap::decide`] chooses the action from what is in the directory, and the reasons are
-//!   logged.
 //! - Nothing is served before everything is read.
 //! - A directory that cannot be used is left unchanged.
 
 use std::sync::{Arc, RwLock};
-use std::time::Duration;
 
-use holdfast_bolt::StoreOptions;
-use holdfast_core::alarm::Alarms;
-use holdfast_core::auth::Auth;
-use holdfast_core::backend::{Backend, View};
-use holdfast_core::bootstrap::{self, Action, Flags, InitialState, MemberDirs, Started};
-use holdfast_core::buckets::{self, META, SmallBuckets};
+use holdfast_core::backend::Backend;
+use holdfast_core::bootstrap::{self, MemberDirs, Started};
 use holdfast_core::disk::FileSystem;
-use holdfast_core::lease::{LeaseConfig, Leases};
-use holdfast_core::membership::{Cluster, ClusterConfig};
-use holdfast_core::meta::{CONSISTENT_INDEX, STORAGE_VERSION};
-use holdfast_core::mvcc::{Restored, Store};
+use holdfast_core::membership::{Cluster, Member};
+use holdfast_core::mvcc::Store;
 use holdfast_core::raft::{Config as RaftConfig, Entry, MemoryLog, Node, Snapshot, Start};
-use holdfast_core::versions::{NEWEST_TAKEN_OVER, V3_6};
 use holdfast_core::wal::{SyncObserver, Wal, WalOptions};
 use serde_json::json;
 
 use super::database::Database;
+use super::joining::StartMode;
 use super::machine::Shared;
+use super::stored_state::{StoredState, open_database, to_text};
 use crate::config::Config;
 use crate::log::Logger;
 
-/// Address space reserved for mapping the database's file, so that it is seldom mapped again: as
-/// upstream. It uses no memory.
-const MAP_BYTES: u64 = 10 << 30;
+/// Entries that are on their way to one member, in bytes. They fit into its queue.
+const MAX_INFLIGHT_BYTES: u64 = 16 << 20;
 
 /// Why the member cannot start, as one sentence for the log.
 pub(crate) type StartError = String;
@@ -46,6 +37,10 @@ pub(crate) struct Opened {
     pub(crate) shared: Arc<Shared>,
     pub(crate) cluster: Arc<RwLock<Cluster>>,
     pub(crate) dirs: MemberDirs,
+    /// The members that a peer named, if this one joins. Its log tells of them only later.
+    pub(crate) named_members: Vec<Member>,
+    /// The number of live keys.
+    pub(crate) keys: i64,
     pub(crate) consistent_index: u64,
     pub(crate) snapshot_index: u64,
     pub(crate) term: u64,
@@ -55,67 +50,34 @@ pub(crate) struct Opened {
 /// Opens the data directory, or creates a new one.
 pub(crate) fn open(
     config: &Config,
+    mode: StartMode,
     logger: &Logger,
     observer: Box<dyn SyncObserver>,
     seed: u64,
 ) -> Result<Opened, StartError> {
     let dirs = MemberDirs::new(&config.data_dir, config.wal_dir.as_deref());
-    let started = start(config, &dirs, logger, observer)?;
-    let options = StoreOptions {
-        initial_map_bytes: MAP_BYTES,
-        no_sync: config.unsafe_no_fsync,
-        ..StoreOptions::default()
-    };
-    let database = Database::open(&dirs.db(), options).map_err(to_text)?;
-    let backend = Backend::new(Box::new(database.base())).map_err(to_text)?;
+    let named_members =
+        if let StartMode::Join(_, members) = &mode { members.clone() } else { Vec::new() };
+    let started = start(config, mode, &dirs, logger, observer)?;
+    let (database, backend) = open_database(config, &dirs.db())?;
     defragment(config, &database, &backend, logger)?;
-    let (store, restored) = Store::open(backend.clone()).map_err(to_text)?;
-    logger.info(
-        "restored the store",
-        &[("records", json!(restored.records)), ("revision", json!(store.revision()))],
-    );
-    let small = small_buckets(&backend.latest())?;
-    let metadata = started.wal.metadata();
-    let cluster_config = ClusterConfig {
-        local_id: metadata.node_id,
-        cluster_id: metadata.cluster_id,
-        server_version: NEWEST_TAKEN_OVER,
-        max_learners: config.max_learners,
+    let ids = started.wal.metadata();
+    let state = StoredState::load(&backend, config, ids, started.replayed.as_ref(), logger)?;
+    let shared = Shared {
+        leases: RwLock::new(state.leases),
+        auth: RwLock::new(state.auth),
+        alarms: RwLock::new(state.alarms),
     };
-    let (cluster, healed) =
-        Cluster::load(cluster_config, &small, started.replayed.as_ref()).map_err(to_text)?;
-    let (auth, first) = Auth::restore(
-        small.entries(buckets::AUTH),
-        small.entries(buckets::AUTH_USERS),
-        small.entries(buckets::AUTH_ROLES),
-    )
-    .map_err(to_text)?;
-    backend.change(healed.into_iter().chain(first));
-    // A data directory of 3.5, or one being downgraded to 3.5, gets no schema version until the
-    // cluster version is raised.
-    let is_new = cluster.version().is_none() && small.get(META, STORAGE_VERSION).is_none();
-    if is_new {
-        backend.put(META, STORAGE_VERSION, V3_6.to_string().into_bytes().into());
-    }
-    backend.commit().map_err(to_text)?;
-    let alarms =
-        Alarms::restore(small.entries(buckets::ALARM).map(|(key, _)| key)).map_err(to_text)?;
-    let shared = Arc::new(Shared {
-        leases: RwLock::new(leases(config, &small, &restored, logger)?),
-        auth: RwLock::new(auth),
-        alarms: RwLock::new(alarms),
-    });
-    let consistent_index = small.get(META, CONSISTENT_INDEX);
-    let consistent_index = consistent_index.and_then(|bytes| bytes.try_into().ok());
-    let node = node(config, &started, metadata.node_id, seed)?;
     Ok(Opened {
-        node,
+        node: node(config, &started, ids.node_id, seed)?,
         database: Arc::new(database),
-        store,
-        shared,
-        cluster: Arc::new(RwLock::new(cluster)),
+        store: state.store,
+        shared: Arc::new(shared),
+        cluster: Arc::new(RwLock::new(state.cluster)),
         dirs,
-        consistent_index: consistent_index.map_or(0, u64::from_be_bytes),
+        named_members,
+        keys: state.keys,
+        consistent_index: state.consistent_index,
         snapshot_index: started.snapshot.index,
         term: started.hard_state.term,
         committed: started.hard_state.commit,
@@ -164,39 +126,18 @@ fn defragment(
 
 fn start(
     config: &Config,
+    mode: StartMode,
     dirs: &MemberDirs,
     logger: &Logger,
     observer: Box<dyn SyncObserver>,
 ) -> Result<Started<FileSystem>, StartError> {
-    let flags = Flags {
-        name: config.name.clone(),
-        initial_cluster: config.initial_cluster.clone(),
-        advertise_peer_urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-        initial_state: if config.is_new_cluster {
-            InitialState::New
-        } else {
-            InitialState::Existing
-        },
-        token: config.initial_cluster_token.clone(),
-        force_new_cluster: config.force_new_cluster,
-        server_version: NEWEST_TAKEN_OVER,
-    };
-    let facts = bootstrap::survey(&FileSystem, dirs).map_err(to_text)?;
-    let plan = bootstrap::decide(&flags, &facts, dirs).map_err(to_text)?;
-    for reason in &plan.reasons {
-        logger.info(reason, &[]);
-    }
     let options = WalOptions { no_sync: config.unsafe_no_fsync, ..WalOptions::default() };
-    let started = match plan.action {
-        Action::Found(founding) if founding.members().len() == 1 => {
+    let started = match mode {
+        StartMode::Found(founding) => {
             bootstrap::found(FileSystem, dirs, &founding, options, observer)
         }
-        Action::Restart(plan) => bootstrap::restart(FileSystem, dirs, plan, options, observer),
-        Action::Found(_) | Action::Join { .. } => {
-            return Err("this server does not support clusters with several members; \
-                        start it as the only member (--initial-cluster with just itself)"
-                .to_owned());
-        }
+        StartMode::Join(ids, _) => bootstrap::join(FileSystem, dirs, ids, options, observer),
+        StartMode::Restart(plan) => bootstrap::restart(FileSystem, dirs, plan, options, observer),
     };
     let started = started.map_err(to_text)?;
     if let Some(repair) = &started.repaired {
@@ -236,52 +177,8 @@ fn node(
         conf_state: started.snapshot.conf_state.clone(),
         applied: 0,
     };
-    let ticks = config.election.as_millis() / config.heartbeat.as_millis().max(1);
-    let ticks = u32::try_from(ticks).unwrap_or(u32::MAX);
-    let raft = RaftConfig { pre_vote: config.pre_vote, ..RaftConfig::etcd(id, ticks, seed) };
+    let mut raft = RaftConfig::etcd(id, config.election_ticks(), seed);
+    (raft.pre_vote, raft.step_down_on_removal) = (config.pre_vote, true);
+    raft.inflight.bytes = Some(MAX_INFLIGHT_BYTES);
     Node::new(raft, log, &start).map_err(to_text)
-}
-
-fn leases(
-    config: &Config,
-    small: &SmallBuckets,
-    restored: &Restored,
-    logger: &Logger,
-) -> Result<Leases, StartError> {
-    let lease_config = LeaseConfig {
-        min_ttl_seconds: min_ttl(config.election),
-        checkpoints: config.gates.enabled("LeaseCheckpoint"),
-        ..LeaseConfig::default()
-    };
-    let mut leases =
-        Leases::restore(lease_config, small.entries(buckets::LEASE)).map_err(to_text)?;
-    let orphans = leases.restore_keys(restored.leased.iter().map(|(key, id)| (&**key, *id)));
-    if orphans.count > 0 {
-        logger.warn(
-            "keys belong to leases that do not exist; these keys never expire",
-            &[("keys", json!(orphans.count))],
-        );
-    }
-    Ok(leases)
-}
-
-/// As upstream: one and a half election timeouts in whole seconds, rounded up.
-fn min_ttl(election: Duration) -> i64 {
-    let half_millis = election.as_millis().saturating_mul(3);
-    i64::try_from(half_millis.div_ceil(2_000)).unwrap_or(i64::MAX)
-}
-
-/// All buckets except the records.
-fn small_buckets(view: &View) -> Result<SmallBuckets, StartError> {
-    let mut small = SmallBuckets::empty();
-    for name in buckets::ALL.into_iter().filter(|name| *name != buckets::KEY) {
-        for (key, value) in view.entries(name).map_err(to_text)? {
-            small.put(name, &key, value);
-        }
-    }
-    Ok(small)
-}
-
-fn to_text(error: impl std::fmt::Display) -> StartError {
-    error.to_string()
 }

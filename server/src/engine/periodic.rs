@@ -1,36 +1,29 @@
-//! Periodic work: publishes the member's name, revokes expired leases, compacts automatically,
-//! removes expired tokens and old files.
+//! Periodic work: publishes the member's name, compacts automatically, removes old files.
 //!
 //! Invariants:
-//! - Only a leader revokes leases.
 //! - A failed proposal is repeated at its next regular time.
 //! - Nothing here stops the member.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_api::etcdserverpb::{CompactionRequest, InternalRaftRequest, LeaseRevokeRequest};
+use holdfast_api::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use holdfast_api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use holdfast_core::auth::Identity;
-use holdfast_core::membership::Cluster;
+use holdfast_core::membership::Connections;
 use holdfast_core::mvcc::AutoCompaction;
 use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::handle::Handle;
-use super::locks::{read, write};
 use super::raft_thread::Input;
 use crate::config::Config;
+use crate::locks::read;
 use crate::log::Logger;
 
-/// How often leases and tokens are checked: as upstream.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often old files are deleted: as upstream.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// Pause before publishing is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Number of leases revoked at the same time.
-const MAX_CONCURRENT_REVOKES: usize = 16;
 
 /// Publishes the member's name and client URLs, and tries until it succeeds. Then the member is
 /// ready.
@@ -43,15 +36,22 @@ pub(crate) async fn publish(handle: &Handle, config: &Config, logger: &Logger) {
         member_id: handle.inner.member_id,
         member_attributes: Some(attributes),
     };
+    let mut leader = handle.inner.view.watch_leader();
     loop {
-        if let Some(needs) = missing_quorum(&read(&handle.inner.cluster), config) {
-            logger.warn(&needs, &[("data-dir", json!(config.data_dir.display().to_string()))]);
-        }
         let request = InternalRaftRequest {
             cluster_member_attr_set: Some(set.clone()),
             ..InternalRaftRequest::default()
         };
-        match handle.propose(&Identity::default(), request).await {
+        // A leader that is replaced may lose the request; publishing twice does no harm.
+        let replaced = async {
+            let first = leader.wait_for(|id| *id != 0).await.map_or(0, |id| *id);
+            let _ = leader.wait_for(|id| *id != first).await;
+        };
+        let outcome = tokio::select! {
+            outcome = handle.propose(&Identity::default(), request) => outcome,
+            () = replaced => continue,
+        };
+        match outcome {
             Ok(_) => {
                 let id = format!("{:x}", handle.inner.member_id);
                 logger.info(
@@ -65,79 +65,37 @@ pub(crate) async fn publish(handle: &Handle, config: &Config, logger: &Logger) {
                     "failed to publish local member to cluster through raft",
                     &[("error", json!(status.message()))],
                 );
+                if let Some(advice) = missing_quorum(handle) {
+                    logger.warn(
+                        &advice,
+                        &[("data-dir", json!(config.data_dir.display().to_string()))],
+                    );
+                }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
-/// Why no leader can be elected: the data directory belongs to a cluster with other voting members,
-/// and this server doesn't communicate with other members.
-fn missing_quorum(cluster: &Cluster, config: &Config) -> Option<String> {
-    // Then the other members are about to be removed.
-    if config.force_new_cluster {
-        return None;
-    }
-    let others: Vec<String> = cluster
+/// What to tell the operator if too few voters can be reached to elect a leader.
+fn missing_quorum(handle: &Handle) -> Option<String> {
+    let cluster = read(&handle.inner.cluster);
+    let missing: Vec<String> = cluster
         .voters()
-        .filter(|member| member.id != cluster.local_id())
+        .filter(|member| {
+            member.id != cluster.local_id() && !handle.inner.peers.is_active(member.id)
+        })
         .map(|member| format!("{} at {}", member.name, member.peer_urls.join(",")))
         .collect();
-    if others.is_empty() {
+    if missing.is_empty() || 2 * missing.len() < cluster.voters().count() {
         return None;
     }
     Some(format!(
-        "waiting for a leader, but none can be elected: this data directory belongs to a cluster \
-         with other voting members ({}), and this server does not communicate with them. To \
-         continue with this member's data as a single-member cluster, start the server once with \
-         --force-new-cluster. To keep the cluster, run etcd here instead",
-        others.join("; ")
+        "waiting for a leader, but too many voting members cannot be reached ({}). Start them. If \
+         they are lost for good, start this server once with --force-new-cluster to continue with \
+         its data as a single-member cluster",
+        missing.join("; ")
     ))
-}
-
-/// Starts and stops expiring leases with the leadership: only the leader tracks when leases expire.
-pub(crate) async fn follow_leadership(handle: Handle, election: Duration) {
-    let mut leader = handle.inner.view.watch_leader();
-    loop {
-        let leads = *leader.borrow_and_update() == handle.inner.member_id;
-        {
-            let mut leases = write(&handle.inner.shared.leases);
-            if leads && !leases.is_leading() {
-                leases.promote(election, handle.now());
-            } else if !leads && leases.is_leading() {
-                leases.demote();
-            }
-        }
-        if leader.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Revokes expired leases and removes expired tokens.
-pub(crate) async fn revoke_expired_leases(handle: Handle) {
-    let mut ticks = interval(CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let permits = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_REVOKES));
-    loop {
-        ticks.tick().await;
-        handle.inner.authenticator.sweep(handle.now());
-        let expired = write(&handle.inner.shared.leases).expired(handle.now());
-        for id in expired {
-            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-            let handle = handle.clone();
-            tokio::spawn(async move {
-                let root = read(&handle.inner.shared.auth).server_identity();
-                let request = InternalRaftRequest {
-                    lease_revoke: Some(LeaseRevokeRequest { id }),
-                    ..InternalRaftRequest::default()
-                };
-                // If it fails, the lease is reported again a few seconds later.
-                let _ = handle.propose(&root, request).await;
-                drop(permit);
-            });
-        }
-    }
 }
 
 /// Deletes WAL segments and .snap files above the configured numbers. The first time is right at

@@ -4,9 +4,8 @@
 //! order that raft requires:
 //!
 //! ```text
-//! inbox ─► node ─► leader's messages ─► WAL: one write, one sync ─► others' messages, answers
-//!                                        └► log in memory ─► committed entries to the apply thread
-//!                                                          └► confirmed reads to their readers
+//! inbox ─► node ─► messages that confirm nothing, confirmed reads, committed entries on disk
+//!               └► WAL: one write, one sync ─► votes, acknowledgements, other committed entries
 //! ```
 //!
 //! A membership change takes effect when the apply thread reports that it has applied the entry.
@@ -17,36 +16,57 @@
 //! - While one sync runs, the next batch of inputs gathers in the channel (group commit).
 //! - After a failed write or sync the thread ends with the reason and doesn't touch the disk again.
 
-use std::collections::VecDeque;
+mod proposals;
+mod retention;
+
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_core::disk::FileSystem;
+use holdfast_core::ids::hex;
+use holdfast_core::membership::Connections;
 use holdfast_core::meta::ConfState;
-use holdfast_core::raft::{Entry, LogStorage, MemoryLog, Message, Node, RaftError, Ready, Role};
+use holdfast_core::raft::{
+    Entry, LogStorage, MemoryLog, Message, MessageKind, NOBODY, Node, RaftError, Ready, Role,
+    Snapshot, Status, coalesce,
+};
 use holdfast_core::raftpb::ConfChange;
 use holdfast_core::snap::SnapFiles;
 use holdfast_core::wal::{SnapshotRecord, Spare, Wal, WalWriteError};
-use tokio::sync::oneshot;
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::apply_thread::Work;
+use super::apply_thread::{Reply, Work};
 use super::background::BackgroundTasks;
 use super::raft_view::RaftView;
 use super::read_batches::ReadBatches;
+use super::receiving::ReceivedSnapshot;
+use super::waiters::Waiters;
+use crate::log::Logger;
+use crate::peer::Transport;
+use proposals::Proposals;
+pub(crate) use proposals::{Content, Proposal};
+use retention::Retention;
 
 /// Number of inputs taken before the node's output is processed; bounds one WAL write.
 const MAX_INPUTS: usize = 4_096;
-/// Number of proposals that may wait while there is no leader.
-const MAX_WAITING: usize = 5_000;
 
 /// Messages to the raft thread.
 pub(crate) enum Input {
     /// Propose an entry.
-    Propose(Bytes),
-    /// Propose a membership change.
-    ChangeMembers(ConfChange),
+    Propose(Proposal),
+    /// A peer's message, and its room in the inbox.
+    Message(Message, OwnedSemaphorePermit),
+    /// A peer's snapshot, whose database is on disk.
+    Snapshot(Message, Box<ReceivedSnapshot>),
+    /// Messages to this peer may have been lost.
+    Unreachable(u64),
+    /// Whether a snapshot has reached this peer.
+    SnapshotSent(u64, bool),
+    /// Report the node's state.
+    Status(oneshot::Sender<Status>),
     /// Confirm an index for a linearizable read that starts now.
     Read(oneshot::Sender<u64>),
     /// The apply thread has applied a membership change and waits for the resulting members. A
@@ -55,7 +75,7 @@ pub(crate) enum Input {
     /// Transfer the leadership to this member.
     Transfer(u64),
     /// A .snap file is durable: its position in the log, and the members at that point.
-    SnapshotSaved(SnapshotRecord, ConfState),
+    SnapshotSaved(SnapshotRecord),
     /// The database's file holds all entries up to this index, with these members.
     Stored(u64, ConfState),
     /// Delete old files.
@@ -81,6 +101,9 @@ pub(crate) enum RaftEnd {
     /// The entries don't follow those of the log in memory.
     #[error("raft log in memory: {0}")]
     Log(#[from] holdfast_core::raft::StorageError),
+    /// The leader's snapshot cannot be stored.
+    #[error("cannot save the snapshot from the leader: {0}")]
+    Snapshot(#[from] std::io::Error),
 }
 
 /// Settings of the raft thread.
@@ -88,12 +111,34 @@ pub(crate) enum RaftEnd {
 pub(crate) struct RaftSettings {
     /// One tick: `--heartbeat-interval`.
     pub(crate) tick: Duration,
+    /// Ticks that are skipped when the first peer connects: `--initial-election-tick-advance`.
+    pub(crate) head_start: u32,
+    /// `--pre-vote`.
+    pub(crate) pre_vote: bool,
     /// `--snapshot-catchup-entries`: entries kept in memory for members that lag.
     pub(crate) catch_up_entries: u64,
     /// WAL segments that are kept: `--max-wals`.
     pub(crate) kept_segments: usize,
     /// .snap files that are kept: `--max-snapshots`.
     pub(crate) kept_snapshots: usize,
+}
+
+/// The transport, as far as this thread needs it.
+pub(crate) trait Peers: Send {
+    /// Queues a message; false if it was dropped.
+    fn send(&self, message: Message) -> bool;
+    /// Whether a peer is connected.
+    fn is_reachable(&self, id: u64) -> bool;
+}
+
+impl Peers for Transport {
+    fn send(&self, message: Message) -> bool {
+        Transport::send(self, message)
+    }
+
+    fn is_reachable(&self, id: u64) -> bool {
+        self.is_active(id)
+    }
 }
 
 /// The raft thread's state and channels.
@@ -104,7 +149,9 @@ pub(crate) struct RaftThread {
     /// Unbounded: with a bound, both threads could wait for each other at a membership change. The
     /// request handlers limit the number of committed entries that are not applied.
     pub(crate) apply: Sender<Work>,
-    pub(crate) peers: Box<dyn FnMut(Vec<Message>) + Send>,
+    pub(crate) peers: Box<dyn Peers>,
+    pub(crate) waiters: Waiters<Reply>,
+    pub(crate) logger: Logger,
     pub(crate) view: Arc<RaftView>,
     pub(crate) background: BackgroundTasks,
     pub(crate) snaps: SnapFiles<FileSystem>,
@@ -116,8 +163,10 @@ pub(crate) struct RaftThread {
 /// What the thread keeps besides the raft node.
 struct LoopState {
     reads: ReadBatches<oneshot::Sender<u64>>,
-    /// Proposals that wait for a leader.
-    waiting: VecDeque<Input>,
+    proposals: Proposals,
+    retention: Retention,
+    /// The database of the snapshot that the node is looking at.
+    received: Option<Box<ReceivedSnapshot>>,
     /// The last term in which this member, as leader, committed an entry.
     committed_term: u64,
     started_at: Instant,
@@ -133,20 +182,18 @@ impl RaftThread {
         let now = Instant::now();
         let mut state = LoopState {
             reads: ReadBatches::new(),
-            waiting: VecDeque::new(),
+            proposals: Proposals::default(),
+            retention: Retention::new(self.settings.catch_up_entries),
+            received: None,
             committed_term: 0,
             started_at: now,
             next_tick: now + self.settings.tick,
         };
         loop {
             let is_running = self.receive_inputs(&mut state)?;
-            self.request_read_index(&mut state, false);
-            while self.node.has_ready() {
-                let ready = self.node.ready()?;
-                self.process_ready(ready, &mut state)?;
-                self.node.advance()?;
-            }
             self.propose_waiting(&mut state)?;
+            self.request_read_index(&mut state, false);
+            self.process_output(&mut state)?;
             if !is_running {
                 self.wal.close()?;
                 return Ok(());
@@ -177,25 +224,60 @@ impl RaftThread {
         }
         let now = Instant::now();
         if now >= state.next_tick {
-            self.node.tick();
-            self.campaign_if_sole_voter();
+            self.tick(state);
             // Missed ticks are not made up for: a member that was paused must not campaign at once.
             state.next_tick = (state.next_tick + self.settings.tick).max(now);
         }
         Ok(true)
     }
 
+    fn tick(&mut self, state: &mut LoopState) {
+        let leader = self.view.leader();
+        let mut ticks = 1;
+        if leader != NOBODY {
+            self.settings.head_start = 0;
+            // A closed connection is better evidence than silence, so the election timeout is halved.
+            // With pre-vote this can't depose a leader that a majority still hears.
+            ticks += u32::from(
+                self.settings.pre_vote
+                    && !self.node.is_leader()
+                    && !self.peers.is_reachable(leader),
+            );
+        } else if self.node.status().conf_state.voters.iter().any(|id| self.peers.is_reachable(*id))
+        {
+            ticks += std::mem::take(&mut self.settings.head_start);
+        }
+        (0..ticks).for_each(|_| self.node.tick());
+        self.campaign_if_sole_voter();
+        state.reads.retain(|reader| !reader.is_closed());
+        state.proposals.drop_abandoned(Instant::now(), |id| self.waiters.has_waiter(id));
+    }
+
     fn handle_input(&mut self, input: Input, state: &mut LoopState) -> Result<bool, RaftEnd> {
         match input {
-            Input::Propose(_) | Input::ChangeMembers(_) if !self.has_leader() => {
-                // When the queue is full, the oldest proposal is dropped: its caller times out
-                // first.
-                if state.waiting.len() == MAX_WAITING {
-                    state.waiting.pop_front();
+            Input::Propose(proposal) => state.proposals.add(proposal),
+            Input::Message(message, _room) => match message.kind {
+                MessageKind::Propose => state.proposals.add_forwarded(message, Instant::now()),
+                // The leader sends them again when the database has caught up.
+                MessageKind::Append
+                    if !message.entries.is_empty()
+                        && state.retention.is_full(self.node.storage(), self.view.committed()) => {}
+                _ => only_fatal(self.node.step(message))?,
+            },
+            Input::Snapshot(message, received) => {
+                only_fatal(self.node.step(message))?;
+                state.received = Some(received);
+                self.process_output(state)?;
+                if let Some(unused) = state.received.take() {
+                    self.background.submit(move || drop(unused));
                 }
-                state.waiting.push_back(input);
             }
-            Input::Propose(_) | Input::ChangeMembers(_) => self.propose(input)?,
+            Input::Unreachable(id) => self.node.report_unreachable(id),
+            Input::SnapshotSent(id, succeeded) => {
+                state.retention.snapshot_ended(id, succeeded, Instant::now());
+                self.node.report_snapshot(id, succeeded);
+            }
+            Input::Status(answer) => drop(answer.send(self.node.status())),
             Input::Read(reader) => state.reads.add(reader),
             Input::MembersChanged(change, answer) => {
                 // Since the entry was handed to the apply thread, messages were sent and entries
@@ -210,8 +292,13 @@ impl RaftThread {
                 self.campaign_if_sole_voter();
             }
             Input::Transfer(to) => self.node.transfer_leader(to),
-            Input::SnapshotSaved(record, members) => self.record_snapshot(&record, members)?,
-            Input::Stored(index, members) => self.drop_stored_entries(index, members)?,
+            Input::SnapshotSaved(record) => {
+                self.wal.save_snapshot(&record)?;
+                self.wal.release_to(record.index);
+                let files = self.snaps.clone();
+                self.background.submit(move || drop(files.release_dbs(record.index)));
+            }
+            Input::Stored(index, members) => self.drop_stored_entries(index, members, state)?,
             Input::Purge => {
                 self.background.purge(self.wal.purge_task(self.settings.kept_segments));
                 self.background.purge(self.snaps.purge_task(self.settings.kept_snapshots));
@@ -224,30 +311,18 @@ impl RaftThread {
 
     /// A sole voter campaigns at once, as it has no votes to wait for.
     fn campaign_if_sole_voter(&mut self) {
-        if !self.has_leader() && self.node.is_sole_voter() {
+        if !self.node.is_leader() && self.node.is_sole_voter() {
             self.node.campaign();
         }
     }
 
-    fn has_leader(&self) -> bool {
-        self.node.is_leader() || self.view.leader() != holdfast_core::raft::NOBODY
-    }
-
-    fn propose(&mut self, input: Input) -> Result<(), RaftEnd> {
-        // A dropped proposal gets no answer and its caller times out, because it is unknown whether
-        // a leader received it.
-        only_fatal(match input {
-            Input::Propose(data) => self.node.propose(data),
-            Input::ChangeMembers(change) => self.node.propose_conf_change(&change),
-            _ => Ok(()),
-        })
-    }
-
+    /// Gives the waiting proposals to the node, unless they would certainly be lost.
     fn propose_waiting(&mut self, state: &mut LoopState) -> Result<(), RaftEnd> {
-        while self.has_leader()
-            && let Some(input) = state.waiting.pop_front()
-        {
-            self.propose(input)?;
+        let is_reachable = |leader| self.node.is_leader() || self.peers.is_reachable(leader);
+        if self.node.accepting_leader().is_some_and(is_reachable) {
+            state.proposals.submit(&mut self.node, |id| self.waiters.has_waiter(id))?;
+        } else {
+            state.proposals.hold();
         }
         Ok(())
     }
@@ -258,7 +333,7 @@ impl RaftThread {
         let now = state.started_at.elapsed();
         let context = &mut self.next_context;
         let mut new_context = || {
-            *context += 1;
+            *context = context.wrapping_add(1);
             *context
         };
         let asked = state.reads.retry(now, repeat, &mut new_context);
@@ -267,42 +342,107 @@ impl RaftThread {
         }
     }
 
+    fn process_output(&mut self, state: &mut LoopState) -> Result<(), RaftEnd> {
+        while self.node.has_ready() {
+            let ready = self.node.ready()?;
+            self.process_ready(ready, state)?;
+            self.node.advance()?;
+            // The member may have become the leader, or a batch of reads may have ended.
+            self.propose_waiting(state)?;
+            self.request_read_index(state, false);
+        }
+        Ok(())
+    }
+
     /// Processes the node's output; the file's header shows the order.
-    fn process_ready(&mut self, ready: Ready, state: &mut LoopState) -> Result<(), RaftEnd> {
-        if let Some(hard_state) = &ready.hard_state {
-            self.view.set_term(hard_state.term);
-            // Set before the messages leave, so that no other member learns a commit index before
-            // the view has it.
-            self.view.set_committed(hard_state.commit);
+    fn process_ready(&mut self, mut ready: Ready, state: &mut LoopState) -> Result<(), RaftEnd> {
+        // Nothing may be said in a term that a crash could make this member forget.
+        let is_term_durable = self.node.term() == self.view.term();
+        self.update_view(&ready, state);
+        if is_term_durable {
+            self.send(std::mem::take(&mut ready.messages), state);
         }
-        if let Some(soft) = ready.soft_state {
-            self.view.set_leader(soft.leader, soft.role == Role::Leader);
-        }
-        let leads = self.node.is_leader();
-        let mut messages = ready.messages;
-        if leads && !messages.is_empty() {
-            (self.peers)(std::mem::take(&mut messages));
-        }
-        if !ready.entries.is_empty() || ready.hard_state.is_some() {
-            let entries = ready.entries.iter().map(Entry::as_record);
-            self.wal.append(entries, ready.hard_state, ready.must_sync)?;
-            if let Some(order) = self.wal.spare_task() {
-                self.background.prepare(order);
-            }
-        }
-        self.node.storage_mut().append(&ready.entries)?;
-        messages.extend(ready.answers);
-        if !messages.is_empty() {
-            (self.peers)(messages);
-        }
-        self.send_committed(ready.committed, state);
         for read in ready.read_states {
             let Ok(context) = <[u8; 8]>::try_from(&read.context[..]) else { continue };
             for reader in state.reads.confirmed(u64::from_be_bytes(context)) {
                 let _ = reader.send(read.index);
             }
         }
+        let received = ready.snapshot.map(|it| self.save_received(it, state)).transpose()?;
+        if received.is_none() {
+            // The database must never be ahead of the WAL.
+            let unwritten = ready.entries.first().map_or(u64::MAX, |entry| entry.index);
+            let later = ready
+                .committed
+                .split_off(ready.committed.partition_point(|it| it.index < unwritten));
+            self.send_committed(std::mem::replace(&mut ready.committed, later), state);
+        }
+        if !ready.entries.is_empty() || ready.hard_state.is_some() {
+            let entries = ready.entries.iter().map(Entry::as_record);
+            self.wal.append(entries, ready.hard_state, ready.must_sync || received.is_some())?;
+            if let Some(order) = self.wal.spare_task() {
+                self.background.prepare(order);
+            }
+        }
+        self.node.storage_mut().append(&ready.entries)?;
+        if let Some(received) = received {
+            self.wal.release_to(received.metadata.index);
+            let _ = self.apply.send(Work::Install(received));
+        }
+        ready.messages.extend(ready.answers);
+        self.send(ready.messages, state);
+        self.send_committed(ready.committed, state);
         Ok(())
+    }
+
+    /// Runs before messages leave, so that no other member learns a commit index before the view.
+    fn update_view(&mut self, ready: &Ready, state: &mut LoopState) {
+        let term = self.node.term();
+        if let Some(soft) = ready.soft_state {
+            if soft.leader != self.view.leader() {
+                let (text, id) = match soft.leader {
+                    NOBODY => ("lost leader", self.view.leader()),
+                    id => ("elected leader", id),
+                };
+                self.logger.info(text, &[("leader-id", json!(hex(id))), ("term", json!(term))]);
+            }
+            self.view.set_leader(soft.leader, (soft.role == Role::Leader).then_some(term));
+            self.request_read_index(state, true);
+        }
+        if let Some(hard_state) = &ready.hard_state {
+            self.view.set_term(term);
+            self.view.set_committed(hard_state.commit);
+        }
+    }
+
+    fn send(&mut self, messages: Vec<Message>, state: &mut LoopState) {
+        for message in coalesce(messages) {
+            let to = message.to;
+            if let Some(snapshot) = &message.snapshot
+                && message.kind == MessageKind::Snapshot
+            {
+                state.retention.snapshot_began(to, snapshot.metadata.index);
+                let _ = self.apply.send(Work::SendSnapshot(message));
+            } else if !self.peers.send(message) {
+                self.node.report_unreachable(to);
+            }
+        }
+    }
+
+    /// Stores the leader's snapshot. It counts once the hard state with its index is durable; from
+    /// then on a restart installs its database if the apply thread has not.
+    fn save_received(
+        &mut self,
+        snapshot: Snapshot,
+        state: &mut LoopState,
+    ) -> Result<Box<ReceivedSnapshot>, RaftEnd> {
+        let received = state
+            .received
+            .take()
+            .ok_or_else(|| std::io::Error::other("it came without a database"))?;
+        self.wal.save_snapshot(&received.save(&self.snaps)?)?;
+        self.node.storage_mut().apply_snapshot(snapshot)?;
+        Ok(received)
     }
 
     fn send_committed(&mut self, committed: Committed, state: &mut LoopState) {
@@ -325,29 +465,27 @@ impl RaftThread {
         self.view.set_serves_reads_locally(alone);
     }
 
-    fn record_snapshot(
+    /// Drops entries from memory that the database's file holds and that no member needs.
+    fn drop_stored_entries(
         &mut self,
-        record: &SnapshotRecord,
+        index: u64,
         members: ConfState,
+        state: &mut LoopState,
     ) -> Result<(), RaftEnd> {
-        self.wal.save_snapshot(record)?;
-        self.wal.release_to(record.index);
-        self.drop_stored_entries(record.index, members)
-    }
-
-    /// Drops entries from memory that the database's file holds. With other members, some entries
-    /// are kept for those that lag a little; members that lag more get the database.
-    fn drop_stored_entries(&mut self, index: u64, members: ConfState) -> Result<(), RaftEnd> {
-        let has_one_member = members.has_one_member();
+        let is_alone = members.has_one_member();
+        // Fails if the log already has a later snapshot, received from the leader; nothing to do.
+        if self.node.storage_mut().create_snapshot(index, members, Bytes::new()).is_err() {
+            return Ok(());
+        }
+        let progress = self.node.status().progress.into_iter();
+        let followers: Vec<_> = progress
+            .filter(|(id, _)| self.peers.is_reachable(*id))
+            .map(|(id, it)| (id, it.matched))
+            .collect();
         let log = self.node.storage_mut();
-        // Fails if the log already has a snapshot at another index, received from the leader;
-        // nothing to do.
-        if log.create_snapshot(index, members, Bytes::new()).is_ok() {
-            let kept = if has_one_member { 0 } else { self.settings.catch_up_entries };
-            let keep_from = index.saturating_sub(kept);
-            if keep_from >= log.first_index() {
-                log.compact(keep_from)?;
-            }
+        let last = state.retention.last_to_drop(log, index, &followers, is_alone, Instant::now());
+        if last >= log.first_index() {
+            log.compact(last)?;
         }
         Ok(())
     }

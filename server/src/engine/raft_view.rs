@@ -14,7 +14,8 @@ use tokio::sync::watch;
 pub(crate) struct RaftView {
     term: AtomicU64,
     committed: AtomicU64,
-    leads: AtomicBool,
+    /// The term in which this member leads; 0 if it does not.
+    leading_term: AtomicU64,
     serves_reads_locally: AtomicBool,
     leader: watch::Sender<u64>,
     changes: AtomicU64,
@@ -26,7 +27,7 @@ impl RaftView {
         RaftView {
             term: AtomicU64::new(term),
             committed: AtomicU64::new(committed),
-            leads: AtomicBool::new(false),
+            leading_term: AtomicU64::new(0),
             serves_reads_locally: AtomicBool::new(false),
             leader: watch::Sender::new(NOBODY),
             changes: AtomicU64::new(0),
@@ -50,7 +51,12 @@ impl RaftView {
 
     /// Whether this member leads.
     pub(crate) fn leads(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
+        self.leading_term().is_some()
+    }
+
+    /// The term in which this member leads, if it does.
+    pub(crate) fn leading_term(&self) -> Option<u64> {
+        Some(self.leading_term.load(Ordering::Acquire)).filter(|term| *term != 0)
     }
 
     /// The commit index for a linearizable read, if no other member has to confirm it: this member
@@ -84,11 +90,11 @@ impl RaftView {
         self.serves_reads_locally.store(alone, Ordering::Release);
     }
 
-    pub(super) fn set_leader(&self, leader: u64, leads: bool) {
-        if !leads {
+    pub(super) fn set_leader(&self, leader: u64, leading_term: Option<u64>) {
+        if leading_term.is_none() {
             self.set_serves_reads_locally(false);
         }
-        self.leads.store(leads, Ordering::Release);
+        self.leading_term.store(leading_term.unwrap_or(0), Ordering::Release);
         self.leader.send_if_modified(|known| {
             let is_news = *known != leader;
             if is_news && leader != NOBODY {
@@ -108,7 +114,7 @@ mod tests {
     fn only_a_leader_serves_reads_locally() {
         let view = RaftView::new(1, 5);
         assert_eq!(view.local_read_index(), None);
-        view.set_leader(1, true);
+        view.set_leader(1, Some(1));
         assert_eq!(view.local_read_index(), None, "nothing is committed in its term yet");
         view.set_serves_reads_locally(true);
         view.set_committed(7);
@@ -119,7 +125,7 @@ mod tests {
             (7, Some(7)),
             "the commit index only grows"
         );
-        view.set_leader(2, false);
+        view.set_leader(2, None);
         assert_eq!(view.local_read_index(), None);
     }
 }

@@ -41,6 +41,11 @@ impl<W> ReadBatches<W> {
         self.next.push(reader);
     }
 
+    /// Forgets the readers that have given up, which pile up while there is no leader.
+    pub(crate) fn retain(&mut self, waits: impl FnMut(&W) -> bool) {
+        self.next.retain(waits);
+    }
+
     /// Starts a batch under `context()` if readers wait and none is in flight. Returns the context
     /// to ask raft with.
     pub(crate) fn start(&mut self, now: Duration, context: impl FnOnce() -> u64) -> Option<u64> {

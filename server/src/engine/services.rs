@@ -6,7 +6,7 @@ mod cluster;
 mod concurrency;
 mod downgrade;
 mod election;
-mod fast_path;
+
 mod kv;
 mod lease;
 mod lock;
@@ -14,13 +14,30 @@ mod maintenance;
 pub(super) mod records;
 mod watch;
 
+use std::sync::Arc;
+
+use holdfast_api::etcdserverpb::auth_server::AuthServer;
+use holdfast_api::etcdserverpb::cluster_server::ClusterServer;
+use holdfast_api::etcdserverpb::kv_server::KvServer;
+use holdfast_api::etcdserverpb::lease_server::LeaseServer;
+use holdfast_api::etcdserverpb::maintenance_server::MaintenanceServer;
+use holdfast_api::health::health_server::HealthServer;
+use holdfast_api::holdfast::records_server::RecordsServer;
+use holdfast_api::v3electionpb::election_server::ElectionServer;
+use holdfast_api::v3lockpb::lock_server::LockServer;
 use holdfast_core::auth::Identity;
+use tonic::codec::CompressionEncoding;
+use tonic::service::Routes;
 use tonic::{Request, Status};
 
-pub(crate) use watch::WatchService;
+use records::RecordsService;
+use watch::WatchService;
 
 use super::handle::Handle;
 use crate::grpc::metadata::Peer;
+use crate::grpc::{HealthService, Services};
+use crate::log::Logger;
+use crate::member::Member;
 
 impl Handle {
     /// The user that sent a request.
@@ -28,4 +45,28 @@ impl Handle {
         let peer = request.extensions().get::<Peer>();
         self.identity_of(request.metadata().as_ref(), peer).await
     }
+}
+
+/// The gRPC services. All of them refuse messages above `most` bytes, compressed or not. Responses
+/// are never compressed: every client that accepts compressed ones accepts plain ones too.
+pub(super) fn services(handle: &Handle, logger: &Logger, most: usize) -> Services {
+    macro_rules! limited {
+        ($server:ident of $service:expr) => {
+            $server::new($service)
+                .max_decoding_message_size(most)
+                .accept_compressed(CompressionEncoding::Gzip)
+        };
+    }
+    let records = RecordsService::new(handle.clone(), logger.clone());
+    let routes = Routes::new(limited!(KvServer of handle.clone()))
+        .add_service(WatchService::new(handle.clone(), most))
+        .add_service(limited!(LeaseServer of handle.clone()))
+        .add_service(limited!(ClusterServer of handle.clone()))
+        .add_service(limited!(AuthServer of handle.clone()))
+        .add_service(limited!(MaintenanceServer of handle.clone()))
+        .add_service(limited!(RecordsServer of records))
+        .add_service(limited!(LockServer of handle.clone()))
+        .add_service(limited!(ElectionServer of handle.clone()))
+        .add_service(limited!(HealthServer of HealthService::new(handle.serving())));
+    Services { routes, fast_path: Some(Arc::new(handle.clone())) }
 }

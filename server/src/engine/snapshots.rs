@@ -20,8 +20,8 @@ use holdfast_core::wal::SnapshotRecord;
 
 use super::background::BackgroundTasks;
 use super::commit_thread::AfterCommit;
-use super::locks::read;
 use super::raft_thread::Input;
+use crate::locks::read;
 
 /// Decides when a .snap file is due and prepares saving it.
 pub(crate) struct Snapshots {
@@ -67,18 +67,29 @@ impl Snapshots {
         self.saved.load(Ordering::Acquire)
     }
 
+    /// Notes that the leader's snapshot at `index` is installed.
+    pub(crate) fn installed(&mut self, index: u64) {
+        self.last = index;
+        self.saved.fetch_max(index, Ordering::AcqRel);
+    }
+
     /// Adds an action to run after the next commit.
     pub(crate) fn after_commit(&mut self, act: impl FnOnce() + Send + 'static) {
         self.actions.push(Box::new(act));
     }
 
-    /// The actions to run after the commit that holds all entries up to (index, term).
+    /// The actions to run after the commit that holds all entries up to (index, term). While
+    /// entries are replayed, the stored members are those of a later index and fit no snapshot.
     pub(crate) fn due(
         &mut self,
         (index, term): (u64, u64),
+        is_replaying: bool,
         cluster: &RwLock<Cluster>,
     ) -> Vec<AfterCommit> {
         let mut actions = std::mem::take(&mut self.actions);
+        if is_replaying {
+            return actions;
+        }
         let (raft, members) = (self.raft.clone(), read(cluster).conf_state());
         actions.push(Box::new(move || {
             // Sending fails only when the member stops.
@@ -108,9 +119,9 @@ impl Snapshots {
                 let done = files.save(&RaftSnapshot { data: &data, metadata });
                 logs.log_saved(index, done.as_ref().err());
                 if done.is_ok() {
-                    let noted = Some(conf_state.clone());
+                    let noted = Some(conf_state);
                     let record = SnapshotRecord { index, term, conf_state: noted };
-                    let _ = raft.send(Input::SnapshotSaved(record, conf_state));
+                    let _ = raft.send(Input::SnapshotSaved(record));
                     saved.fetch_max(index, Ordering::AcqRel);
                 }
             });

@@ -9,18 +9,22 @@ use std::time::Duration;
 
 use holdfast_api::etcdserverpb::InternalRaftRequest;
 use holdfast_api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
-use holdfast_core::auth::Identity;
-use holdfast_core::versions::{EtcdVersion, V3_6};
+
+use holdfast_core::versions::{EtcdVersion, V3_5, V3_6};
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::apply_thread::Work;
 use super::handle::Handle;
-use super::locks::read;
+use crate::locks::read;
 use crate::log::Logger;
+use crate::peer::queries;
 
 /// How often both are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The first cluster version if a member's version is not known: upstream's members serve no
+/// requests without one. It is raised when all members have answered.
+const PROVISIONAL: EtcdVersion = EtcdVersion { major: 3, minor: 0 };
 
 /// Runs until the member stops. A failed proposal is repeated at the next check.
 pub(crate) async fn sync_versions(handle: Handle, logger: Logger) {
@@ -35,22 +39,46 @@ pub(crate) async fn sync_versions(handle: Handle, logger: Logger) {
         }
         // After a crash, an entry with a higher version may be committed but not applied yet.
         // Deciding before it is applied would lower the cluster's version.
-        if handle.inner.view.leads() && handle.wait_until_current().await.is_ok() {
+        if may_change(&handle) && matches!(handle.confirm_leadership().await, Ok(Some(_))) {
             update_cluster_version(&handle, &logger).await;
         }
         update_storage_version(&handle, &logger, &mut logged);
     }
 }
 
+/// The cluster version is never raised above this server's, so peers are seldom asked for theirs.
+fn may_change(handle: &Handle) -> bool {
+    let cluster = read(&handle.inner.cluster);
+    cluster.version() < Some(V3_6) || cluster.downgrade().enabled
+}
+
+/// The versions of the other members' servers, if all of them answer.
+async fn peer_versions(handle: &Handle) -> Option<Vec<EtcdVersion>> {
+    let (cluster, mut asked) = (read(&handle.inner.cluster).clone(), Vec::new());
+    for peer in cluster.members().filter(|member| member.id != handle.inner.member_id) {
+        asked.push(queries::versions(handle.inner.peers.client(), &peer.peer_urls));
+    }
+    let answers = futures::future::try_join_all(asked).await.ok()?;
+    Some(answers.into_iter().map(|(server, _)| server).collect())
+}
+
 /// The leader's part: sets the cluster version and ends a finished downgrade.
 async fn update_cluster_version(handle: &Handle, logger: &Logger) {
+    let Some(term) = handle.inner.view.leading_term() else { return };
+    let peers = peer_versions(handle).await;
     let (from, next, is_downgraded) = {
         let cluster = read(&handle.inner.cluster);
-        // There are no other members whose servers matter. In a data directory marked by 3.7 this
-        // server counts as 3.7, until a downgrade lowers it to 3.6.
-        let server = cluster.version().map_or(V3_6, |version| version.max(V3_6));
-        let is_downgraded = cluster.is_downgraded(server, server);
-        (cluster.version(), cluster.next_version(server), is_downgraded)
+        let from = cluster.version();
+        // In a cluster of version 3.7, servers like this one count as 3.7 until a downgrade.
+        let counted = |server: EtcdVersion| from.map_or(server, |version| version.max(server));
+        match peers {
+            None => (from, from.is_none().then_some(PROVISIONAL), false),
+            Some(peers) => {
+                let lowest = counted(peers.iter().copied().fold(V3_6, Ord::min));
+                let highest = counted(peers.iter().copied().fold(V3_6, Ord::max));
+                (from, cluster.next_version(lowest), cluster.is_downgraded(lowest, highest))
+            }
+        }
     };
     let request = if let Some(next) = next {
         log_version_change(logger, from, next);
@@ -64,7 +92,7 @@ async fn update_cluster_version(handle: &Handle, logger: &Logger) {
     } else {
         return;
     };
-    let _ = handle.propose(&Identity::default(), request).await;
+    let _ = handle.propose_as_leader(term, request).await;
 }
 
 fn log_version_change(logger: &Logger, from: Option<EtcdVersion>, to: EtcdVersion) {
@@ -87,7 +115,7 @@ fn update_storage_version(handle: &Handle, logger: &Logger, logged: &mut Option<
         let cluster = read(&handle.inner.cluster);
         (cluster.version(), cluster.downgrade().target())
     };
-    let Some(version) = version else { return };
+    let Some(version) = version.filter(|version| *version >= V3_5) else { return };
     let stored: Option<EtcdVersion> = handle.storage_version().and_then(|text| text.parse().ok());
     if stored != Some(version) {
         // The apply thread may have to wait for a snapshot first; then the next check asks again.

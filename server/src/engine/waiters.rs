@@ -56,6 +56,11 @@ impl<T> Waiters<T> {
         self.with(id, |shard| shard.contains_key(&id))
     }
 
+    /// The number of callers that wait.
+    pub(crate) fn count(&self) -> usize {
+        self.shards.iter().map(|shard| crate::locks::lock(shard).len()).sum()
+    }
+
     /// Sends `answer` to the caller that waits for `id`.
     pub(crate) fn answer(&self, id: u64, answer: T) {
         if let Some(sender) = self.with(id, |shard| shard.remove(&id)) {

@@ -197,6 +197,12 @@ impl WatchRegistry {
         }
     }
 
+    /// The store was replaced by the leader's; watchers read what they missed from its history.
+    pub(crate) fn store_replaced(&self, revision: i64) {
+        self.lock().hub.replaced(revision);
+        self.inner.wake.notify_one();
+    }
+
     /// Starts a watch with the stream's id `id`; `created` is queued before its events.
     pub(crate) fn begin(
         &self,

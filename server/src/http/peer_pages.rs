@@ -1,8 +1,7 @@
-//! The pages of the peer port. It serves no raft messages, because this server runs one member
-//! only.
+//! The pages of the peer port that only report: version, members, time, downgrade.
 
 use super::pages::version_page;
-use super::{not_found, page, wrong_method};
+use super::{page, wrong_method};
 use crate::member::Member;
 use http::{HeaderName, HeaderValue, Method, Request, Response};
 use serde_json::{Map, Value, json};
@@ -24,14 +23,16 @@ impl PeerPages {
         PeerPages { member }
     }
 
-    /// Handles a request to the peer port.
-    pub fn answer(&self, request: &Request<Body>) -> Response<Body> {
+    /// The response, if the request is for one of these pages.
+    pub fn answer(&self, request: &Request<Body>) -> Option<Response<Body>> {
         let path = request.uri().path();
         let known =
             matches!(path, "/version" | "/members" | "/raft/probing" | "/downgrade/enabled");
-        if !known {
-            return not_found();
-        }
+        known.then(|| self.page(request))
+    }
+
+    fn page(&self, request: &Request<Body>) -> Response<Body> {
+        let path = request.uri().path();
         if request.method() != Method::GET && path != "/raft/probing" {
             return wrong_method("GET");
         }

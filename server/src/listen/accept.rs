@@ -4,7 +4,7 @@ use super::bind::{Accepted, Bound};
 use super::connection::{Handler, Transport};
 use crate::grpc::metadata::Peer;
 use crate::log::{Level, Logger};
-use crate::tls::{ServerTls, go_error_text};
+use crate::tls::{ServerTls, check_address, go_error_text};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +27,14 @@ pub(super) struct Serving {
     pub(super) plain: bool,
     pub(super) answer: Handler,
     pub(super) transport: Arc<Transport>,
-    pub(super) permits: Option<Arc<Semaphore>>,
+    pub(super) permits: Arc<Semaphore>,
     /// Each connection holds this, so it is dropped when the last one ends.
     #[expect(dead_code, reason = "only its drop matters")]
-    pub(super) alive: mpsc::Sender<()>,
+    pub(super) alive: Option<mpsc::Sender<()>>,
+    /// Whether a certificate must be for the address that it connects from.
+    pub(super) checks_address: bool,
+    /// A connection is closed if written bytes are not taken for this long.
+    pub(super) write_timeout: Option<Duration>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) logger: Logger,
     pub(super) rejected_message: &'static str,
@@ -50,10 +54,7 @@ impl Serving {
         loop {
             let next = async {
                 // Without a permit, new connections wait in the system's queue.
-                let permit = match &this.permits {
-                    Some(permits) => permits.clone().acquire_owned().await.ok(),
-                    None => None,
-                };
+                let permit = this.permits.clone().acquire_owned().await.ok();
                 (permit, bound.accept().await)
             };
             let (permit, accepted) = tokio::select! {
@@ -78,6 +79,10 @@ impl Serving {
     async fn serve(self: Arc<Self>, connection: Accepted, permit: Option<OwnedSemaphorePermit>) {
         match connection {
             Accepted::Tcp(stream, address) => {
+                if let Some(limit) = self.write_timeout {
+                    let millis = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
+                    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, millis);
+                }
                 let peer = Peer { address: Some(address), ..Peer::default() };
                 if self.plain && self.tls.is_some() && !begins_a_handshake(&stream).await {
                     let stop = self.stop.clone();
@@ -130,6 +135,12 @@ impl Serving {
             .iter()
             .map(|certificate| certificate.clone().into_owned())
             .collect();
+        if self.checks_address
+            && let (Some(leaf), Some(from)) = (chain.first(), peer.address)
+            && let Err(why) = check_address(leaf, from.ip()).await
+        {
+            return self.reject(Level::Warn, &peer, &server_name, &why);
+        }
         match tls.check_client(&chain) {
             Ok(common_name) => {
                 peer.is_secure = true;

@@ -1,6 +1,8 @@
 //! The names in client certificates, and a verifier that checks them.
 
+use crate::dns;
 use holdfast_api::anchors::{Anchors, Side};
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -18,20 +20,66 @@ pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     name.as_str().ok().map(str::to_owned)
 }
 
+/// The addresses and the host names that a certificate is for.
+fn alternative_names(certificate: &CertificateDer<'_>) -> (Vec<IpAddr>, Vec<String>) {
+    let (mut addresses, mut hosts) = (Vec::new(), Vec::new());
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return (addresses, hosts) };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return (addresses, hosts) };
+    for name in &names.value.general_names {
+        match *name {
+            GeneralName::DNSName(name) => hosts.push(name.to_owned()),
+            GeneralName::IPAddress(&[a, b, c, d]) => addresses.push([a, b, c, d].into()),
+            GeneralName::IPAddress(bytes) => {
+                addresses.extend(<[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            }
+            _ => {}
+        }
+    }
+    (addresses, hosts)
+}
+
 /// Whether a certificate's alternative names include the host; `*` stands for one label.
 fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
-    let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
-    let address: Option<std::net::IpAddr> = host.parse().ok();
-    names.value.general_names.iter().any(|name| match name {
-        GeneralName::DNSName(name) if address.is_none() => matches_host(name, host),
-        GeneralName::IPAddress(bytes) => match address {
-            Some(std::net::IpAddr::V4(address)) => *bytes == address.octets().as_slice(),
-            Some(std::net::IpAddr::V6(address)) => *bytes == address.octets().as_slice(),
-            None => false,
-        },
-        _ => false,
-    })
+    let (addresses, hosts) = alternative_names(certificate);
+    match host.parse() {
+        Ok(address) => addresses.contains(&address),
+        Err(_) => hosts.iter().any(|name| matches_host(name, host)),
+    }
+}
+
+/// Whether a certificate has one of these common names or host names. Empty lists allow all.
+pub(super) fn is_allowed(
+    certificate: &CertificateDer<'_>,
+    cns: &[String],
+    hosts: &[String],
+) -> bool {
+    if !cns.is_empty() {
+        return cns.contains(&common_name(certificate).unwrap_or_default());
+    }
+    hosts.is_empty() || hosts.iter().any(|host| is_for_host(certificate, host))
+}
+
+/// Checks that a peer connects from an address that its certificate is for, directly or through
+/// DNS. A certificate without alternative names is valid from anywhere, as in upstream.
+pub(crate) async fn check_address(
+    certificate: &CertificateDer<'_>,
+    from: IpAddr,
+) -> Result<(), String> {
+    let ((addresses, hosts), from) = (alternative_names(certificate), from.to_canonical());
+    if addresses.contains(&from) || addresses.is_empty() && hosts.is_empty() {
+        return Ok(());
+    }
+    for host in hosts.iter().filter(|host| !host.starts_with('*')) {
+        if dns::addresses(format!("{host}:0")).await.iter().any(|it| it.ip() == from) {
+            return Ok(());
+        }
+    }
+    let is_listed = |name: &String| hosts.iter().any(|host| matches_host(host, name));
+    if !hosts.is_empty() && dns::names(from).await.iter().any(is_listed) {
+        return Ok(());
+    }
+    let valid: Vec<String> = addresses.iter().map(ToString::to_string).chain(hosts).collect();
+    Err(format!("x509: certificate is valid for {}, not {from}", valid.join(", ")))
 }
 
 fn matches_host(pattern: &str, host: &str) -> bool {
@@ -66,15 +114,6 @@ impl ClientNameVerifier {
     ) -> ClientNameVerifier {
         ClientNameVerifier { inner, anchors, cns, hostnames }
     }
-
-    fn allows(&self, certificate: &CertificateDer<'_>) -> bool {
-        let by_cn = || {
-            let name = common_name(certificate).unwrap_or_default();
-            self.cns.contains(&name)
-        };
-        let by_host = || self.hostnames.iter().any(|host| is_for_host(certificate, host));
-        if !self.cns.is_empty() { by_cn() } else { self.hostnames.is_empty() || by_host() }
-    }
 }
 
 impl ClientCertVerifier for ClientNameVerifier {
@@ -102,7 +141,7 @@ impl ClientCertVerifier for ClientNameVerifier {
             }
             verified => verified?,
         };
-        if self.allows(certificate) {
+        if is_allowed(certificate, &self.cns, &self.hostnames) {
             Ok(verified)
         } else {
             // As with Go's server, the client gets the alert "bad certificate".

@@ -230,7 +230,11 @@ impl Boot for FakeBoot {
         Ok(Started {
             member,
             services: Services { routes: routes.routes(), fast_path: Some(Arc::new(services)) },
-            ready: Box::pin(async { Ok(()) }),
+            peers: holdfast_server::listen::handler(|_| async {
+                holdfast_server::http::not_found()
+            }),
+            hand_over: Box::pin(async {}),
+            ready: Box::pin(async {}),
             ended: Box::pin(std::future::pending()),
             stop: Box::new(|| -> BoxFuture<'static, ()> { Box::pin(async {}) }),
         })

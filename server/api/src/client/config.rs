@@ -38,7 +38,7 @@ pub struct ClientConfig {
     /// How often a connection with calls under way is pinged. Go's servers close connections that
     /// are pinged more often than every 5 s.
     pub keep_alive_interval: Duration,
-    /// How long the answer to a ping may take. After that the connection counts as record_break.
+    /// How long the answer to a ping may take. After that the connection counts as broken.
     pub keep_alive_timeout: Duration,
 }
 

@@ -55,16 +55,14 @@ impl Connector {
 /// A connector for these settings. Reads the certificate files.
 pub(super) fn connector(settings: &Tls) -> Result<Connector, ClientError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let trust = if settings.takes_any_server {
-        ServerTrust::Any
-    } else {
-        trusted(settings, Arc::clone(&provider))?
-    };
+    let authorities =
+        (!settings.takes_any_server).then(|| certificates(&settings.ca)).transpose()?;
+    let verifier = server_verifier(authorities, Arc::clone(&provider))?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(wrong)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { provider, trust }));
+        .with_custom_certificate_verifier(verifier);
     let (mut own, wanted) = (ClientCertificate::Given, Arc::new(AtomicBool::new(false)));
     let mut config = match &settings.identity {
         None => {
@@ -109,9 +107,23 @@ fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, ClientError> 
     }
 }
 
-/// Trust in the CAs of the settings.
-fn trusted(settings: &Tls, provider: Arc<CryptoProvider>) -> Result<ServerTrust, ClientError> {
-    let authorities = certificates(&settings.ca)?;
+/// Accepts the server certificates that these CAs signed, and the CAs' own; with `None`, any.
+///
+/// # Errors
+/// A CA's certificate is not valid, or the list is empty.
+pub fn server_verifier(
+    authorities: Option<Vec<CertificateDer<'static>>>,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, ClientError> {
+    let trust =
+        authorities.map_or(Ok(ServerTrust::Any), |list| trusted(list, Arc::clone(&provider)))?;
+    Ok(Arc::new(Verifier { provider, trust }))
+}
+
+fn trusted(
+    authorities: Vec<CertificateDer<'static>>,
+    provider: Arc<CryptoProvider>,
+) -> Result<ServerTrust, ClientError> {
     let mut roots = RootCertStore::empty();
     for authority in &authorities {
         roots.add(authority.clone()).map_err(wrong)?;

@@ -121,6 +121,11 @@ impl Cluster {
         self.stored.members.get(&id)
     }
 
+    /// The ids of removed members.
+    pub fn removed(&self) -> impl Iterator<Item = u64> {
+        self.stored.removed.iter().copied()
+    }
+
     /// Whether the local member is a learner.
     pub fn is_local_learner(&self) -> bool {
         self.member(self.config.local_id).is_some_and(|member| member.is_learner)

@@ -9,7 +9,7 @@ use super::hash::HashCache;
 use super::history::MAX_SUB;
 use super::index::Index;
 use super::store::{Shared, State, Store};
-use crate::backend::{Backend, BackendError, exclusive, locked};
+use crate::backend::{Backend, BackendError, Base, exclusive, locked};
 use crate::buckets::{KEY, META, SmallBuckets};
 use crate::meta::{CompactionMarks, MetaError};
 use crate::record::{Record, RecordError};
@@ -80,22 +80,20 @@ impl Store {
         Ok((Store { shared, jobs, broken: false }, restored))
     }
 
-    /// Reads the database again, after [`Backend::replace_base`] replaced it with one from the
-    /// leader: a later state of the same history. Existing handles use the new state, existing
-    /// readers keep the old one.
+    /// Switches to a database from the leader, which has a later state of the same history.
+    /// `opened` is the store that was opened on it, and `base` its storage. Existing handles see
+    /// the new index and the new records together; existing readers keep the old records.
     ///
     /// # Errors
-    /// See [`OpenError`]. Then the store is unchanged and no longer matches its database.
-    pub fn reload(&mut self) -> Result<Restored, OpenError> {
-        let (state, jobs, restored) = read(&self.shared.backend)?;
-        let mut old = exclusive(&self.shared.state);
-        self.shared.backend.publish();
-        *old = state;
-        drop(old);
+    /// Those of [`Backend::replace_base`]. Then the store is unchanged.
+    pub fn replace(&mut self, opened: Store, base: Box<dyn Base>) -> Result<(), BackendError> {
+        let mut state = exclusive(&self.shared.state);
+        self.shared.backend.replace_base(base)?;
+        std::mem::swap(&mut *state, &mut *exclusive(&opened.shared.state));
+        drop(state);
         *locked(&self.shared.hashes) = HashCache::default();
-        self.jobs = jobs;
-        self.broken = false;
-        Ok(restored)
+        (self.jobs, self.broken) = (opened.jobs, false);
+        Ok(())
     }
 }
 

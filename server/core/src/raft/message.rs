@@ -243,7 +243,7 @@ impl Entry {
         raftpb::Entry { kind: self.kind, term: self.term, index: self.index, data: &self.data }
     }
 
-    fn decode(entry: pb::Entry) -> Result<Self, DecodeError> {
+    pub(super) fn decode(entry: pb::Entry) -> Result<Self, DecodeError> {
         let kind = match entry.r#type.unwrap_or_default() {
             0 => EntryKind::Normal,
             1 => EntryKind::ConfChange,
@@ -258,7 +258,7 @@ impl Entry {
         })
     }
 
-    fn encode(self) -> pb::Entry {
+    pub(super) fn encode(self) -> pb::Entry {
         let kind = match self.kind {
             EntryKind::Normal => 0,
             EntryKind::ConfChange => 1,
@@ -344,6 +344,11 @@ impl Message {
             reject_hint: 0,
             context: Bytes::new(),
         }
+    }
+
+    /// The payload of its entries, in bytes.
+    pub fn payload_bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
     /// Converts from the protobuf form. Ignores the fields for asynchronous storage.

@@ -14,6 +14,7 @@
 //! | `read_index.rs` | reads without a log entry (8; thesis 6.4) |
 //! | `transfer.rs` | leadership transfer (thesis 3.10) |
 //! | `membership.rs`, `conf_change.rs`, `quorum.rs` | members (6; thesis 4), majorities |
+//! | `stream.rs`, `coalesce.rs` | messages as bytes between members; merging them |
 //! | `ready.rs` | persisting before answering (5.1: state on stable storage) |
 //!
 //! Members that run upstream's raft can be in the same group: terms, votes and messages have the
@@ -23,6 +24,7 @@
 //! Not implemented, because etcd's server never uses it: changing several members at once (V2),
 //! asynchronous storage, forgetting the leader.
 
+mod coalesce;
 mod conf_change;
 mod config;
 mod election;
@@ -38,11 +40,13 @@ mod ready;
 mod replication;
 mod step;
 mod storage;
+pub mod stream;
 mod transfer;
 mod unstable;
 
 use std::collections::BTreeMap;
 
+pub use coalesce::coalesce;
 pub use config::{Config, ReadMode, Start, StartError};
 pub use event::{ConfChangeRefusal, Event, Events, LogPosition, VoteDecision, VoteRequest};
 pub use message::{

@@ -224,6 +224,17 @@ impl<S: LogStorage> Node<S> {
         self.role == Role::Leader
     }
 
+    /// The leader that would accept a proposal now. `None` if no leader is known, or while this
+    /// member hands its leadership over.
+    pub fn accepting_leader(&self) -> Option<u64> {
+        (self.leader != super::NOBODY && self.transferee == super::NOBODY).then_some(self.leader)
+    }
+
+    /// The current term.
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
     /// Saves the current states, so that the next [`Ready`] contains only changes.
     pub(super) fn record_output(&mut self) {
         self.output.soft_state = Some(self.soft_state());

@@ -57,13 +57,15 @@ pub struct MemoryLog {
     /// The entry before the first one.
     before: EntryId,
     entries: VecDeque<Entry>,
+    /// The payload of all entries.
+    size_bytes: usize,
     snapshot: Snapshot,
 }
 
 impl MemoryLog {
     /// A log that starts after a snapshot. With the default snapshot it starts at index 1.
     pub fn new(snapshot: Snapshot) -> Self {
-        MemoryLog { before: snapshot.id(), entries: VecDeque::new(), snapshot }
+        MemoryLog { before: snapshot.id(), entries: VecDeque::new(), size_bytes: 0, snapshot }
     }
 
     /// Adds entries, which replace all existing ones from the first new index on. Ignores entries
@@ -78,7 +80,8 @@ impl MemoryLog {
         if first.index > self.last_index() + 1 {
             return Err(StorageError::Unavailable);
         }
-        self.entries.truncate(self.position(first.index));
+        self.remove(self.position(first.index)..self.entries.len());
+        self.size_bytes += new.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.entries.extend(new.iter().cloned());
         Ok(())
     }
@@ -123,13 +126,34 @@ impl MemoryLog {
             return Err(StorageError::Compacted);
         }
         let term = self.term(index)?;
-        self.entries.drain(..=self.position(index));
+        self.remove(0..self.position(index) + 1);
         // Releases memory after a burst of entries.
         if self.entries.capacity() / 4 > self.entries.len().max(LEAST_ROOM) {
             self.entries.shrink_to(2 * self.entries.len().max(LEAST_ROOM));
         }
         self.before = EntryId { term, index };
         Ok(())
+    }
+
+    /// The payload of all entries, in bytes.
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    /// The index up to which entries must be dropped to leave at most `max_bytes` of payload.
+    pub fn index_to_fit(&self, max_bytes: usize) -> u64 {
+        let (mut index, mut bytes) = (self.before.index, self.size_bytes);
+        for entry in &self.entries {
+            if bytes <= max_bytes {
+                break;
+            }
+            (index, bytes) = (entry.index, bytes - entry.data.len());
+        }
+        index
+    }
+
+    fn remove(&mut self, positions: std::ops::Range<usize>) {
+        self.size_bytes -= self.entries.drain(positions).map(|it| it.data.len()).sum::<usize>();
     }
 
     /// The position in `entries` of an index after `before`.

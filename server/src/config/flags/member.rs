@@ -4,9 +4,8 @@ use super::{Flag, Kind, flag};
 
 /// Why the freelist flag has no effect.
 const FREELIST: &str = "the free list has only one format";
-/// Why discovery flags are refused.
-const DISCOVERY: &str =
-    "discovery services are not supported; list the members in --initial-cluster";
+/// Why the flags of v2 discovery are refused.
+const DISCOVERY: &str = "v2 discovery is not supported; use --initial-cluster, --discovery-srv or --discovery-endpoints";
 
 /// Flags of the member.
 pub(super) const MEMBER: &[Flag] = &[
@@ -167,54 +166,45 @@ pub(super) const CLUSTERING: &[Flag] = &[
         "Client URLs of this member that are announced to clients.",
     ),
     flag("discovery", Kind::Text, "", "URL of the old discovery service.").refused(DISCOVERY),
-    flag("discovery-token", Kind::Text, "", "Discovery: the cluster's token.").refused(DISCOVERY),
-    flag("discovery-endpoints", Kind::Set, "", "Discovery: endpoints of the service.")
-        .refused(DISCOVERY),
+    flag("discovery-token", Kind::Text, "", "Discovery: the cluster's token."),
+    flag("discovery-endpoints", Kind::Set, "", "Discovery: endpoints of the service."),
     flag(
         "discovery-dial-timeout",
         Kind::Duration,
         "2s",
         "Discovery: timeout of a connection attempt.",
-    )
-    .refused(DISCOVERY),
-    flag("discovery-request-timeout", Kind::Duration, "5s", "Discovery: timeout of a request.")
-        .refused(DISCOVERY),
-    flag("discovery-keepalive-time", Kind::Duration, "2s", "Discovery: time between pings.")
-        .refused(DISCOVERY),
+    ),
+    flag("discovery-request-timeout", Kind::Duration, "5s", "Discovery: timeout of a request."),
+    flag("discovery-keepalive-time", Kind::Duration, "2s", "Discovery: time between pings."),
     flag(
         "discovery-keepalive-timeout",
         Kind::Duration,
         "6s",
         "Discovery: time to wait for the response to a ping.",
-    )
-    .refused(DISCOVERY),
-    flag("discovery-insecure-transport", Kind::Bool, "true", "Discovery: connect without TLS.")
-        .refused(DISCOVERY),
+    ),
+    flag("discovery-insecure-transport", Kind::Bool, "true", "Discovery: connect without TLS."),
     flag(
         "discovery-insecure-skip-tls-verify",
         Kind::Bool,
         "false",
         "Discovery: accept any server certificate.",
-    )
-    .refused(DISCOVERY),
-    flag("discovery-cert", Kind::Text, "", "Discovery: client certificate.").refused(DISCOVERY),
-    flag("discovery-key", Kind::Text, "", "Discovery: the certificate's key.").refused(DISCOVERY),
-    flag("discovery-cacert", Kind::Text, "", "Discovery: trusted CAs.").refused(DISCOVERY),
-    flag("discovery-user", Kind::Text, "", "Discovery: user.").refused(DISCOVERY),
-    flag("discovery-password", Kind::Text, "", "Discovery: password.").refused(DISCOVERY),
+    ),
+    flag("discovery-cert", Kind::Text, "", "Discovery: client certificate."),
+    flag("discovery-key", Kind::Text, "", "Discovery: the certificate's key."),
+    flag("discovery-cacert", Kind::Text, "", "Discovery: trusted CAs."),
+    flag("discovery-user", Kind::Text, "", "Discovery: user."),
+    flag("discovery-password", Kind::Text, "", "Discovery: password."),
     flag(
         "discovery-fallback",
         Kind::OneOf(&["exit", "proxy"]),
         "exit",
         "What to do when discovery fails.",
     )
-    .accepted("discovery services are not supported"),
+    .accepted("it belongs to v2 discovery"),
     flag("discovery-proxy", Kind::Text, "", "Proxy to the old discovery service.")
         .refused(DISCOVERY),
-    flag("discovery-srv", Kind::Text, "", "DNS domain whose SRV records list the members.")
-        .refused(DISCOVERY),
-    flag("discovery-srv-name", Kind::Text, "", "Suffix of the SRV records' name.")
-        .refused(DISCOVERY),
+    flag("discovery-srv", Kind::Text, "", "DNS domain whose SRV records list the members."),
+    flag("discovery-srv-name", Kind::Text, "", "Suffix of the SRV records' name."),
     flag(
         "strict-reconfig-check",
         Kind::Bool,

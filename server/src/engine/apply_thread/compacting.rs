@@ -36,6 +36,8 @@ pub(super) enum Step {
     Idle,
     /// A background task scans a step.
     UnderWay,
+    /// A background task scans a step in a database that was replaced since.
+    Obsolete,
     /// The next step starts then.
     Due(Instant),
 }
@@ -71,6 +73,10 @@ impl ApplyThread {
         batch: Result<CompactionBatch, MvccError>,
         state: &mut ApplyState,
     ) -> Result<(), ApplyEnd> {
+        if matches!(state.step, Step::Obsolete) {
+            self.start_step(state);
+            return Ok(());
+        }
         let batch = batch.map_err(ApplyEnd::Compaction)?;
         let progress = self.machine.store.apply_compaction(batch);
         state.due.get_or_insert_with(|| Instant::now() + self.commit_interval);

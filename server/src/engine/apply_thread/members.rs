@@ -15,13 +15,14 @@ use holdfast_core::raft::Entry;
 use holdfast_core::raftpb::ConfChange;
 use holdfast_core::request::EntryRequest;
 use holdfast_core::versions::{EtcdVersion, V3_6};
+use serde_json::json;
 use tonic::Status;
 
 use super::{ApplyEnd, ApplyState, ApplyThread};
-use crate::engine::locks::write;
 use crate::engine::machine::Answer;
 use crate::engine::raft_thread::Input;
 use crate::grpc;
+use crate::locks::{read, write};
 
 impl ApplyThread {
     /// Applies member names, client URLs, the cluster version and downgrade settings.
@@ -97,18 +98,40 @@ impl ApplyThread {
         let outcome = write(&self.cluster).apply_conf_change(&change, scope);
         let outcome = outcome.map_err(|source| ApplyEnd::Cluster { index, source })?;
         self.machine.store_changes(outcome.changes);
+        if let Ok(made) = &outcome.result {
+            self.log_change(made, scope);
+        }
+        // Before raft knows a new member, so that its first message finds a link.
+        if scope == Scope::Both {
+            self.peers.follow(&read(&self.cluster));
+        }
         let (answer, members) = mpsc::channel();
         let _ = self.raft.send(Input::MembersChanged(outcome.for_raft, answer));
         state.members = members.recv().ok().or(state.members.take());
-        let removed_self =
-            matches!(outcome.result, Ok(MemberChange::Removed { is_local: true, .. }));
         let result = outcome.result.map(|_| Answer::Done).map_err(to_status);
         self.waiters.answer(change.id, (result, self.machine.store.revision()));
-        if removed_self && scope == Scope::Both { Err(ApplyEnd::Removed) } else { Ok(()) }
+        Ok(())
+    }
+
+    fn log_change(&self, change: &MemberChange, scope: Scope) {
+        let (text, id) = match change {
+            MemberChange::Promoted { id, forced: true } => {
+                ("Forcibly apply member promotion request", *id)
+            }
+            MemberChange::Promoted { id, .. } if scope == Scope::Replayed => {
+                ("ignore already promoted member", *id)
+            }
+            _ if scope == Scope::Replayed => return,
+            MemberChange::Promoted { id, .. } => ("promoted member", *id),
+            MemberChange::Added(member) => ("added member", member.id),
+            MemberChange::Updated(member) => ("updated member", member.id),
+            MemberChange::Removed { id, .. } => ("removed member", *id),
+        };
+        self.logger.info(text, &[("member-id", json!(format!("{id:x}")))]);
     }
 }
 
-fn to_status(refusal: Refusal) -> Status {
+pub(in crate::engine) fn to_status(refusal: Refusal) -> Status {
     Status::from(match refusal {
         Refusal::IdExists => grpc::Refusal::MemberExist,
         Refusal::PeerUrlExists => grpc::Refusal::PeerURLExist,

@@ -160,6 +160,7 @@ fn cluster() -> Cluster {
 
 impl TestThreads {
     /// Starts the threads after `first` has queued its work.
+    #[expect(clippy::too_many_lines, reason = "one line per field")]
     fn start(settings: TestSettings, first: impl FnOnce(&mut TestThreads)) -> TestThreads {
         let folder = tempfile::tempdir().unwrap();
         let (base, gate) = (MemoryBase::new(), Arc::new(Gate::default()));
@@ -180,15 +181,20 @@ impl TestThreads {
             to_raft.clone(),
         );
         let (waiters, applied) = (Waiters::new(), Arc::new(AppliedIndex::default()));
+        let database =
+            Arc::new(Database::open(&folder.path().join("db"), StoreOptions::default()).unwrap());
+        let machine = empty(&backend);
         let apply_thread = ApplyThread {
-            machine: empty(&backend),
+            watching: WatchRegistry::start(machine.store.handle(), drop).unwrap().0,
+            machine,
             cluster: Arc::new(RwLock::new(cluster())),
             work: to_apply,
             raft: to_raft,
             commits,
             background: background.clone(),
             to_self: work.clone(),
-            publish: Box::new(|_, _| {}),
+            database: database.clone(),
+            peers: crate::engine::boot::tests::transport(),
             waiters: waiters.clone(),
             applied: applied.clone(),
             snapshots,
@@ -201,13 +207,13 @@ impl TestThreads {
             commit_changes: settings.commit_changes,
             started_at: Instant::now(),
         };
-        let database = Database::open(&folder.path().join("db"), StoreOptions::default()).unwrap();
+
         let commit_thread = CommitThread {
             orders,
             written: tell_written,
             defragmenting: defragmenting.clone(),
             backend: backend.clone(),
-            database: Arc::new(database),
+            database,
             logger,
             metrics: CommitMetrics::new(&Metrics::new()),
         };

@@ -1,8 +1,10 @@
 //! A member with some of its threads missing: the test acts in their place.
 
 use super::*;
-use crate::config::{Mode, read};
+use crate::config::{self, Mode};
 use crate::engine::machine::Answer;
+use crate::engine::raft_thread::{Content, Peers, Proposal};
+use crate::grpc::Services;
 use crate::log::{Format, Level};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -21,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A newly created member, and the receiving ends of its threads' channels.
 struct Parts {
-    config: Config,
+    config: Arc<Config>,
     opened: Opened,
     links: ThreadLinks,
     inbox: Receiver<Input>,
@@ -37,25 +39,39 @@ fn parts(flags: &[&str]) -> Parts {
     let folder = tempfile::tempdir().unwrap();
     let mut arguments = vec![format!("--data-dir={}", folder.path().join("data").display())];
     arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-    let Ok(Mode::Member(config)) = read(&arguments, &[]).mode else { panic!("{arguments:?}") };
-    let metrics = Metrics::new();
-    let opened = open(&config, &logger(), Box::new(FsyncTimer::new(&metrics)), 7).unwrap();
-    let ((raft, inbox), (to_apply, work)) = (mpsc::channel(), mpsc::channel());
-    let store = opened.store.handle();
-    let links = ThreadLinks {
-        background: BackgroundTasks::start(raft.clone(), logger()).unwrap().0,
-        raft,
-        work: to_apply,
-        view: Arc::new(RaftView::new(opened.term, opened.committed)),
-        applied: Arc::new(AppliedIndex::new(opened.snapshot_index)),
-        authenticator: Arc::new(Authenticator::new("simple", Duration::ZERO).unwrap()),
-        watching: WatchRegistry::start(store.clone(), |_| {}).unwrap().0,
-        waiters: Waiters::new(),
-        request_metrics: super::request_metrics(&metrics, &store).unwrap(),
-        slow_requests: slow_requests(&config, &opened, &logger(), &metrics),
-        started_at: Instant::now(),
+    let Ok(Mode::Member(config)) = config::read(&arguments, &[]).mode else {
+        panic!("{arguments:?}")
     };
-    Parts { config: *config, opened, links, inbox, work, _folder: folder }
+    let (config, metrics) = (Arc::<Config>::from(config), Metrics::new());
+    let founding =
+        holdfast_core::membership::Founding::parse(&config.initial_cluster, &config.name, "token")
+            .unwrap();
+    let opened = open(&config, StartMode::Found(founding), &logger(), Box::new(()), 7).unwrap();
+    // It never runs, so no peer is dialled.
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let (entered, client) = (runtime.enter(), PeerClient::new(&config).unwrap());
+    let (links, ends) =
+        ThreadLinks::new(&config, &opened, client, &logger(), &metrics, &ThreadMonitor::new())
+            .unwrap();
+    drop(entered);
+    runtime.shutdown_background();
+    Parts { config, opened, links, inbox: ends.inbox, work: ends.to_apply, _folder: folder }
+}
+
+/// A transport that connects to nobody.
+pub(in crate::engine) fn transport() -> Transport {
+    parts(&[]).links.peers
+}
+
+impl<F: Fn(PeerMessage) + Send> Peers for F {
+    fn send(&self, message: PeerMessage) -> bool {
+        self(message);
+        true
+    }
+
+    fn is_reachable(&self, _: u64) -> bool {
+        true
+    }
 }
 
 impl Parts {
@@ -117,7 +133,9 @@ async fn health_reports_a_running_defragmentation() {
 
 /// The next request that the member proposes.
 fn proposed(parts: &Parts) -> InternalRaftRequest {
-    let Input::Propose(data) = parts.inbox.recv_timeout(TIMEOUT).unwrap() else {
+    let Input::Propose(Proposal { content: Content::Request(data), .. }) =
+        parts.inbox.recv_timeout(TIMEOUT).unwrap()
+    else {
         panic!("unexpected message");
     };
     InternalRaftRequest::decode(data).unwrap()
@@ -139,13 +157,12 @@ fn switch_authentication_on(parts: &Parts) {
         InternalRaftRequest { auth_user_grant_role: Some(grant), ..Default::default() },
         InternalRaftRequest { auth_enable: Some(Default::default()), ..Default::default() },
     ];
-    let mut auth = crate::engine::locks::write(&parts.opened.shared.auth);
+    let mut auth = crate::locks::write(&parts.opened.shared.auth);
     for request in requests {
         auth.apply(&Identity::default(), &request).unwrap().unwrap();
     }
 }
 
-/// With authentication on, an alarm that is proposed without a user is refused.
 #[tokio::test]
 async fn member_raises_alarms_with_server_rights() {
     let parts = parts(&[]);
@@ -155,7 +172,7 @@ async fn member_raises_alarms_with_server_rights() {
             switch_authentication_on(&parts);
         }
         for kind in [AlarmType::Nospace, AlarmType::Corrupt] {
-            let raising = handle.raise_alarm(kind);
+            let raising = handle.raise_alarm(kind, handle.inner.member_id);
             let mut raising = std::pin::pin!(raising);
             assert!(raising.as_mut().now_or_never().is_none(), "it must wait for the entry");
             let request = proposed(&parts);
@@ -164,7 +181,7 @@ async fn member_raises_alarms_with_server_rights() {
             let alarm = AlarmRequest { action: 1, member_id: own.node_id, alarm: kind as i32 };
             assert_eq!(request.alarm, Some(alarm));
             let identity = Identity { user: header.username, revision: header.auth_revision };
-            crate::engine::locks::read(&handle.inner.shared.auth).check_admin(&identity).unwrap();
+            crate::locks::read(&handle.inner.shared.auth).check_admin(&identity).unwrap();
             parts.links.waiters.answer(header.id, (Ok(Answer::Alarms(Vec::new())), 1));
             assert!(raising.await.is_ok());
         }
@@ -192,13 +209,13 @@ fn sole_voter_serves_reads_locally_until_a_second_voter_joins() {
     let Parts { config, opened, links, inbox, work, _folder } =
         parts(&["--heartbeat-interval=10", "--election-timeout=100"]);
     let own = opened.wal.metadata().node_id;
-    let (sent, hears) = mpsc::channel::<(Vec<PeerMessage>, Option<u64>)>();
+    let (sent, hears) = mpsc::channel::<(PeerMessage, Option<u64>)>();
     let view = Arc::clone(&links.view);
     let Opened { node, wal, dirs, .. } = opened;
     let mut thread = raft_thread(&config, (node, wal, &dirs), inbox, &links).unwrap();
     let seen = Arc::clone(&view);
-    thread.peers = Box::new(move |messages| {
-        sent.send((messages, seen.local_read_index())).unwrap();
+    thread.peers = Box::new(move |message| {
+        sent.send((message, seen.local_read_index())).unwrap();
     });
     let running = std::thread::spawn(move || thread.run());
     let raft = links.raft.clone();
@@ -207,6 +224,7 @@ fn sole_voter_serves_reads_locally_until_a_second_voter_joins() {
         raft.send(Input::MembersChanged(change, answer)).unwrap();
         members.recv_timeout(TIMEOUT).unwrap().voters
     };
+    let propose = |id, content| raft.send(Input::Propose(Proposal { id, content })).unwrap();
     // It doesn't lead before the entry that creates the cluster is applied.
     let founding = changes(&committed(&work));
     assert_eq!(founding.len(), 1);
@@ -216,20 +234,21 @@ fn sole_voter_serves_reads_locally_until_a_second_voter_joins() {
     assert!(first[0].data.is_empty() && view.local_read_index() == Some(first[0].index));
     let kind = ConfChangeKind::AddNode;
     let change = ConfChange { id: 5, kind, node_id: OTHER, context: Vec::new() };
-    raft.send(Input::ChangeMembers(change.clone())).unwrap();
+    propose(5, Content::Members(change.clone()));
     assert_eq!(changes(&committed(&work)), std::slice::from_ref(&change));
     // The change isn't applied yet: later entries still commit without the other member, which gets
     // no messages.
-    raft.send(Input::Propose(Bytes::from_static(b"x"))).unwrap();
+    propose(6, Content::AsLeader("of an earlier term".into(), first[0].term - 1));
+    propose(7, Content::AsLeader("x".into(), first[0].term));
     let behind = committed(&work);
     assert_eq!(behind[0].data, "x");
     assert_eq!(view.local_read_index(), Some(behind[0].index));
     assert!(hears.try_recv().is_err());
     assert_eq!(apply(change), [OTHER, own]);
-    let (messages, alone) = hears.recv_timeout(TIMEOUT).unwrap();
-    assert!(messages.iter().all(|message| message.to == OTHER));
+    let (message, alone) = hears.recv_timeout(TIMEOUT).unwrap();
+    assert_eq!(message.to, OTHER);
     assert_eq!(alone, None, "must be off before the first message is sent");
-    raft.send(Input::Propose(Bytes::from_static(b"y"))).unwrap();
+    propose(8, Content::Request("y".into()));
     raft.send(Input::Stop).unwrap();
     running.join().unwrap().unwrap();
     assert!(work.try_recv().is_err(), "committed without the second voter");

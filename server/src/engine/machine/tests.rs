@@ -84,7 +84,7 @@ fn alarm(action: i32, kind: AlarmType) -> InternalRaftRequest {
 }
 
 #[test]
-fn checks_run_in_order_admin_alarms_keys() {
+fn checks_run_in_order_alarms_keys() {
     let mut machine = machine();
     let now = machine.with_users();
     let (root, guest) = (("root", now), ("guest", now));
@@ -93,8 +93,9 @@ fn checks_run_in_order_admin_alarms_keys() {
         InternalRaftRequest { compaction: Some(compaction), ..Default::default() }
     };
     let denied = Refusal::PermissionDenied.text();
-    assert_eq!(machine.refusal(guest, compaction()), denied);
-    assert_eq!(machine.refusal(guest, alarm(1, AlarmType::Nospace)), denied);
+    // Upstream's members propose these without a user, and all members must apply them.
+    assert_eq!(machine.refusal(("", 0), compaction()), "");
+    assert_eq!(machine.refusal(("", 0), alarm(2, AlarmType::Nospace)), "");
     assert_eq!(machine.refusal(guest, alarm(0, AlarmType::None)), "", "every user may list alarms");
     assert_eq!(machine.refusal(guest, put("a", 0)), denied);
     assert_eq!(machine.refusal(root, alarm(1, AlarmType::Nospace)), "");
@@ -102,11 +103,6 @@ fn checks_run_in_order_admin_alarms_keys() {
         machine.refusal(guest, put("a", 0)),
         Refusal::NoSpace.text(),
         "alarms are checked before key permissions"
-    );
-    assert_eq!(
-        machine.refusal(guest, compaction()),
-        denied,
-        "admin rights are checked before alarms"
     );
 }
 

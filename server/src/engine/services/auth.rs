@@ -17,9 +17,9 @@ use zeroize::Zeroizing;
 
 use super::kv::unexpected;
 use crate::engine::handle::Handle;
-use crate::engine::locks::read;
 use crate::engine::machine::{Answer, status};
 use crate::grpc::Refusal;
+use crate::locks::read;
 
 type Reply<T> = Result<Response<T>, Status>;
 

@@ -4,14 +4,21 @@ use holdfast_api::etcdserverpb as pb;
 use holdfast_api::etcdserverpb::cluster_server::Cluster;
 use holdfast_core::auth::Identity;
 use holdfast_core::ids;
-use holdfast_core::membership::{Connections, Member, MemberRequest, ReconfigError};
+use holdfast_core::membership::{Member, MemberRequest, ReconfigError};
+use http::{Method, StatusCode};
 use tonic::{Request, Response, Status};
 
 use crate::config::MemberUrl;
+use crate::engine::apply_thread::member_status;
 use crate::engine::handle::Handle;
-use crate::engine::locks::read;
 use crate::engine::machine::status;
-use crate::grpc::Refusal;
+use crate::engine::peer_requests::{NOT_A_LEARNER, PROMOTE_PATH};
+use crate::grpc::{Refusal, metadata};
+use crate::locks::read;
+use crate::peer::Call;
+
+/// How much of the leader's log a learner must have to be promoted: as upstream.
+const READY_PERCENT: u128 = 90;
 
 impl Handle {
     /// Members as clients see them.
@@ -24,7 +31,7 @@ impl Handle {
         self.header_at(0)
     }
 
-    pub(super) fn check_admin(&self, identity: &Identity) -> Result<(), Status> {
+    pub(in crate::engine) fn check_admin(&self, identity: &Identity) -> Result<(), Status> {
         read(&self.inner.shared.auth).check_admin(identity).map_err(status)
     }
 
@@ -33,34 +40,39 @@ impl Handle {
         self.change_members(|id| request.to_conf_change(id)).await?;
         Ok(self.members())
     }
-}
 
-/// No peers are connected: this server runs one member only.
-struct NoPeers;
-
-impl Connections for NoPeers {
-    fn is_settled(&self, _: u64) -> bool {
-        false
+    /// Promotes a learner that has caught up, which only the leader knows. `None` on a follower.
+    pub(in crate::engine) async fn promote_as_leader(&self, id: u64) -> Result<Option<()>, Status> {
+        if self.confirm_leadership().await?.is_none() {
+            return Ok(None);
+        }
+        let (request, metrics) = (MemberRequest::Promote(id), &self.inner.metrics);
+        read(&self.inner.cluster).check(&request).map_err(member_status)?;
+        let progress = self.raft_status().await?.progress;
+        let matched = |id| progress.iter().find(|it| it.0 == id).map(|it| u128::from(it.1.matched));
+        let Some(own) = matched(self.inner.member_id) else { return Ok(None) };
+        if matched(id).unwrap_or(0) * 100 < own * READY_PERCENT {
+            metrics
+                .counter_with(
+                    "etcd_server_learner_promote_failures",
+                    &[Refusal::LearnerNotReady.text()],
+                )
+                .inc();
+            return Err(Refusal::LearnerNotReady.into());
+        }
+        self.change(request).await?;
+        metrics.counter("etcd_server_learner_promote_successes").inc();
+        Ok(Some(()))
     }
 
-    fn is_active(&self, _: u64) -> bool {
-        false
-    }
-}
-
-impl Handle {
     /// Upstream's checks before it proposes a change (`--strict-reconfig-check`).
     fn check_change(&self, request: &MemberRequest) -> Result<(), Status> {
         let (cluster, strict) = (read(&self.inner.cluster), self.inner.limits.strict_reconfig);
         let result = match request {
-            // Refused even without strict checks: a learner that isn't connected isn't in sync.
-            MemberRequest::Promote(id) if cluster.member(*id).is_some_and(|it| it.is_learner) => {
-                return Err(Refusal::LearnerNotReady.into());
-            }
             _ if !strict => Ok(()),
             MemberRequest::Promote(_) => cluster.may_promote(),
-            MemberRequest::Add(member) => cluster.may_add(member, &NoPeers),
-            MemberRequest::Remove(id) => cluster.may_remove(*id, &NoPeers),
+            MemberRequest::Add(member) => cluster.may_add(member, &self.inner.peers),
+            MemberRequest::Remove(id) => cluster.may_remove(*id, &self.inner.peers),
             MemberRequest::Update(_) => Ok(()),
         };
         result.map_err(|error| match error {
@@ -68,6 +80,20 @@ impl Handle {
             ReconfigError::Unhealthy => Refusal::Unhealthy.into(),
         })
     }
+}
+
+/// The leader's answer to a forwarded promotion; `None` if it should be asked again.
+fn promotion_outcome(response: &http::Response<bytes::Bytes>) -> Result<Option<()>, Status> {
+    let text = String::from_utf8_lossy(response.body());
+    let refusal = match response.status() {
+        StatusCode::OK => return Ok(Some(())),
+        StatusCode::SERVICE_UNAVAILABLE => return Ok(None),
+        StatusCode::NOT_FOUND => Refusal::MemberNotFound,
+        _ if text.contains(Refusal::LearnerNotReady.text()) => Refusal::LearnerNotReady,
+        _ if text.contains(NOT_A_LEARNER) => Refusal::MemberNotLearner,
+        _ => Refusal::Other(format!("the leader refused the promotion: {}", text.trim())),
+    };
+    Err(refusal.into())
 }
 
 fn to_proto(member: &Member) -> pb::Member {
@@ -154,7 +180,19 @@ impl Cluster for Handle {
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         let identity = self.identity(&request).await?;
         self.check_admin(&identity)?;
-        let members = self.change(MemberRequest::Promote(request.into_inner().id)).await?;
+        let id = request.get_ref().id;
+        let path = format!("{PROMOTE_PATH}{id}");
+        let mut call = Call { method: Method::POST, path: &path, ..Call::default() };
+        let token = metadata::token(request.metadata().as_ref()).and_then(|it| it.parse().ok());
+        call.headers.extend(token.map(|token| (http::header::AUTHORIZATION, token)));
+        self.ask_leader(
+            || self.promote_as_leader(id),
+            &call,
+            |response| promotion_outcome(&response),
+        )
+        .await?;
+        self.wait_until_current().await?;
+        let members = self.members();
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(self.bare_header()), members }))
     }
 }

@@ -9,8 +9,8 @@ use holdfast_core::versions::EtcdVersion;
 use tonic::Status;
 
 use crate::engine::handle::Handle;
-use crate::engine::locks::read;
 use crate::grpc::Refusal;
+use crate::locks::read;
 
 impl Handle {
     pub(super) async fn change_downgrade(&self, request: DowngradeRequest) -> Result<(), Status> {

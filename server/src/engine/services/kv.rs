@@ -2,6 +2,8 @@
 //!
 //! Invalid requests are refused before the user is checked, as in upstream.
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_api::etcdserverpb::kv_server::Kv;
 use holdfast_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
@@ -14,9 +16,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::engine::handle::Handle;
-use crate::engine::locks::read;
 use crate::engine::machine::{Answer, status};
-use crate::grpc::Refusal;
+use crate::grpc::fast_path::{FastPath, answer};
+use crate::grpc::{Method, Refusal};
+use crate::locks::read;
 
 /// Approximate size of one part of a streamed range; a large record may exceed it.
 const PIECE_BYTES: usize = 1 << 20;
@@ -39,6 +42,9 @@ impl Handle {
         let identity = self.identity(request).await?;
         let request = request.get_ref();
         if !request.serializable {
+            if read(&self.inner.cluster).is_local_learner() {
+                return Err(Refusal::NotSupportedForLearner.into());
+            }
             self.wait_until_current().await?;
         }
         if !request.range_end.is_empty() {
@@ -127,11 +133,9 @@ impl Kv for Handle {
         mvcc::check_put(request.get_ref()).map_err(status)?;
         let identity = self.identity(&request).await?;
         let request = request.into_inner();
-        let size = put_bytes(&request);
+        self.check_quota(put_bytes(&request)).await?;
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
-        let (Answer::Put(mut response), _) =
-            self.propose_with_quota(&identity, request, size).await?
-        else {
+        let (Answer::Put(mut response), _) = self.propose(&identity, request).await? else {
             return Err(unexpected());
         };
         self.fill(&mut response.header);
@@ -163,9 +167,9 @@ impl Kv for Handle {
         } else {
             let identity = self.identity(&request).await?;
             let request = request.into_inner();
-            let size = txn_bytes(&request);
+            self.check_quota(txn_bytes(&request)).await?;
             let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
-            match self.propose_with_quota(&identity, request, size).await? {
+            match self.propose(&identity, request).await? {
                 (Answer::Txn(response), _) => response,
                 _ => return Err(unexpected()),
             }
@@ -179,10 +183,35 @@ impl Kv for Handle {
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
         let identity = self.identity(&request).await?;
+        self.check_admin(&identity)?;
         let request = request.into_inner();
         let request = InternalRaftRequest { compaction: Some(request), ..Default::default() };
         let (_, revision) = self.propose(&identity, request).await?;
         Ok(Response::new(CompactionResponse { header: Some(self.header_at(revision)) }))
+    }
+}
+
+impl FastPath for Handle {
+    fn serves(&self, method: &Method) -> bool {
+        method.service == "etcdserverpb.KV"
+            && matches!(method.name.as_str(), "Range" | "Put" | "DeleteRange" | "Txn")
+    }
+
+    fn answer(
+        &self,
+        method: &Method,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'_, Result<Bytes, Status>> {
+        match method.name.as_str() {
+            "Range" => Box::pin(answer(request, |request| self.range(request))),
+            "Put" => Box::pin(answer(request, |request| self.put(request))),
+            "DeleteRange" => Box::pin(answer(request, |request| self.delete_range(request))),
+            "Txn" => Box::pin(answer(request, |request| self.txn(request))),
+            name => {
+                let text = format!("internal error: method {name} is not on the fast path");
+                Box::pin(std::future::ready(Err(Refusal::Other(text).into())))
+            }
+        }
     }
 }
 

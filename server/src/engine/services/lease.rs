@@ -1,28 +1,28 @@
 //! The Lease service: grant, revoke, keep alive, time to live, list.
 
-use std::time::Duration;
-
+use bytes::Bytes;
 use holdfast_api::etcdserverpb::lease_server::Lease;
 use holdfast_api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
     LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest,
     LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use holdfast_api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use holdfast_core::auth::{Access, Identity};
-use holdfast_core::lease::{KeepAlive, LeaseError, TimeToLive};
+use http::{Method, StatusCode};
+use prost::Message;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::kv::unexpected;
 use crate::engine::handle::Handle;
-use crate::engine::locks::{read, write};
 use crate::engine::machine::{Answer, status};
-use crate::grpc::Refusal;
+use crate::engine::peer_requests::{RENEW_PATH, TIME_TO_LIVE_PATH};
+use crate::locks::read;
+use crate::peer::Call;
 
 /// What a lease counts against the quota: as upstream.
 const LEASE_BYTES: usize = 64;
-/// Pause before a keep-alive is tried again for a lease that is about to be revoked.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Keep-alive responses that may wait for a slow client.
 const MAX_WAITING_ANSWERS: usize = 16;
 
@@ -43,25 +43,48 @@ impl Handle {
 
     /// The TTL after a keep-alive; 0 if the lease doesn't exist.
     async fn keep_alive(&self, id: i64) -> Result<i64, Status> {
-        let renew = async {
-            loop {
-                let renewed = write(&self.inner.shared.leases).keep_alive(id, self.now());
-                match renewed {
-                    KeepAlive::Renewed { ttl_seconds } => {
-                        self.inner.request_metrics.leases_renewed.inc();
-                        return Ok(ttl_seconds);
-                    }
-                    KeepAlive::Unknown => return Ok(0),
-                    KeepAlive::NotLeader => return Err(Status::from(Refusal::NoLeader)),
-                    KeepAlive::RunOut | KeepAlive::CheckpointFirst => {
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                    }
+        let parse = |response: http::Response<Bytes>| {
+            Ok(match response.status() {
+                StatusCode::OK => {
+                    LeaseKeepAliveResponse::decode(response.into_body()).ok().map(|it| it.ttl)
                 }
-            }
+                StatusCode::NOT_FOUND => Some(0),
+                _ => None,
+            })
         };
-        let renewed = tokio::time::timeout(self.inner.limits.request_timeout, renew).await;
-        renewed.unwrap_or_else(|_| Err(Refusal::Timeout.into()))
+        self.ask_leader(
+            || self.renew_as_leader(id),
+            &post(RENEW_PATH, &LeaseKeepAliveRequest { id }),
+            parse,
+        )
+        .await
     }
+
+    async fn time_to_live(
+        &self,
+        request: LeaseTimeToLiveRequest,
+    ) -> Result<LeaseTimeToLiveResponse, Status> {
+        let parse = |response: http::Response<Bytes>| {
+            Ok(match response.status() {
+                StatusCode::OK => LeaseInternalResponse::decode(response.into_body())
+                    .ok()
+                    .and_then(|it| it.lease_time_to_live_response),
+                StatusCode::NOT_FOUND => {
+                    Some(LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() })
+                }
+                _ => None,
+            })
+        };
+        let call = post(
+            TIME_TO_LIVE_PATH,
+            &LeaseInternalRequest { lease_time_to_live_request: Some(request) },
+        );
+        self.ask_leader(|| self.time_to_live_as_leader(request), &call, parse).await
+    }
+}
+
+fn post(path: &'static str, request: &impl Message) -> Call<'static> {
+    Call { method: Method::POST, path, body: request.encode_to_vec().into(), ..Call::default() }
 }
 
 #[tonic::async_trait]
@@ -78,8 +101,9 @@ impl Lease for Handle {
         if grant.id == 0 {
             grant.id = self.inner.ids.next_lease();
         }
+        self.check_quota(LEASE_BYTES).await?;
         let request = InternalRaftRequest { lease_grant: Some(grant), ..Default::default() };
-        match self.propose_with_quota(&identity, request, LEASE_BYTES).await? {
+        match self.propose(&identity, request).await? {
             (Answer::LeaseGrant(id, ttl), revision) => Ok(Response::new(LeaseGrantResponse {
                 header: Some(self.header_at(revision)),
                 id,
@@ -150,24 +174,14 @@ impl Lease for Handle {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let identity = self.identity(&request).await?;
         self.check_authenticated(&identity)?;
-        let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        self.wait_until_current().await?;
-        if keys {
-            self.check_lease_access(&identity, id, Access::Read)?;
+        let found = self.time_to_live(request.into_inner()).await?;
+        // The leader's list of keys counts: this member's own may be out of date.
+        let auth = read(&self.inner.shared.auth);
+        for key in &found.keys {
+            auth.check_range(&identity, key, &[], Access::Read).map_err(status)?;
         }
-        let leases = read(&self.inner.shared.leases);
-        let (ttl, granted_ttl, keys) = match leases.time_to_live(id, self.now()) {
-            TimeToLive::Lease { remaining_seconds, granted_seconds } => {
-                let keys: Vec<Vec<u8>> =
-                    if keys { leases.keys(id).map(<[u8]>::to_vec).collect() } else { Vec::new() };
-                (remaining_seconds, granted_seconds, keys)
-            }
-            TimeToLive::Unknown => (-1, 0, Vec::new()),
-            TimeToLive::NotLeader => return Err(status(LeaseError::NotLeader)),
-        };
-        drop(leases);
-        let header = Some(self.header());
-        Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }))
+        drop(auth);
+        Ok(Response::new(LeaseTimeToLiveResponse { header: Some(self.header()), ..found }))
     }
 
     async fn lease_leases(

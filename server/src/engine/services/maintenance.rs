@@ -10,12 +10,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::kv::unexpected;
+use crate::engine::corruption;
 use crate::engine::handle::Handle;
-use crate::engine::locks::read;
 use crate::engine::machine::{Answer, status};
 use crate::engine::prototext::message;
-use crate::engine::raft_thread::Input;
 use crate::grpc::Refusal;
+use crate::locks::read;
 use crate::version;
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -102,8 +102,11 @@ impl Maintenance for Handle {
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Reply<pb::AlarmResponse> {
         let identity = self.identity(&request).await?;
-        // Changing alarms needs more rights; the apply thread checks them.
+
         read(&self.inner.shared.auth).check_authenticated(&identity).map_err(status)?;
+        if request.get_ref().action != pb::alarm_request::AlarmAction::Get as i32 {
+            self.check_admin(&identity)?;
+        }
         let request = pb::InternalRaftRequest {
             alarm: Some(request.into_inner()),
             ..pb::InternalRaftRequest::default()
@@ -142,9 +145,7 @@ impl Maintenance for Handle {
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Reply<pb::HashKvResponse> {
         let identity = self.identity(&request).await?;
         self.check_admin(&identity)?;
-        let (handle, revision) = (self.clone(), request.into_inner().revision);
-        let hashed = tokio::task::spawn_blocking(move || handle.inner.store.hashkv(revision)).await;
-        let hash = hashed.map_err(|_| Status::from(Refusal::Stopped))?.map_err(status)?;
+        let hash = corruption::hash(&self.inner.store, request.into_inner().revision).await?;
         Ok(Response::new(pb::HashKvResponse {
             header: Some(self.header()),
             hash: hash.hash,
@@ -177,14 +178,9 @@ impl Maintenance for Handle {
         if !is_voter {
             return Err(Refusal::BadLeaderTransferee.into());
         }
-        let mut leader = self.inner.view.watch_leader();
-        self.inner.raft.send(Input::Transfer(target)).map_err(|_| Refusal::Stopped)?;
-        let moved = leader.wait_for(|leader| *leader == target);
-        match tokio::time::timeout(self.inner.limits.request_timeout, moved).await {
-            // No header, as in upstream.
-            Ok(Ok(_)) => Ok(Response::new(pb::MoveLeaderResponse::default())),
-            _ => Err(Refusal::TimeoutDueToLeaderFail.into()),
-        }
+        self.transfer_leadership(target).await?;
+        // No header, as in upstream.
+        Ok(Response::new(pb::MoveLeaderResponse::default()))
     }
 
     async fn downgrade(

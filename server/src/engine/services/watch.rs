@@ -29,11 +29,11 @@ use tokio::time::{Instant, interval_at};
 use tonic::{Request, Status, Streaming};
 
 use crate::engine::handle::Handle;
-use crate::engine::locks::read;
 use crate::engine::machine::status;
 use crate::engine::watching::{Item, Queue};
 use crate::grpc::metadata::Peer;
 use crate::grpc::{Refusal, go_error};
+use crate::locks::read;
 use wire::Outgoing;
 
 pub(crate) use wire::WatchService;

@@ -275,8 +275,8 @@ fn reload_switches_to_the_database_from_the_leader() {
     leader.backend().commit().unwrap();
     let (handle, old) = (store.handle(), store.handle().reader());
     put(&mut store, "a", "2");
-    store.backend().replace_base(Box::new(theirs.fork())).unwrap();
-    let restored = store.reload().unwrap();
+    let (received, restored) = Store::open(Backend::new(Box::new(theirs.fork())).unwrap()).unwrap();
+    store.replace(received, Box::new(theirs.fork())).unwrap();
     assert_eq!(restored.resumes_compaction, Some(5));
     assert_eq!((handle.revision(), handle.compacted()), (10, 5));
     assert_eq!(get(&store, "a", 0).as_deref(), Some("9"));
