@@ -4,6 +4,7 @@ mod accounts;
 mod alarm;
 mod check;
 mod commands;
+mod defrag;
 mod election;
 mod endpoint;
 mod kv;
@@ -54,7 +55,7 @@ pub(crate) async fn run(
         "txn" => txn::run(&call).await,
         "watch" => watch::run(&call).await,
         "compaction" => maintenance::compaction(&call).await,
-        "defrag" => maintenance::defrag(&call).await,
+        "defrag" => defrag::defrag(&call).await,
         "move-leader" => maintenance::move_leader(&call).await,
         "downgrade validate" | "downgrade enable" | "downgrade cancel" => {
             maintenance::downgrade(&call, &verb).await

@@ -8,6 +8,7 @@
 //! wait has a time limit. An interrupted run continues when it is started again.
 
 mod health;
+pub mod join;
 mod plan;
 mod report;
 mod starter;
@@ -118,6 +119,9 @@ pub enum GrowError {
         /// The last status.
         last: String,
     },
+    /// The data directory of a joining member cannot be read or moved.
+    #[error("cannot use the data directory: {0}")]
+    Directory(String),
     /// Members hold different data.
     #[error(
         "members have different data at revision {revision} (HashKV {hashes}): add no more members, \
@@ -261,7 +265,7 @@ impl<S: Starter> Grow<'_, S> {
                 Ok(_) => break,
                 // An earlier call promoted it, but its answer was lost.
                 Err(error)
-                    if error.to_string().contains("can only promote a learner member ")
+                    if error.to_string().contains("can only promote a learner member")
                         && self.is_voter(id).await? =>
                 {
                     break;

@@ -27,7 +27,7 @@ use crate::text;
 pub use bump::{BUMP_MARGIN, BumpChoice, BumpDecision, InvalidBump};
 pub use joining::Joining;
 pub(crate) use joining::joining_flags;
-pub(crate) use print::shell_line;
+pub use print::shell_line;
 
 /// Space for the log: one preallocated WAL segment, and as much again for the first minutes.
 const LOG_BYTES: u64 = 2 * 64_000_000;

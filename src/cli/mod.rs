@@ -14,6 +14,7 @@ mod drill;
 mod generate;
 mod get;
 mod grow;
+mod join;
 pub(crate) mod logging;
 mod ls;
 mod progress;
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Undo(restore::UndoArguments),
     /// Add members to a running cluster, one learner at a time
     Grow(grow::GrowArguments),
+    /// Add this machine to a running cluster, and run the bundled server as its member
+    Join(join::JoinArguments),
     /// Test a snapshot: restore it into a sandbox, start etcd on it and compare the data
     Drill(drill::DrillArguments),
     /// Create, check, prune and inspect a vault
@@ -103,6 +106,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Restore(arguments) => restore::run(&arguments),
         Command::Undo(arguments) => restore::undo(&arguments),
         Command::Grow(arguments) => grow::run(&arguments),
+        Command::Join(arguments) => join::run(&arguments),
         Command::Drill(arguments) => drill::run(&arguments),
         Command::Vault(command) => vault::run(command),
         Command::Config(command) => config::run(command),

@@ -82,7 +82,8 @@ fn show(line: &str) {
     let _ = out.flush();
 }
 
-fn hide() {
+/// Clears the line until its next update.
+pub(crate) fn hide() {
     if SHOWN.swap(false, Ordering::Relaxed) {
         let _ = std::io::stderr().lock().write_all(CLEAR);
     }

@@ -36,7 +36,7 @@ pub(crate) fn run_if_requested() -> Option<ExitCode> {
 
 /// Executes this program again in the same process with the same arguments and [`PURGE_DELAY`] set.
 /// Returns if the variable is set already or the program cannot be executed. See docs/adr/0006.
-fn restart_with_purge_delay() {
+pub(super) fn restart_with_purge_delay() {
     let (name, value) = PURGE_DELAY;
     let mut arguments = std::env::args_os();
     let (None, Some(own_name), Ok(program)) =
@@ -68,10 +68,13 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 fn start(own: &[String]) -> ExitCode {
     restart_with_purge_delay();
     set_process_name();
-    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-    let environment: Vec<(String, String)> =
-        std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
-    holdfast_server::run::run(own, &environment, Box::new(EngineBoot))
+    holdfast_server::run::run(own, &environment(), Box::new(EngineBoot))
+}
+
+/// This process's variables.
+pub(super) fn environment() -> Vec<(String, String)> {
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }
 
 #[cfg(test)]

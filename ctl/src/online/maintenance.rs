@@ -1,15 +1,13 @@
-//! compaction, defrag, move-leader, downgrade.
+//! compaction, move-leader, downgrade.
 
 use super::session::{Call, check};
-use crate::failure::{Failure, status_message};
+use crate::failure::Failure;
 use crate::go::number;
 use crate::print::Answer;
 use holdfast_api::etcdserverpb::downgrade_request::DowngradeAction;
 use holdfast_api::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, DowngradeRequest, MoveLeaderRequest, StatusRequest,
+    CompactionRequest, DowngradeRequest, MoveLeaderRequest, StatusRequest,
 };
-use holdfast_core::duration::GoDuration;
-use std::time::Instant;
 
 /// `compaction`
 pub(super) async fn compaction(call: &Call) -> Result<(), Failure> {
@@ -21,30 +19,6 @@ pub(super) async fn compaction(call: &Call) -> Result<(), Failure> {
     let request = CompactionRequest { revision, physical: call.args.bool("physical") };
     session.check(session.client.kv().compact(request).await)?;
     session.console.line(format!("compacted revision {revision}"))
-}
-
-/// `defrag`: one member after the other, since a member blocks while it defragments.
-pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
-    let mut failed = false;
-    for endpoint in call.endpoints().await? {
-        let client = call.client_at(&endpoint)?;
-        let start = Instant::now();
-        let answer = client.maintenance().defragment(DefragmentRequest {}).await;
-        let took = GoDuration::from(start.elapsed());
-        match answer {
-            Ok(_) => call
-                .console
-                .line(format!("Finished defragmenting etcd member[{endpoint}]. took {took}"))?,
-            Err(status) => {
-                let why = status_message(&status);
-                call.console.log(format!(
-                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({why})"
-                ));
-                failed = true;
-            }
-        }
-    }
-    if failed { Err(Failure::silent(1)) } else { Ok(()) }
 }
 
 /// `move-leader`: finds the leader among the endpoints, and sends it the request.

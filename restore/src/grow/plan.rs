@@ -179,6 +179,7 @@ impl MemberStart {
         if let Some(hint) = tls.missing(&self.member.peer_urls, &self.client_urls()) {
             text.push_str(&format!("  ({hint})\n"));
         }
+        text.push_str("Where no etcd is installed, write `holdfast server` in place of `etcd`.\n");
         text.push_str(&format!(
             "If kubelet runs etcd there, set these flags in /etc/kubernetes/manifests/etcd.yaml instead:\n  {}\n",
             joining_flags(&self.initial_cluster)

@@ -222,7 +222,7 @@ impl fmt::Display for RestorePlan {
 }
 
 /// A command line, quoted for a shell.
-pub(crate) fn shell_line(command: &[String]) -> String {
+pub fn shell_line(command: &[String]) -> String {
     let quoted = command.iter().map(|word| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+[]".contains(&byte);
         if !word.is_empty() && word.bytes().all(plain) {

@@ -1,0 +1,86 @@
+//! `defrag`: one member after the other, since upstream's members block while they defragment.
+//!
+//! With `--cluster`, a member's turn comes only while all other voters answer, and it ends when the
+//! member answers again. Alarms don't count: a full database is the usual reason to defragment.
+
+use super::session::Call;
+use crate::failure::{Failure, status_message};
+use holdfast_api::client::Client;
+use holdfast_api::etcdserverpb::{DefragmentRequest, Member, MemberListRequest, RangeRequest};
+use holdfast_core::duration::GoDuration;
+use std::time::{Duration, Instant};
+
+/// How long a member may take to catch up after its defragmentation.
+const RECOVERY: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
+    let endpoints = call.endpoints().await?;
+    let mut voters = Vec::new();
+    if call.args.bool("cluster") {
+        let session = call.session()?;
+        let listed = session.client.cluster().member_list(MemberListRequest::default()).await;
+        voters = session.check(listed)?.members;
+        voters.retain(|member| !member.is_learner);
+    }
+    let mut failed = false;
+    for endpoint in endpoints {
+        let client = call.client_at(&endpoint)?;
+        let mut outcome = check_others(call, &voters, &endpoint).await;
+        let start = Instant::now();
+        if outcome.is_ok() {
+            let answer = client.maintenance().defragment(DefragmentRequest {}).await;
+            outcome = answer.map(drop).map_err(|status| status_message(&status));
+        }
+        let took = GoDuration::from(start.elapsed());
+        if outcome.is_ok() && voters.len() > 1 {
+            outcome = wait_until_healthy(&client).await;
+        }
+        match outcome {
+            Ok(()) => call
+                .console
+                .line(format!("Finished defragmenting etcd member[{endpoint}]. took {took}"))?,
+            Err(why) => {
+                call.console.log(format!(
+                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({why})"
+                ));
+                failed = true;
+            }
+        }
+    }
+    if failed { Err(Failure::silent(1)) } else { Ok(()) }
+}
+
+async fn check_others(call: &Call, voters: &[Member], endpoint: &String) -> Result<(), String> {
+    'voters: for voter in voters.iter().filter(|voter| !voter.client_urls.contains(endpoint)) {
+        for url in &voter.client_urls {
+            if let Ok(client) = call.client_at(url)
+                && is_healthy(&client).await
+            {
+                continue 'voters;
+            }
+        }
+        return Err(format!(
+            "voting member {:x} is down; to defragment all the same, use --endpoints without --cluster",
+            voter.id
+        ));
+    }
+    Ok(())
+}
+
+async fn wait_until_healthy(client: &Client) -> Result<(), String> {
+    let deadline = Instant::now() + RECOVERY;
+    while !is_healthy(client).await {
+        if Instant::now() >= deadline {
+            return Err(format!("defragmented, but not healthy {RECOVERY:?} later"));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Whether the member answers a linearizable read. A refusal is an answer too.
+async fn is_healthy(client: &Client) -> bool {
+    let request = RangeRequest { key: b"health".to_vec(), ..RangeRequest::default() };
+    !client.check("Range", client.kv().range(request).await).is_err_and(|it| it.is_temporary())
+}
