@@ -12,14 +12,19 @@
 #   debootstrap       makes the clean Debian of tests/installing.sh
 #   buildah           makes the container image
 #   prometheus        runs the rules and the queries of tests/monitoring.sh
+#   nft, dnsmasq, faketime, xfs_io, mkfs.ext4   partitions, SRV records, clock jumps and power loss in `make faults`
 set -euo pipefail
 
-[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus
+[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus nft dnsmasq faketime xfs_io mkfs.ext4
 missing=()
 for program in "$@"; do
   command -v "$program" >/dev/null && continue
   case $program in
     ip) missing+=(iproute2) ;;
+    nft) missing+=(nftables) ;;
+    dnsmasq) missing+=(dnsmasq-base) ;;
+    xfs_io) missing+=(xfsprogs) ;;
+    mkfs.ext4) missing+=(e2fsprogs) ;;
     pkill) missing+=(procps) ;;
     systemd-analyze) missing+=(systemd) ;;
     *) missing+=("$program") ;;

@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""Runs upstream's robustness harness on our server and on upstream's, one member each.
+"""Runs upstream's robustness harness on our server and on upstream's.
 
     tests/conformance/robustness.py --ours target/release/holdfast [--rounds 10]
 
-The harness puts a load on the server, kills it meanwhile, and then judges three things against a
-model: what each client was told (linearizability), what each watch was told (nothing lost, doubled
+The harness puts a load on the server, kills members or disturbs their network meanwhile, and
+then judges three things against a model:
+what each client was told (linearizability), what each watch was told (nothing lost, doubled
 or out of order), and the log, which it reads off the disk: every acknowledged write must be there.
 
-What is run: the scenarios that start one member and need no failpoints. They alone are named here;
+What is run: the scenarios that need no failpoints. They alone are named here;
 docs/CONFORMANCE.md says what the others need. no_failpoints.py stands before both servers. Each run
 has a process, a network and a folder of its own, one after the other: the load has a lowest rate.
 
@@ -23,12 +24,10 @@ import time
 
 import run
 
+TRAFFIC = ("EtcdHighTraffic", "EtcdTrafficDeleteLeases", "KubernetesHighTraffic", "KubernetesLowTraffic")
 SCENARIOS = (
-    "TestRobustnessExploratory/^EtcdHighTraffic$/^ClusterOfSize1",
-    "TestRobustnessExploratory/^EtcdTrafficDeleteLeases$/^ClusterOfSize1",
-    "TestRobustnessExploratory/^KubernetesHighTraffic$/^ClusterOfSize1",
-    "TestRobustnessExploratory/^KubernetesLowTraffic$/^ClusterOfSize1",
-    "TestRobustnessRegression/^Issue15220",
+    *(f"TestRobustnessExploratory/^{traffic}$/^ClusterOfSize{size}" for size in (3, 1) for traffic in TRAFFIC),
+    *(f"TestRobustnessRegression/^Issue{number}" for number in (13766, 15271, 15220)),
 )
 # Seconds for one run: the harness itself gives its judgement five minutes.
 PATIENCE = 540
@@ -99,6 +98,7 @@ def main():
         sys.exit(f"the harness is not in {suites}: run tests/peers/build.sh etcd-robustness etcd-3.6")
     if options.logs:
         options.logs = options.logs.resolve()
+    run.exit_without_namespaces()
     came_to = {}
     with tempfile.TemporaryDirectory(prefix="robustness-") as work:
         work = pathlib.Path(work)

@@ -3,37 +3,37 @@
 
     tests/conformance/run.py --ours target/release/holdfast [--only REGEXP] [--suites common,e2e]
 
-What is run: the tests of upstream's `common` and `e2e` suites that start one member only. The rule:
-a test (or sub test) belongs here if every etcd that it starts is alone in its --initial-cluster and
-joins nobody. Those that break the rule stand in several-members.txt, which `--survey` writes anew
-from what the suites were seen to start.
+What is run: upstream's `common` and `e2e` suites, except for the tests in not-run.txt.
 
 Each top-level test runs in a process, a network and a temporary folder of its own: upstream's tests
 use fixed ports, and after a failure the suite skips whatever follows in the same process.
 
-What must hold: a test that passes on upstream's binary and not on ours is a difference; each must
-stand in known-differences.txt with its reason, else the run fails. A known difference that is none
-any more is told, and fails the run too.
+What must hold: a test that passes on upstream's binary passes on ours. Some tests have deadlines
+that a busy machine misses, so one that fails on ours is repeated alone before it counts.
 """
 
 import argparse
 import concurrent.futures
 import os
 import pathlib
+import random
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
-# Seconds for one top-level test; upstream's longest with one member takes about 100.
-PATIENCE = 240
+# Seconds for one top-level test; upstream's longest takes about 300.
+PATIENCE = 900
+# How often a test that differs is repeated.
+REPEATS = 3
 # Whatever happens, one test's output is not more than this.
 MOST_OUTPUT_BYTES = 64 << 20
 
+NAMESPACES = ["unshare"] + (["--user", "--map-root-user"] if os.geteuid() != 0 else [])
+NAMESPACES += ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 LOOPBACK = """
 ip link set lo up
 ip addr add 10.99.0.1/32 dev lo
@@ -43,9 +43,7 @@ exec "$@"
 
 STARTED = re.compile(r"^\x16?=== (?:RUN|NAME|CONT)\s+(\S+)")
 ENDED = re.compile(r"^\s*\x16?--- (PASS|FAIL|SKIP): (\S+) \(")
-CLUSTER = re.compile(r"--initial-cluster(?:=|\\?\", \\?\")([^\"\\]+)")
-# How a reason begins whose test passes now and then: nobody is told then that it is gone.
-BY_LUCK = "by luck: "
+
 LEAKED = "Found leaked goroutined BEFORE test"
 
 
@@ -55,14 +53,14 @@ class Outcome:
     def __init__(self):
         self.verdicts = {}
         self.output = {}
-        self.several = set()
 
     def leaves(self):
         names = list(self.verdicts)
+        below = {name: [self.verdicts[other] for other in names if other.startswith(name + "/")] for name in names}
+        # A test can fail by itself, for example by its time limit, while none of its sub tests has.
         return {
-            name: verdict
-            for name, verdict in self.verdicts.items()
-            if not any(other.startswith(name + "/") for other in names)
+            name: verdict for name, verdict in self.verdicts.items()
+            if not below[name] or verdict == "FAIL" and "FAIL" not in below[name]
         }
 
 
@@ -108,12 +106,6 @@ def read_output(text, outcome):
             outcome.output.setdefault(current, []).append(line)
             if LEAKED in line:
                 outcome.output[current].append("skipped after a leak")
-    for name, said in outcome.output.items():
-        whole = "".join(said)
-        clusters = CLUSTER.findall(whole)
-        joins = "--initial-cluster-state=existing" in whole and any("," in one for one in clusters)
-        if joins or any("," in one for one in clusters):
-            outcome.several.add(name)
 
 
 def run_test(suites, suite, test, binaries, without, keep, patience=PATIENCE):
@@ -127,8 +119,7 @@ def run_test(suites, suite, test, binaries, without, keep, patience=PATIENCE):
         (work / "tests" / "fixtures").symlink_to(suites / "fixtures")
         (work / "etcd.conf.yml.sample").symlink_to(suites / "etcd.conf.yml.sample")
         (work / "tmp").mkdir()
-        command = ["unshare"] + (["--user", "--map-root-user"] if os.geteuid() != 0 else [])
-        command += ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        command = NAMESPACES.copy()
         command += ["bash", "-c", LOOPBACK, "conformance", str(suites / f"{suite}.test")]
         command += ["-test.v=test2json", f"-test.timeout={patience}s", f"-test.run=^{test}$"]
         command += [f"-bin-dir={binaries}"]
@@ -165,6 +156,14 @@ def run_test(suites, suite, test, binaries, without, keep, patience=PATIENCE):
     return outcome
 
 
+def exit_without_namespaces():
+    """Without them every test would fail on both sides, which would look like agreement."""
+    tried = subprocess.run([*NAMESPACES, "true"], capture_output=True, text=True)
+    if tried.returncode:
+        print(f"conformance: SKIPPED: {tried.stderr.strip()}")
+        sys.exit(0)
+
+
 def folder(work, name, programs):
     place = work / name
     place.mkdir()
@@ -195,133 +194,70 @@ def arguments():
     parser.add_argument("--peers", default=peers_folder(), help="where upstream's programs are")
     parser.add_argument("--suites", default="common,e2e")
     parser.add_argument("--only", default=".", help="regular expression of top-level tests")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
+    parser.add_argument("--jobs", type=int, default=3 * (os.cpu_count() or 1), help="tests mostly wait")
     parser.add_argument("--our-tools", action="store_true", help="etcdctl and etcdutl are ours too")
-    parser.add_argument("--ours-only", action="store_true", help="do not run upstream's")
-    parser.add_argument("--survey", action="store_true", help="write several-members.txt anew")
+    parser.add_argument("--ours-only", action="store_true", help="run upstream's only where ours fails")
+    parser.add_argument("--seconds", type=float, help="begin no further test after this time")
+    parser.add_argument("--seed", default="", help="decides the order of the tests")
     parser.add_argument("--logs", type=pathlib.Path, help="keep each test's output in this folder")
-    parser.add_argument(
-        "--reuse", action="store_true",
-        help="take what upstream's came to from the outputs in --logs, where they are there",
-    )
     return parser.parse_args()
 
 
-def run_all(options, suites, sides, several):
-    """Every test on every side: {(side, suite, leaf): verdict}, and what starts several members."""
-    wanted = []
-    for suite in options.suites.split(","):
-        for test in tests_of(suites, suite):
-            if re.search(options.only, test) and (options.survey or f"{suite}:{test}" not in several):
-                wanted.append((suite, test))
-    results, seen = {}, set()
-    lock = threading.Lock()
-    done = 0
+class Run:
+    """The outcome of each top-level test on each side."""
 
-    def work(suite, test, side):
-        nonlocal done
-        prefix = f"{suite}:{test}/"
-        without = [] if options.survey else [
-            name.removeprefix(f"{suite}:") for name in several if name.startswith(prefix)
+    def __init__(self, options, suites, sides):
+        self.options, self.suites, self.sides = options, suites, sides
+        self.not_run = lines_of(HERE / "not-run.txt")
+        self.outcomes = {}
+
+    def test(self, side, suite, test, passed=()):
+        """Runs a test, without the sub tests that have passed before."""
+        without = [name.partition(":")[2] for name in self.not_run if name.startswith(f"{suite}:{test}/")]
+        keep = self.options.logs / side if self.options.logs else None
+        outcome = run_test(self.suites, suite, test, self.sides[side], [*without, *passed], keep)
+        outcome.verdicts.update(dict.fromkeys(passed, "PASS"))
+        self.outcomes[side, suite, test] = outcome
+        if failed := self.leaves(side, suite, test, "FAIL"):
+            print(f"{side:9} FAIL {suite} {' '.join(failed)}", flush=True)
+
+    def leaves(self, side, suite, test, verdict):
+        leaves = self.outcomes.get((side, suite, test), Outcome()).leaves()
+        return [leaf for leaf in leaves if leaves[leaf] == verdict]
+
+    def differences(self, suite, test):
+        """What passes on upstream's and not on ours."""
+        ours = self.leaves("ours", suite, test, "PASS")
+        return [leaf for leaf in self.leaves("upstream", suite, test, "PASS") if leaf not in ours]
+
+    def all(self):
+        """Runs the chosen tests, and returns their names."""
+        options, began = self.options, time.monotonic()
+        wanted = [
+            (suite, test) for suite in options.suites.split(",") for test in tests_of(self.suites, suite)
+            if re.search(options.only, test) and f"{suite}:{test}" not in self.not_run
         ]
-        keep = options.logs / side if options.logs else None
-        log = keep / f"{suite}-{test}.log" if keep else None
-        if options.reuse and side == "upstream" and log and log.exists():
-            outcome = Outcome()
-            read_output(log.read_text(errors="replace"), outcome)
-        else:
-            outcome = run_test(suites, suite, test, sides[side], without, keep)
-        with lock:
-            done += 1
-            leaves = outcome.leaves()
-            for leaf, verdict in leaves.items():
-                results[side, suite, leaf] = verdict
-            seen.update(f"{suite}:{name}" for name in outcome.several)
-            bad = [leaf for leaf, verdict in leaves.items() if verdict == "FAIL"]
-            if bad:
-                print(f"{side:9} FAIL {suite} {' '.join(bad)}", flush=True)
+        random.Random(options.seed).shuffle(wanted)
 
-    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-        tasks = [pool.submit(work, suite, test, side) for suite, test in wanted for side in sides]
-        for task in tasks:
-            task.result()
-    return results, seen
+        def both(name):
+            if options.seconds is None or time.monotonic() - began < options.seconds:
+                self.test("ours", *name)
+                if not options.ours_only or self.leaves("ours", *name, "FAIL"):
+                    self.test("upstream", *name)
 
+        with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+            list(pool.map(both, wanted))
+        for _ in range(REPEATS):
+            for name in (name for name in wanted if self.differences(*name)):
+                print("once more:", *name, flush=True)
+                self.test("ours", *name, self.leaves("ours", *name, "PASS"))
+        return wanted
 
-def differs(results, suite, leaf):
-    """Whether a test passes on upstream's and not on ours."""
-    ours, theirs = (results.get((side, suite, leaf)) for side in ("ours", "upstream"))
-    return theirs == "PASS" and ours != "PASS"
+    def count(self, side, suite):
+        def total(verdict):
+            return sum(len(self.leaves(*key, verdict)) for key in self.outcomes if key[:2] == (side, suite))
 
-
-def once_more(options, suites, sides, several, known, results):
-    """Those that differ run again, one at a time: some have deadlines that a busy machine misses."""
-    for suite, test in sorted({
-        (suite, leaf.split("/")[0]) for _, suite, leaf in results
-        if differs(results, suite, leaf) and not is_known(known, f"{suite}:{leaf}")
-    }):
-        prefix = f"{suite}:{test}/"
-        without = [name.removeprefix(f"{suite}:") for name in several if name.startswith(prefix)]
-        keep = options.logs / "ours" if options.logs else None
-        outcome = run_test(suites, suite, test, sides["ours"], without, keep)
-        for leaf, verdict in outcome.leaves().items():
-            if results.get(("ours", suite, leaf)) != "PASS":
-                results["ours", suite, leaf] = verdict
-        print(f"once more {suite} {test}: {sorted(set(outcome.leaves().values()))}", flush=True)
-
-
-def is_known(known, name):
-    return any(name == key or name.startswith(key + "/") for key in known)
-
-
-def count(results, side):
-    verdicts = [verdict for (of, _, _), verdict in results.items() if of == side]
-    return ", ".join(
-        f"{verdicts.count(kind)} {word}"
-        for kind, word in (("PASS", "passed"), ("FAIL", "failed"), ("SKIP", "skipped"))
-    )
-
-
-def compare(results, known, whole):
-    """Prints the differences; whether all of them are known and all known ones are there."""
-    sound = True
-    names = sorted({(suite, leaf) for _, suite, leaf in results})
-    met = set()
-    for suite, leaf in names:
-        ours = results.get(("ours", suite, leaf))
-        theirs = results.get(("upstream", suite, leaf))
-        if ours == "PASS":
-            continue
-        name = f"{suite}:{leaf}"
-        reasons = {key: why for key, why in known.items() if name == key or name.startswith(key + "/")}
-        # Where upstream's fails too this time, the difference is not gone.
-        met.update(reasons)
-        if ours == theirs:
-            continue
-        reason = next(iter(reasons.values()), None)
-        if reason is not None:
-            print(f"known difference: {name}: upstream's {theirs}, ours {ours}: {reason}")
-        elif theirs == "PASS":
-            sound = False
-            print(f"DIFFERENCE: {name}: upstream's {theirs}, ours {ours}")
-        else:
-            print(f"differs, but does not pass on upstream's either: {name}: {theirs}, {ours}")
-    if whole:
-        demanded = {name for name, reason in known.items() if not reason.startswith(BY_LUCK)}
-        for name in sorted(demanded - met):
-            sound = False
-            print(f"NO DIFFERENCE ANY MORE: {name}; take it out of known-differences.txt")
-    return sound
-
-
-def write_several(path, seen):
-    """What was seen, and what was noted by hand behind the last comment."""
-    old = path.read_text().splitlines() if path.exists() else []
-    comments = [place for place, line in enumerate(old) if line.startswith("#")]
-    by_hand = old[comments[-1]:] if len(comments) > 1 else []
-    found = sorted(seen - set(by_hand))
-    path.write_text("\n".join(old[:1] + found + by_hand) + "\n")
-    print(f"{len(found)} tests start several members: {path}")
+        return f"{total('PASS')} passed, {total('FAIL')} failed, {total('SKIP')} skipped"
 
 
 def main():
@@ -330,33 +266,26 @@ def main():
     suites = peers / "etcd-suites"
     if not (suites / "e2e.test").exists():
         sys.exit(f"upstream's suites are not in {suites}: run tests/peers/build.sh etcd-suites etcd-3.6 etcd-3.5")
-    several = lines_of(HERE / "several-members.txt")
-    known = lines_of(HERE / "known-differences.txt")
+    exit_without_namespaces()
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="conformance-") as work:
-        work = pathlib.Path(work)
-        tools = {"etcdctl": peers / "etcdctl-3.6", "etcdutl": peers / "etcdutl-3.6"}
+        work, our = pathlib.Path(work), pathlib.Path(options.ours).resolve()
+        theirs = {name: peers / f"{name}-3.6" for name in ("etcd", "etcdctl", "etcdutl")}
+        ours = dict.fromkeys(theirs, our) if options.our_tools else {**theirs, "etcd": our}
         last = {"etcd-last-release": peers / "etcd-3.5"}
-        our = pathlib.Path(options.ours).resolve()
-        our_tools = {"etcdctl": our, "etcdutl": our} if options.our_tools else tools
-        sides = {"ours": folder(work, "ours", {"etcd": our, **our_tools, **last})}
-        if not (options.ours_only or options.survey):
-            theirs = {"etcd": peers / "etcd-3.6", **tools, **last}
-            sides["upstream"] = folder(work, "upstream", theirs)
-        results, seen = run_all(options, suites, sides, several)
-        if "upstream" in sides:
-            once_more(options, suites, sides, several, known, results)
-    if options.survey:
-        return write_several(HERE / "several-members.txt", seen)
-    for name in sorted(seen - set(several)):
-        print(f"starts several members, and is not listed: {name}")
-    for side in sides:
-        print(f"{side}: {count(results, side)}")
+        sides = {"ours": ours, "upstream": theirs}
+        run = Run(options, suites, {side: folder(work, side, {**sides[side], **last}) for side in sides})
+        names = run.all()
+    differences = [(name, leaf) for name in names for leaf in run.differences(*name)]
+    for name, leaf in differences:
+        print(f"DIFFERENCE: {name[0]}:{leaf} passes on upstream's and not on ours")
+        said = run.outcomes[("ours", *name)].output.get(leaf, [])
+        print("\n".join(f"    {line[:300]}" for line in said[-15:]))
+    for suite in options.suites.split(","):
+        for side in ["ours"] if options.ours_only else sides:
+            print(f"{suite}, {side}: {run.count(side, suite)}")
     print(f"{time.monotonic() - began:.0f} s")
-    if options.ours_only:
-        return None
-    whole = options.only == "." and options.suites == "common,e2e"
-    return None if compare(results, known, whole) else sys.exit(1)
+    sys.exit(1 if differences else 0)
 
 
 if __name__ == "__main__":

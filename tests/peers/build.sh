@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the upstream programs that the tests compare Holdfast with, into one folder. All sources come
-# from the Go module proxy.
+# from the Go module proxy; for some large programs a build from conda-forge is tried first.
 #
 #   tests/peers/build.sh              all that the tests need (make peers)
 #   tests/peers/build.sh etcd-3.6     only the named ones (make demo)
@@ -32,6 +32,11 @@ declare -A version=(
   [benchmark]=v3.6.14
   # MinIO's tags are not valid module versions; this is its last commit.
   [minio]=v0.0.0-20260212201848-7aac2a2c5b7c
+)
+# Programs that take minutes to build come from conda-forge where micromamba is installed.
+declare -A conda_package=(
+  [minio]=minio-server=2025.01.20.14.49.07 [helm]=kubernetes-helm=4.2.0
+  [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
 )
 order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts minio)
 
@@ -172,6 +177,15 @@ fetch_raft_testdata() { # version
   put_in_place files raft-testdata
 }
 
+# Fails if the program has to be built after all.
+fetch_from_conda() { # name
+  local package=${conda_package[$1]:-} prefix=$peers/.conda/$1
+  [ -n "$package" ] && command -v micromamba >/dev/null || return 1
+  rm -rf "$prefix"
+  micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$package" >&2 &&
+    [ -x "$prefix/bin/$1" ] && ln -sf "$prefix/bin/$1" "$peers/$1"
+}
+
 build() {
   local name=$1 wanted=${version[$1]:-}
   [ -n "$wanted" ] || { say "no such peer: $name (have: ${order[*]})"; exit 2; }
@@ -191,7 +205,7 @@ build() {
   if [ "$whole" = yes ] && [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then return; fi
   say "building $name $wanted"
   rm -f "$stamp"
-  case $name in
+  fetch_from_conda "$name" || case $name in
     etcd-suites)    in_a_module build_suites "$wanted" ;;
     etcd-robustness) in_a_module build_robustness "$wanted" ;;
     etcd-*)         in_a_module build_etcd "${name#etcd-}" "$wanted" ;;

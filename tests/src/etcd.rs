@@ -54,6 +54,11 @@ impl Etcd {
     fn prepare(options: &Options, ports: Ports, initial_cluster: &str) -> Etcd {
         let folder = TempDir::new().expect("a folder for a member");
         let mut extra = options.extra.clone();
+        if options.version == "3.5" {
+            for flag in &mut extra {
+                *flag = flag.replace("--snapshot-catchup", "--experimental-snapshot-catchup");
+            }
+        }
         if let Some(pki) = &options.pki {
             extra.extend(tls_flags(pki));
         }
@@ -73,13 +78,15 @@ impl Etcd {
         Etcd { server: None, spec, version, pki, _folder: folder }
     }
 
-    fn spawn(&mut self) {
+    /// Starts it again, without waiting.
+    pub fn spawn(&mut self) {
         assert!(self.server.is_none(), "the member is already running");
         let server = Server::start(self.spec.clone());
         self.server = Some(server.unwrap_or_else(|error| panic!("{error}")));
     }
 
-    async fn wait_ready(&mut self) {
+    /// Waits until it answers a linearizable read.
+    pub async fn wait_ready(&mut self) {
         let client = self.client();
         let server = self.server.as_mut().expect("the member was started");
         let ready = server.wait_ready(READY, || linearizable_read(&client)).await;
@@ -176,6 +183,26 @@ impl Etcd {
     /// Its client URL.
     pub fn endpoint(&self) -> String {
         self.spec.client_url()
+    }
+
+    /// Its peer URL.
+    pub fn peer_url(&self) -> String {
+        self.spec.peer_url()
+    }
+
+    /// Its flags for the next start, besides names and addresses.
+    pub fn flags(&mut self) -> &mut Vec<String> {
+        &mut self.spec.extra
+    }
+
+    /// Its status, once it answers.
+    pub async fn status(&self) -> holdfast_api::etcdserverpb::StatusResponse {
+        crate::workload::eventually(async || self.client().members()[0].status().await).await
+    }
+
+    /// Its member id.
+    pub async fn id(&self) -> u64 {
+        self.status().await.header.expect("a status has a header").member_id
     }
 
     /// Its data directory.

@@ -57,6 +57,17 @@ impl Pki {
         pair(self.folder.path(), common_name)
     }
 
+    /// A peer's certificate for one host.
+    pub fn peer(&self, common_name: &str, host: &str) -> Pair {
+        self.sign(
+            common_name,
+            &[host],
+            &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+            None,
+        );
+        pair(self.folder.path(), common_name)
+    }
+
     /// The authority's certificate.
     pub fn ca(&self) -> PathBuf {
         self.folder.path().join("ca.crt")

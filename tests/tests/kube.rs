@@ -1,12 +1,13 @@
 //! A real kube-apiserver uses the bundled server over TLS and creates thousands of pods. After a
-//! backup and a restore, another kube-apiserver must find all objects unchanged.
+//! backup and a restore, another kube-apiserver must find all objects unchanged. On three members
+//! they must outlast the death of the leader and the replacement of its machine.
 //!
 //! Run it with `make check-kube`; it is not part of CI. It takes minutes, and the first build of
 //! upstream's programs takes longer.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
-use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports};
+use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options, free_ports};
 use holdfast_tests::peers::peer;
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
@@ -37,7 +38,7 @@ struct ApiServer {
 }
 
 impl ApiServer {
-    fn start(etcd: &Etcd, pki: &Pki, port: u16) -> ApiServer {
+    fn start(endpoints: &str, pki: &Pki, port: u16) -> ApiServer {
         let folder = TempDir::new().unwrap();
         let (server, client, ca) = (pki.server(), pki.client("root"), pki.ca());
         let kubeconfig = json!({
@@ -54,7 +55,7 @@ impl ApiServer {
         let mut flag = |name: &str, value: &dyn AsRef<std::ffi::OsStr>| {
             command.arg(format!("--{name}")).arg(value);
         };
-        flag("etcd-servers", &etcd.endpoint());
+        flag("etcd-servers", &endpoints);
         for (name, path) in [("cafile", &ca), ("certfile", &client.cert), ("keyfile", &client.key)]
         {
             flag(&format!("etcd-{name}"), path);
@@ -200,7 +201,7 @@ async fn kubernetes_api_server_finds_all_objects_after_a_restore() {
     let pki = Arc::new(Pki::new());
     let etcd = serve(&pki, None).await;
     let began = Instant::now();
-    let api = ApiServer::start(&etcd, &pki, port);
+    let api = ApiServer::start(&etcd.endpoint(), &pki, port);
     eprintln!("ready after {:.1} s", began.elapsed().as_secs_f64());
     let began = Instant::now();
     api.create_pods();
@@ -212,7 +213,7 @@ async fn kubernetes_api_server_finds_all_objects_after_a_restore() {
     let (_site, data_dir) = backed_up_and_restored(&etcd, &pki).await;
     drop(etcd);
     let etcd = serve(&pki, Some(&data_dir)).await;
-    let api = ApiServer::start(&etcd, &pki, port);
+    let api = ApiServer::start(&etcd.endpoint(), &pki, port);
     let after = api.objects();
     let differing: Vec<&String> = before
         .iter()
@@ -223,5 +224,32 @@ async fn kubernetes_api_server_finds_all_objects_after_a_restore() {
     assert_eq!(differing, Vec::<&String>::new());
     assert_eq!(api.errors("etcd", 10), "", "errors about etcd");
     eprintln!("{} objects are the same after the restore", after.len());
+    api.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_outlast_a_killed_leader_and_a_replaced_member() {
+    let (pki, port) = (Arc::new(Pki::new()), free_ports().client);
+    let mut cluster =
+        Cluster::start(Options { extra: Vec::new(), ..Options::new(BUNDLED) }.with_tls(&pki), 3)
+            .await;
+    let endpoints: Vec<String> = cluster.members.iter().map(Etcd::endpoint).collect();
+    let api = ApiServer::start(&endpoints.join(","), &pki, port);
+    api.create_pods();
+    let before = api.objects();
+    assert!(before.len() > PODS + 150, "{}", before.len());
+    let leader = cluster.leader().await;
+    let id = cluster.members[leader].id().await;
+    cluster.members[leader].kill().await;
+    assert!(api.objects() == before, "after the leader was killed");
+    cluster.replace(leader, id, BUNDLED).await;
+    holdfast_tests::etcd::run(&mut api.kubectl(&["create", "configmap", "afterwards"]));
+    api.stop();
+    // Without the old server's caches, and from the new member alone.
+    let api = ApiServer::start(&endpoints[leader], &pki, port);
+    let mut after = api.objects();
+    assert!(after.remove("configmaps default/afterwards").is_some());
+    assert!(after == before, "after the member was replaced");
+    eprintln!("{} objects are the same on the new member", after.len());
     api.stop();
 }

@@ -1,9 +1,13 @@
 //! Several members of one cluster.
 
 use super::clients::{client_config, lazy};
-use super::{Etcd, Options, free_ports};
+use super::{Etcd, Options, free_ports, program};
+use crate::contents;
+use crate::workload::eventually;
 use holdfast_api::client::Client;
+use holdfast_api::etcdserverpb as pb;
 use holdfast_restore::server::Ports;
+use tonic::Status;
 
 /// A running cluster.
 pub struct Cluster {
@@ -17,8 +21,13 @@ impl Cluster {
     /// # Panics
     /// One does not become ready; with the end of its log.
     pub async fn start(options: Options, count: usize) -> Cluster {
+        Cluster::of(&options, &vec![options.version.as_str(); count]).await
+    }
+
+    /// The same with a version for each member.
+    pub async fn of(options: &Options, versions: &[&str]) -> Cluster {
         let scheme = if options.pki.is_some() { "https" } else { "http" };
-        let ports: Vec<Ports> = (0..count).map(|_| free_ports()).collect();
+        let ports: Vec<Ports> = versions.iter().map(|_| free_ports()).collect();
         let names = (1..).map(|number| format!("m{number}"));
         let initial_cluster: Vec<String> = names
             .clone()
@@ -28,8 +37,13 @@ impl Cluster {
         let initial_cluster = initial_cluster.join(",");
         let mut members: Vec<Etcd> = names
             .zip(ports)
-            .map(|(name, ports)| {
-                Etcd::prepare(&Options { name, ..options.clone() }, ports, &initial_cluster)
+            .zip(versions)
+            .map(|((name, ports), version)| {
+                Etcd::prepare(
+                    &Options { name, version: (*version).to_owned(), ..options.clone() },
+                    ports,
+                    &initial_cluster,
+                )
             })
             .collect();
         members.iter_mut().for_each(Etcd::spawn);
@@ -37,6 +51,72 @@ impl Cluster {
             member.wait_ready().await;
         }
         Cluster { members }
+    }
+
+    /// The position of the leader. All members must be running.
+    pub async fn leader(&self) -> usize {
+        eventually(async || {
+            for (at, member) in self.members.iter().enumerate() {
+                if member.status().await.leader == member.id().await {
+                    return Ok(at);
+                }
+            }
+            Err("no member leads")
+        })
+        .await
+    }
+
+    /// Makes a member the leader.
+    pub async fn elect(&self, at: usize) {
+        let target_id = self.members[at].id().await;
+        eventually(async || {
+            let leader = self.members[self.leader().await].client();
+            leader.maintenance().move_leader(pb::MoveLeaderRequest { target_id }).await
+        })
+        .await;
+    }
+
+    /// Replaces the stopped member `id` by an empty one at its addresses: removes it, adds a
+    /// learner, and has a follower promote that.
+    pub async fn replace(&mut self, at: usize, id: u64, version: &str) {
+        let mut member = self.members.remove(at);
+        let client = self.members[(self.leader().await + 1) % self.members.len()].client();
+        let peer_urls = vec![member.peer_url()];
+        // A call that fails may have had its effect, so each step looks at the list first.
+        let listed = async || {
+            let list =
+                client.cluster().member_list(pb::MemberListRequest { linearizable: true }).await?;
+            Ok::<_, Status>(
+                list.into_inner().members.into_iter().find(|it| it.peer_urls == peer_urls),
+            )
+        };
+        let id = eventually(async || {
+            let add = pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: true };
+            match listed().await? {
+                Some(new) if new.id != id => return Ok(new.id),
+                Some(_) => {
+                    drop(client.cluster().member_remove(pb::MemberRemoveRequest { id }).await?);
+                }
+                None => drop(client.cluster().member_add(add).await?),
+            }
+            Err(Status::unknown("it is not listed yet"))
+        })
+        .await;
+        // Upstream's joiner asks one member once, so all must know of it.
+        for other in &self.members {
+            eventually(async || contents::revision(&other.client()).await).await;
+        }
+        std::fs::remove_dir_all(member.data_dir()).expect("the member's folder");
+        (member.spec.joins, member.spec.program, member.version) =
+            (true, program(version), version.to_owned());
+        member.spawn();
+        eventually(async || match listed().await? {
+            Some(new) if !new.is_learner => Ok(()),
+            _ => client.cluster().member_promote(pb::MemberPromoteRequest { id }).await.map(drop),
+        })
+        .await;
+        eventually(async || contents::revision(&member.client()).await).await;
+        self.members.insert(at, member);
     }
 
     /// A client of all members.

@@ -27,7 +27,8 @@ async fn single_member_of_three_logs_how_to_continue_alone() {
     source.save_snapshot(&source.client(), &snapshot).await.unwrap();
     let mut restore = Command::new(peer("etcdutl-3.6"));
     restore.args(["snapshot", "restore"]).arg(&snapshot).arg("--data-dir").arg(&data_dir);
-    let members = "m1=http://127.0.0.1:1,m2=http://127.0.0.2:1,m3=http://127.0.0.3:1";
+    let [m2, m3] = holdfast_peers::free_ports().map(|port| format!("http://127.0.0.1:{port}"));
+    let members = &format!("m1=http://127.0.0.1:1,m2={m2},m3={m3}");
     restore.args(["--name", "m1", "--initial-cluster", members]);
     run(restore.args(["--initial-advertise-peer-urls", "http://127.0.0.1:1"]));
 
@@ -50,7 +51,7 @@ async fn single_member_of_three_logs_how_to_continue_alone() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
     assert!(log.contains("\"level\":\"warn\"") && log.contains("waiting for a leader"), "{log}");
-    assert!(log.contains("m2 at http://127.0.0.2:1") && !log.contains("m1 at"), "{log}");
+    assert!(log.contains(&format!("m2 at {m2}")) && !log.contains("m1 at"), "{log}");
     drop(running);
 
     let alone = Options::new(BUNDLED).with_data_dir(&data_dir).with_flags(&["--force-new-cluster"]);

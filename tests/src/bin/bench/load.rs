@@ -61,7 +61,14 @@ pub(crate) const LOADS: [Load; 8] = [
     },
 ];
 
-/// The result of a load test.
+/// The load tests for three members.
+pub(crate) const CLUSTER_LOADS: [Load; 3] = [
+    LOADS[0],
+    Load { least_rate: 1.5, most_processor: None, ..LOADS[1] },
+    Load { least_rate: 1.5, most_processor: None, ..LOADS[2] },
+];
+
+/// The result of a load test. Time and memory are sums over the members.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LoadResult {
     /// Operations per second, as the client reports.
@@ -74,17 +81,20 @@ pub(crate) struct LoadResult {
 
 impl Load {
     /// Runs it with `share` of the operations, in percent.
-    pub(crate) fn run(&self, member: &Member, share: u64) -> Result<LoadResult> {
+    pub(crate) fn run(&self, members: &[Member], share: u64) -> Result<LoadResult> {
         let (flag, full) = self.count;
         let count = (full * share / 100).max(100);
         let mut command = Command::new(peer("benchmark"));
-        command.arg(format!("--endpoints={}", member.url().trim_start_matches("http://")));
+        let urls: Vec<String> = members.iter().map(Member::url).collect();
+        command.arg(format!("--endpoints={}", urls.join(",").replace("http://", "")));
         command.arg(format!("--conns={}", self.connections));
         command.arg(format!("--clients={}", self.clients));
         command.args(self.arguments).arg(format!("{flag}={count}"));
-        let before = member.processor()?;
+        let processor =
+            || members.iter().map(Member::processor).sum::<Result<std::time::Duration>>();
+        let before = processor()?;
         let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
-        let spent = member.processor()?.saturating_sub(before);
+        let spent = processor()?.saturating_sub(before);
         let text = String::from_utf8_lossy(&output.stdout);
         let errors = text.contains("Error distribution");
         let Some(rate) = rate(&text).filter(|_| output.status.success() && !errors) else {
@@ -93,7 +103,11 @@ impl Load {
         };
         let operations = u32::try_from(count * self.each)?;
         let processor_us = spent.as_secs_f64() * 1e6 / f64::from(operations);
-        Ok(LoadResult { rate, processor_us, memory: member.memory()? })
+        Ok(LoadResult {
+            rate,
+            processor_us,
+            memory: members.iter().map(Member::memory).sum::<Result<u64>>()?,
+        })
     }
 }
 

@@ -21,6 +21,7 @@ mod member;
 mod process;
 mod recovery;
 mod reference;
+mod replication;
 mod restic;
 mod server;
 mod store;
@@ -82,6 +83,8 @@ enum Part {
     Day,
     /// The bundled server, against etcd 3.6.
     Server,
+    /// Three members of the bundled server, against three of etcd 3.6.
+    Cluster,
     /// Incremental backups of the bundled server, compared with whole streams.
     Changes,
 }
@@ -138,11 +141,19 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         let scale = Scale { runs: arguments.runs, share: arguments.share };
         server::compare(&setup, &plain, scale).await?;
     }
+    if !arguments.huge && wanted(Part::Cluster) {
+        replication::compare(
+            &setup,
+            &plain,
+            Scale { runs: arguments.runs, share: arguments.share },
+        )
+        .await?;
+    }
     if !arguments.huge && wanted(Part::Changes) {
         let updates = updates(arguments).into_iter().max().unwrap_or(0);
         changes::compare(&setup, &plain, &spec, (updates, arguments.runs)).await?;
     }
-    let alone = |part: &Part| matches!(part, Part::Server | Part::Changes);
+    let alone = |part: &Part| matches!(part, Part::Server | Part::Cluster | Part::Changes);
     if !arguments.only.is_empty() && arguments.only.iter().all(alone) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }

@@ -68,10 +68,14 @@ impl Member {
         what: &str,
         flags: &[&str],
     ) -> Result<Member> {
-        let data_dir = data_dir(setup, side, what);
-        let spec = ServerSpec {
+        Member::boot(Member::spec(setup, side, what, flags)).await
+    }
+
+    /// The settings of a member that is alone in its cluster.
+    pub(crate) fn spec(setup: &Setup, side: Side, what: &str, flags: &[&str]) -> ServerSpec {
+        ServerSpec {
             program: side.program(setup),
-            data_dir: data_dir.clone(),
+            data_dir: data_dir(setup, side, what),
             name: MEMBER.to_owned(),
             listens: free_ports().into(),
             initial_cluster: String::new(),
@@ -80,7 +84,12 @@ impl Member {
             log: setup.dir.join(format!("{}-{what}.log", side.folder())),
             extra: FLAGS.iter().chain(flags).map(|flag| (*flag).to_owned()).collect(),
             tls: false,
-        };
+        }
+    }
+
+    /// Starts a member and waits for its first linearizable read.
+    pub(crate) async fn boot(spec: ServerSpec) -> Result<Member> {
+        let data_dir = spec.data_dir.clone();
         let client = Client::lazy(ClientConfig::new([spec.client_url()]))?;
         let mut server = Server::start(spec)?;
         let read = || async { contents::revision(&client).await.map(|_| ()) };
@@ -114,6 +123,13 @@ impl Member {
     /// Its RssAnon in bytes: memory without mapped files.
     pub(crate) fn memory(&self) -> Result<u64> {
         Ok(crowd::anonymous_bytes(self.server.id())?)
+    }
+
+    /// Sends SIGKILL. Returns its settings.
+    pub(crate) async fn kill(self) -> ServerSpec {
+        let spec = self.server.spec().clone();
+        self.server.kill().await;
+        spec
     }
 
     /// Stops it and keeps its data.

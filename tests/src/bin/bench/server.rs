@@ -51,25 +51,35 @@ async fn under_load(setup: &Setup, scale: Scale) -> Result<()> {
         let (key, value) = (KEY.as_bytes().to_vec(), vec![b'v'; 256]);
         let put = PutRequest { key, value, ..PutRequest::default() };
         member.client()?.kv().put(put).await?;
-        members.push(member);
+        members.push(vec![member]);
     }
+    run_loads("Load tests: etcd 3.6 and the bundled server", &LOADS, members, scale).await
+}
+
+/// Runs load tests on a cluster of each side, prints them and removes the clusters.
+pub(crate) async fn run_loads(
+    title: &str,
+    loads: &[Load],
+    members: Vec<Vec<Member>>,
+    scale: Scale,
+) -> Result<()> {
     let mut rows = Vec::new();
-    for load in &LOADS {
+    for load in loads {
         rows.push(row(load, &run_rounds(load, &members, scale)?));
     }
-    for member in members {
+    for member in members.into_iter().flatten() {
         member.remove().await?;
     }
     let header = [
         "", "ops/s", "bundled", "ratio", "CPU/op", "bundled", "ratio", "RssAnon", "bundled",
         "ratio",
     ];
-    figures::print("Load tests: etcd 3.6 and the bundled server", header, &rows);
+    figures::print(title, header, &rows);
     Ok(())
 }
 
 /// Runs the rounds of a load test. In each round another server begins.
-fn run_rounds(load: &Load, members: &[Member], scale: Scale) -> Result<Vec<[LoadResult; 2]>> {
+fn run_rounds(load: &Load, members: &[Vec<Member>], scale: Scale) -> Result<Vec<[LoadResult; 2]>> {
     let mut rounds = Vec::new();
     for round in 0..scale.runs {
         let mut results = [LoadResult::default(); 2];

@@ -1,11 +1,9 @@
 //! `make demo`: a backup, a disaster and a recovery on this machine, step by step.
 //!
 //! It fills a server with Kubernetes-like objects, makes a backup, updates objects, makes a second
-//! backup and runs a drill. Then it destroys the cluster, restores it and compares the data. With
-//! an upstream etcd it also grows the cluster to three members; the bundled server supports only
-//! one. Each row of the final table is measured or compared. Any difference ends the demo with exit
-//! code
-//! 1. All processes are ended before it exits.
+//! backup and runs a drill. Then it destroys the cluster, restores it, grows it to three members
+//! and compares the data. Each row of the final table is measured or compared. Any difference ends
+//! the demo with exit code 1. All processes are ended before it exits.
 
 mod stage;
 mod story;
@@ -20,8 +18,7 @@ struct Arguments {
     /// The holdfast binary
     #[arg(long, value_name = "FILE")]
     holdfast: PathBuf,
-    /// The etcd binary for the cluster, which grows to three members at the end [default: the
-    /// bundled server, with one member]
+    /// The etcd binary for the cluster [default: the bundled server]
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
     /// Number of objects in the cluster

@@ -89,11 +89,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         "compared key, value, version and lease of each",
     );
 
-    let mut members = Vec::new();
-    if stage.etcd().is_some() {
-        print_heading("Grow to three members, one learner at a time");
-        members = grow(&stage, &restored).await?;
-    }
+    print_heading("Grow to three members, one learner at a time");
+    let members = grow(&stage, &restored).await?;
     compare(&before, &restored, &members, &mut results).await?;
     print_results(&results);
     for member in members.into_iter().chain([restored]) {
