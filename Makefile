@@ -1,6 +1,6 @@
 # The two commands of the README, and what they are made of.
 #
-#   make demo    builds and tells the whole story on this machine; ETCD=FILE: with that etcd, grown to three
+#   make demo    builds and tells the whole story on this machine; ETCD=FILE: with that etcd
 #   make check   everything that CI runs; installs what the tests need
 #   make deb     the Debian package, in target/packages; runs on glibc 2.28 and later
 #   make image   the container image, in target/packages/holdfast.tar; as root, with Debian's buildah
@@ -8,13 +8,15 @@
 #   make bench   figures beside etcd's, etcdutl's and restic's; takes long
 #   make kills   200 times SIGKILL under load; KILLS and SEED say otherwise
 #   make check-kube  a real kube-apiserver on the bundled server, 5,000 pods, restored; takes long
-#   make conformance   upstream's own suites on our server and on upstream's; takes half an hour
-#   make robustness    upstream's robustness harness on both, one member: loads, kills, the log read; ROUNDS
+#   make conformance   upstream's own suites and robustness harness on our server and on upstream's; takes an hour
+#   make robustness    only that harness; ROUNDS
+#   make faults  3 and 5 members under kills, partitions, power loss and more, checked for linearizability; SEED
+#   make rotation    upstream's `common` suite, and a part of `e2e` and of the faults that changes with the commit
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server and on upstream's; SEQUENCES and SEED
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
 #   make runbooks    the commands of docs/runbooks on three nodes, in the emergency of each page
-#   make installing  the Debian package in a clean root, the container image, the Helm chart
+#   make installing  the Debian package in a clean root, the container image, the Helm chart, cargo install
 #   make fuzz    every reader under libFuzzer, FUZZ_SECONDS (60) each; needs a C++ compiler
 #   make format  cargo fmt
 
@@ -23,14 +25,16 @@ export HOLDFAST_PEERS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/peers
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
+BEGAN := $(shell date +%s)
+
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
-	robustness format monitoring runbooks installing deb image development-binary
+	robustness format monitoring runbooks installing deb image development-binary faults rotation
 
 demo:
 	$(CARGO) build --release --locked -p holdfast -p holdfast-tests --bin holdfast --bin demo
 	$(TARGET)/release/demo --holdfast $(TARGET)/release/holdfast $(if $(ETCD),--etcd $(ETCD))
 
-check: packages peers lint test installing runbooks monitoring
+check: packages peers lint test runbooks monitoring rotation installing
 
 packages:
 	tests/packages.sh
@@ -43,10 +47,11 @@ lint:
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 # The whole-system suites run the binary as a process, so it is built before. All targets at once: then
-# both commands choose the same features, and nothing is compiled twice.
+# both commands choose the same features, and nothing is compiled twice. Most tests wait for servers, so two
+# run on each processor.
 test:
 	$(CARGO) build --workspace --all-targets --locked
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast $(CARGO) test --workspace --locked --no-fail-fast
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast $(CARGO) test --workspace --locked --no-fail-fast -- --test-threads $$((2 * $$(nproc)))
 
 kills:
 	tests/peers/build.sh etcd-3.6 bbolt
@@ -81,7 +86,7 @@ image:
 
 # The binary of `make test`. Naming a test chooses the same features, so that nothing is compiled twice.
 development-binary:
-	$(CARGO) build --workspace --locked --bin holdfast --test tidy
+	$(CARGO) build --workspace --locked --bin holdfast --bin faults --test tidy
 
 monitoring: packages development-binary
 	tests/peers/build.sh etcd-3.6
@@ -104,7 +109,15 @@ bench: peers
 	$(CARGO) build --profile dist --locked -p holdfast -p holdfast-tests --bin holdfast --bin bench
 	$(TARGET)/dist/bench --holdfast $(TARGET)/dist/holdfast
 
-conformance:
+faults: packages
+	$(CARGO) build --release --locked -p holdfast -p holdfast-tests --bin holdfast --bin faults
+	$(TARGET)/release/faults --holdfast $(TARGET)/release/holdfast --seed $(or $(SEED),1)
+
+rotation: packages development-binary
+	tests/peers/build.sh etcd-suites etcd-3.6 etcd-3.5
+	tests/rotation.sh $(TARGET)/debug $(BEGAN)
+
+conformance: robustness
 	tests/peers/build.sh etcd-suites etcd-3.6 etcd-3.5
 	$(CARGO) build --release --locked -p holdfast
 	tests/conformance/run.py --ours $(TARGET)/release/holdfast

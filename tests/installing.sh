@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Installs Holdfast in each way that the README names, and uses it there: the Debian package in a clean root, the
-# container image, the Helm chart. A part that this machine cannot run is skipped, with the reason.
+# container image, the Helm chart, both forms of `cargo install`.
+# A part that this machine cannot run is skipped, with the reason.
 #
 #   HOLDFAST_BIN     the binary that is packaged; default target/debug/holdfast
 #   HOLDFAST_PEERS   where helm is; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
 #
-#   tests/installing.sh [package] [image] [chart]    all of them without a name
+#   tests/installing.sh [package] [image] [chart] [cargo]    all of them without a name
 #
 # The package and the image need root, namespaces, and debootstrap or buildah (`make packages` installs them). The clean
 # Debian is made once and kept beside helm.
@@ -15,7 +16,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 binary=$(realpath "${HOLDFAST_BIN:-target/debug/holdfast}")
 peers=${HOLDFAST_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/peers}
 helm=$peers/helm
-[ $# -gt 0 ] || set -- package image chart
+[ $# -gt 0 ] || set -- package image chart cargo
 
 say() { printf 'installing: %s\n' "$*" >&2; }
 [ -x "$binary" ] || { say "$binary is missing: run \`cargo build\`"; exit 1; }
@@ -125,12 +126,31 @@ chart() {
   grep -q 'set config.vault.url' "$work/refused.log"
 }
 
+# With the profile of the tests, whose dependencies are built already. Cargo replaces target/debug/holdfast, so no other
+# test may run meanwhile.
+with_cargo() {
+  say "installing with cargo, from this directory and from its last commit"
+  local built=${CARGO_TARGET_DIR:-$PWD/target}
+  local install=(cargo install --quiet --locked --debug --target-dir "$built")
+  "${install[@]}" --root "$work/path" --path .
+  "$work/path/bin/holdfast" --version
+  git rev-parse -q --verify HEAD >/dev/null || { say "SKIPPED --git: this is no repository"; return; }
+  # Cargo cannot fetch from a shallow clone, so the commit's files get a repository of their own.
+  git init -q "$work/source"
+  git archive HEAD | tar -C "$work/source" -x
+  git -C "$work/source" add -A
+  git -C "$work/source" -c user.name=test -c user.email=test@holdfast.invalid commit -qm source
+  "${install[@]}" --root "$work/git" --git "file://$work/source" holdfast
+  "$work/git/bin/holdfast" --version
+}
+
 skipped=''
 for part in "$@"; do
   case $part in
     package) if can package debootstrap; then package; else skipped=yes; fi ;;
     image) if can image buildah; then image; else skipped=yes; fi ;;
     chart) chart ;;
+    cargo) with_cargo ;;
     *) say "no such part: $part"; exit 2 ;;
   esac
 done

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/runbooks as they are written: on three nodes with etcd 3.6 behind TLS, in the emergency that
+"""Runs the commands of docs/runbooks as they are written: on three nodes with etcd 3.6 or the bundled server behind TLS, in the emergency that
 each page is for, once as kubeadm lays a node out and once under systemd.
 
   tests/runbooks.py [WORD...]     only the emergencies whose names contain a word
@@ -11,6 +11,7 @@ test fails. Needs root, namespaces, and what `make packages` installs; where the
 """
 
 import concurrent.futures
+import dataclasses
 import os
 import pathlib
 import re
@@ -39,6 +40,7 @@ class Emergency:
 
     page, kinds, nodes, quota = "", BOTH, 3, None
     sections = ()
+    bundled = False  # whether `etcd` is the bundled server
     init = ()  # further arguments of `vault init`
 
     def begin(self, site):
@@ -78,6 +80,14 @@ class LostNode(Emergency):
         site.nodes["cp3"].succeed("rm -r /var/lib/etcd/member")
 
 
+class LostNodeOfBundled(LostNode):
+    bundled, kinds = True, ("systemd",)
+    sections = ("Recognise it", "Steps", "The bundled server under systemd", "Know that it worked")
+
+    def begin(self, site):
+        site.stop_etcd("cp3")
+
+
 class LostQuorum(Emergency):
     page, sections = "lost-quorum.md", ("Recognise it", "Steps", "Know that it worked")
 
@@ -94,16 +104,51 @@ class LostQuorumAndBack(LostQuorum):
         return block.section != "Steps" or block.step <= 5 or self.kind == "kubeadm"
 
 
+class LostQuorumOfBundled(LostQuorum):
+    bundled, kinds = True, ("kubeadm",)
+
+
 class LostQuorumWithoutVault(LostQuorum):
     kinds = ("systemd",)
+    instead = "Without the vault"
 
     def order(self, blocks):
         """The section takes the place of step 4."""
         recognise = [block for block in blocks if block.section == "Recognise it"]
         steps = [block for block in blocks if block.section == "Steps"]
-        instead = [block for block in blocks if block.section == "Without the vault"]
+        instead = [block for block in blocks if block.section == self.instead]
         before, after = ([block for block in steps if block.step < 4], [block for block in steps if block.step > 4])
         return recognise + before + instead + after
+
+
+class LostQuorumWithoutRestore(LostQuorumWithoutVault):
+    bundled, instead = True, "Without a restore"
+
+
+class Migration(Emergency):
+    page, sections = "migration.md", ("Before you start", "Steps", "Know that it worked", "Go back")
+    starts = 1  # of the bundled server, on each node
+
+    def order(self, blocks):
+        """What the page shows for cp3 is repeated for the other nodes."""
+        for section in self.sections:
+            for node in ("cp3", "cp2", "cp1") if section in ("Steps", "Go back") else ("cp3",):
+                for block in (block for block in blocks if block.section == section):
+                    yield dataclasses.replace(block, machine=block.machine.replace("cp3", node))
+
+    def end(self, site):
+        super().end(site)
+        for node in site.nodes.values():
+            node.succeed(f"test $(grep 'Running: ' /root/etcd.log | grep -c '[.]rs:') = {self.starts}")
+
+
+class RollingUpgrade(Migration):
+    page, kinds, bundled, starts = "rolling-upgrade.md", ("systemd",), True, 3
+
+    def begin(self, site):
+        for node in site.nodes.values():
+            node.succeed("cp /usr/local/bin/holdfast /root/holdfast.new; umount /usr/local/bin/holdfast\n"
+                         "install /root/holdfast.new /usr/local/bin/holdfast; echo holdfast server > /run/etcd.command")
 
 
 class TotalLoss(Emergency):
@@ -179,6 +224,8 @@ class LostKeysForGood(LostKeys):
 def follow(emergency, kind, blocks, programs, done):
     """Plays one emergency; what went wrong, or None."""
     emergency.kind = kind
+    if emergency.bundled:
+        programs = {**programs, "etcd": programs["holdfast"]}
     with tempfile.TemporaryDirectory() as folder:
         site = Site(pathlib.Path(folder), kind, programs, emergency.nodes, emergency.quota)
         try:

@@ -10,15 +10,20 @@ use anyhow::bail;
 use clap::Args;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_restore::grow::join::Join;
-use holdfast_restore::grow::{GrowEvent, MemberStart, NewMember};
+use holdfast_restore::grow::{GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::shell_line;
 use holdfast_server::config::{self, Config, Mode};
 use holdfast_server::engine::EngineBoot;
+use holdfast_server::log::Logger;
+use holdfast_server::metrics::Metrics;
+use holdfast_server::run::{Boot, Started};
 use holdfast_server::tls::ServerTls;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// Arguments of `holdfast join`.
 #[derive(Args)]
@@ -40,6 +45,9 @@ pub(crate) struct JoinArguments {
     /// Print the plan without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// Stop the server when it has joined, so that a unit can take over
+    #[arg(long)]
+    then_stop: bool,
     #[command(flatten)]
     tls: TlsArguments,
     /// Further flags of the server; see `holdfast server --help`
@@ -78,8 +86,45 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     let (id, start) = runtime.block_on(join.add(&mut |event| println!("  {event}")))?;
     let command = command(&start);
     let later = shell_line(&command);
-    std::thread::spawn(move || runtime.block_on(finish(&join, id, dirs.snap(), &later)));
-    Ok(holdfast_server::run::run(&command, &environment, Box::new(EngineBoot)))
+    let (done, joining) = oneshot::channel();
+    std::thread::spawn(move || {
+        drop(done.send(runtime.block_on(finish(join, id, dirs.snap(), later))))
+    });
+    let boot = Box::new(JoiningMember { joining, then_stop: arguments.then_stop });
+    Ok(holdfast_server::run::run(&command, &environment, boot))
+}
+
+/// The bundled server, with what happens when joining has ended.
+struct JoiningMember {
+    joining: oneshot::Receiver<Result<(), GrowError>>,
+    then_stop: bool,
+}
+
+#[async_trait::async_trait]
+impl Boot for JoiningMember {
+    async fn boot(
+        self: Box<Self>,
+        config: Arc<Config>,
+        logger: Logger,
+        metrics: Metrics,
+    ) -> Result<Started, String> {
+        let mut started = Box::new(EngineBoot).boot(config, logger, metrics).await?;
+        let mut ended = started.ended;
+        started.ended = Box::pin(async move {
+            let joined = tokio::select! {
+                end = &mut ended => return end.and(Err("it was removed while joining".to_owned())),
+                joined = self.joining => joined.map_err(|error| error.to_string())?,
+            };
+            match joined {
+                _ if self.then_stop => return joined.map_err(|error| error.to_string()),
+                Ok(()) => println!("It serves until this process is stopped."),
+                // Once it has a vote, stopping it could cost the cluster its quorum.
+                Err(error) => eprintln!("error: {error}\nThe server keeps running."),
+            }
+            ended.await
+        });
+        Ok(started)
+    }
 }
 
 /// This process's variables, without those that the server would refuse beside these flags.
@@ -121,7 +166,7 @@ fn check_server(
     Ok(config)
 }
 
-async fn finish(join: &Join, id: u64, snap_dir: PathBuf, command: &str) {
+async fn finish(join: Join, id: u64, snap_dir: PathBuf, command: String) -> Result<(), GrowError> {
     let total = join.database_bytes;
     let mut bar = Some(Progress::start("Receiving", move || (largest_file(&snap_dir), total)));
     let mut report = |event: GrowEvent| {
@@ -131,17 +176,9 @@ async fn finish(join: &Join, id: u64, snap_dir: PathBuf, command: &str) {
         progress::hide();
         println!("  {event}");
     };
-    let outcome = join.finish(id, &mut report).await;
-    drop(bar);
-    match outcome {
-        Ok(()) => println!(
-            "\nThe member has joined. It serves until this process is stopped; to start it again:\n  holdfast {command}"
-        ),
-        // Once it has a vote, stopping it could cost the cluster its quorum.
-        Err(error) => {
-            eprintln!("error: {error}\nThe server keeps running; see `holdfast ctl member list`.");
-        }
-    }
+    join.finish(id, &mut report).await?;
+    println!("\nThe member has joined. From now on, start it with:\n  holdfast {command}");
+    Ok(())
 }
 
 /// The size of the database that is arriving, or has arrived.

@@ -43,6 +43,16 @@ $(command_of holdfast-drill.service)
 kill "$agent" "$server"
 wait "$agent" "$server" || true
 
+# The member's data is lost, and restored as the README says.
+rm -r /var/lib/holdfast-server/member
+holdfast restore --from /srv/vault --keys /etc/holdfast/encryption.yaml \
+  --name default --data-dir /var/lib/holdfast-server --peer-url http://localhost:2380
+ETCD_DATA_DIR=/var/lib/holdfast-server $(command_of holdfast-server.service) >>/tmp/server.log 2>&1 &
+server=$!
+[ "$(holdfast ctl --command-timeout 60s get --print-value-only greeting)" = hello ]
+kill "$server"
+wait "$server" || true
+
 dpkg --purge holdfast >>/tmp/dpkg.log
 [ -e /etc/holdfast/encryption.yaml ] # the vault's keys outlive the package
 rm -rf /etc/holdfast /var/lib/holdfast* /srv/vault

@@ -20,6 +20,8 @@ while True:
             process = None
         if wanted:
             words = [line.strip()[2:] for line in wanted.splitlines() if line.startswith("    - ")]
+            if "image: holdfast:" in wanted:
+                words[:1] = ["holdfast", "server"]
             with open("/root/etcd.log", "ab") as log:
                 process = subprocess.Popen(words, stdout=log, stderr=log)
         running = wanted

@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// The applied index and its waiters.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedIndex {
     index: AtomicU64,
+    /// Signalled when a snapshot takes the place of entries. Their callers get no answer.
+    pub(crate) skipped: Notify,
     /// By the index waited for, highest first.
     waiting: Mutex<BTreeMap<Reverse<u64>, Vec<oneshot::Sender<()>>>>,
 }
@@ -23,7 +25,7 @@ pub(crate) struct AppliedIndex {
 impl AppliedIndex {
     /// For a member that starts with everything up to `index` applied.
     pub(crate) fn new(index: u64) -> AppliedIndex {
-        AppliedIndex { index: AtomicU64::new(index), waiting: Mutex::default() }
+        AppliedIndex { index: AtomicU64::new(index), ..AppliedIndex::default() }
     }
 
     /// Index of the last applied entry.

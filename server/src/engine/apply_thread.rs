@@ -236,9 +236,8 @@ impl ApplyThread {
             self.apply(entry, state)?;
             state.last = (entry.index, entry.term);
             self.applied.advance_to(entry.index);
-            if self.is_full()
-                || entry.index > self.consistent_index && self.snapshots.is_due(entry.index)
-            {
+            let is_new = entry.index > self.consistent_index;
+            if is_new && self.snapshots.take_if_due(state.last, &self.cluster) || self.is_full() {
                 self.freeze(state)?;
             }
             let backend = self.machine.store.backend().clone();

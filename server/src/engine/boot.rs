@@ -71,7 +71,7 @@ impl Boot for EngineBoot {
         logger: Logger,
         metrics: Metrics,
     ) -> Result<Started, String> {
-        let client = PeerClient::new(&config).map_err(|error| error.to_string())?;
+        let client = PeerClient::new(&config);
         let mode = start_mode(&config, &client, &logger).await?;
         let is_restart = matches!(mode, StartMode::Restart(_));
         let (settings, log, timer) =

@@ -50,6 +50,7 @@ pub(crate) async fn publish(handle: &Handle, config: &Config, logger: &Logger) {
         let outcome = tokio::select! {
             outcome = handle.propose(&Identity::default(), request) => outcome,
             () = replaced => continue,
+            () = handle.inner.applied.skipped.notified() => continue,
         };
         match outcome {
             Ok(_) => {

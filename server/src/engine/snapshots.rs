@@ -23,6 +23,9 @@ use super::commit_thread::AfterCommit;
 use super::raft_thread::Input;
 use crate::locks::read;
 
+/// No further snapshot is taken while this many actions wait for a commit.
+const MAX_WAITING: usize = 8;
+
 /// Decides when a .snap file is due and prepares saving it.
 pub(crate) struct Snapshots {
     /// `--snapshot-count`: entries between two snapshots.
@@ -57,9 +60,23 @@ impl Snapshots {
     }
 
     /// Whether a snapshot is due after the entry at `index`.
-    pub(crate) fn is_due(&self, index: u64) -> bool {
+    fn is_due(&self, index: u64) -> bool {
         let since = index.saturating_sub(self.last);
         since > 0 && (self.forced || since > self.every)
+    }
+
+    /// If a snapshot is due after the entry (index, term), has it saved after the next commit.
+    pub(crate) fn take_if_due(
+        &mut self,
+        (index, term): (u64, u64),
+        cluster: &RwLock<Cluster>,
+    ) -> bool {
+        let is_taken = self.is_due(index) && self.actions.len() < MAX_WAITING;
+        if is_taken {
+            (self.last, self.forced) = (index, false);
+            self.actions.push(self.save(index, term, cluster));
+        }
+        is_taken
     }
 
     /// Index of the last snapshot whose file is durable.
@@ -86,19 +103,16 @@ impl Snapshots {
         is_replaying: bool,
         cluster: &RwLock<Cluster>,
     ) -> Vec<AfterCommit> {
-        let mut actions = std::mem::take(&mut self.actions);
         if is_replaying {
-            return actions;
+            return std::mem::take(&mut self.actions);
         }
+        self.take_if_due((index, term), cluster);
+        let mut actions = std::mem::take(&mut self.actions);
         let (raft, members) = (self.raft.clone(), read(cluster).conf_state());
         actions.push(Box::new(move || {
             // Sending fails only when the member stops.
             let _ = raft.send(Input::Stored(index, members));
         }));
-        if self.is_due(index) {
-            (self.last, self.forced) = (index, false);
-            actions.push(self.save(index, term, cluster));
-        }
         actions
     }
 

@@ -23,7 +23,7 @@ use tonic::body::Body;
 use crate::config::{Config, MemberUrl};
 use crate::http::body;
 use crate::locks::lock;
-use crate::tls::{PeerTls, TlsError};
+use crate::tls::PeerTls;
 
 /// Limit of a response. The largest is the list of a lease's keys; upstream has the same limit.
 const MAX_RESPONSE_BYTES: usize = 100 << 20;
@@ -64,17 +64,17 @@ pub(crate) struct PeerClient {
 
 impl PeerClient {
     /// With the member's peer certificates.
-    pub(crate) fn new(config: &Config) -> std::result::Result<PeerClient, TlsError> {
+    pub(crate) fn new(config: &Config) -> PeerClient {
         let mut own =
             config.advertise_peer_urls.iter().filter_map(|url| url.host_name().parse().ok());
         let source = own.find(|ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified());
-        Ok(PeerClient {
-            tls: PeerTls::new(config)?,
+        PeerClient {
+            tls: PeerTls::new(config),
             dial_timeout: Duration::from_secs(1) + config.election,
             request_timeout: config.request_timeout(),
             source: source.filter(|_| config.gates.enabled("SetMemberLocalAddr")),
             idle: Arc::default(),
-        })
+        }
     }
 
     /// Asks a member's URLs in turn, until one answers.

@@ -9,9 +9,14 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 
 use super::server_certificate::ReloadingCertificate;
 use super::{TlsError, certificates, ciphers, go_error_text, names, revoked, versions};
@@ -23,20 +28,17 @@ pub(crate) struct PeerTls {
     settings: Arc<TlsConfig>,
     /// The name that all peers must have in place of their host's.
     server_name: Option<String>,
-    /// Set up at the first use if the member has no peer certificate: most never need it.
+    /// Set up at the first use: a member without peers never needs it.
     connector: Arc<std::sync::OnceLock<TlsConnector>>,
 }
 
 impl PeerTls {
-    /// Reads the member's peer certificates.
-    pub(crate) fn new(config: &Config) -> Result<PeerTls, TlsError> {
+    /// With the member's peer certificates.
+    pub(crate) fn new(config: &Config) -> PeerTls {
         let mut settings = config.peer_tls.clone();
-        match (config.peer_client_cert_file.clone(), config.peer_client_key_file.clone()) {
-            (cert, key) if cert.is_empty() != key.is_empty() => {
-                return Err(TlsError::IncompletePair { key, cert });
-            }
-            (cert, _) if cert.is_empty() => {}
-            pair => (settings.cert_file, settings.key_file) = pair,
+        if !config.peer_client_cert_file.is_empty() || !config.peer_client_key_file.is_empty() {
+            settings.cert_file.clone_from(&config.peer_client_cert_file);
+            settings.key_file.clone_from(&config.peer_client_key_file);
         }
         // A forged SRV record could name any host that has a certificate from a public CA.
         let server_name = match &config.discovery {
@@ -45,11 +47,7 @@ impl PeerTls {
             }
             _ => None,
         };
-        let tls = PeerTls { settings: Arc::new(settings), server_name, connector: Arc::default() };
-        if !tls.settings.is_empty() {
-            tls.connector()?;
-        }
-        Ok(tls)
+        PeerTls { settings: Arc::new(settings), server_name, connector: Arc::default() }
     }
 
     /// Performs the handshake with the peer at `host`.
@@ -63,15 +61,7 @@ impl PeerTls {
         let stream = self.connector().map_err(io::Error::other)?.connect(name, stream).await;
         let stream = stream.map_err(|error| io::Error::other(go_error_text(&error).0))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let TlsConfig { allowed_cns, allowed_hostnames, crl_file, .. } = &*self.settings;
-        if !chain
-            .first()
-            .is_some_and(|leaf| names::is_allowed(leaf, allowed_cns, allowed_hostnames))
-        {
-            return Err(io::Error::other(
-                "client certificate authentication failed: the peer's certificate has none of the allowed names",
-            ));
-        }
+        let crl_file = &self.settings.crl_file;
         if !crl_file.is_empty() {
             revoked::check(crl_file, chain).map_err(io::Error::other)?;
         }
@@ -87,28 +77,82 @@ impl PeerTls {
     }
 }
 
-fn client_config(settings: &TlsConfig) -> Result<ClientConfig, TlsError> {
+fn client_config(settings: &Arc<TlsConfig>) -> Result<ClientConfig, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     ciphers::choose(&mut provider, &settings.cipher_suites)?;
     let provider = Arc::new(provider);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(settings))
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    let builder = if settings.trusted_ca_file.is_empty() && !settings.auto {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        builder.with_root_certificates(roots)
-    } else {
+    let authorities = match settings.trusted_ca_file.as_str() {
         // Generated certificates have no common CA: they encrypt, but they prove nothing.
-        let authorities =
-            (!settings.auto).then(|| certificates(&settings.trusted_ca_file)).transpose()?;
-        let verifier = holdfast_api::client::server_verifier(authorities, Arc::clone(&provider));
-        let verifier = verifier.map_err(|error| TlsError::Setup(error.to_string()))?;
-        builder.dangerous().with_custom_certificate_verifier(verifier)
+        _ if settings.auto => None,
+        "" => {
+            let mut system = rustls_native_certs::load_native_certs().certs;
+            system.retain(|it| RootCertStore::empty().add(it.clone()).is_ok());
+            Some(system)
+        }
+        path => Some(certificates(path)?),
     };
+    let signed = holdfast_api::client::server_verifier(authorities, Arc::clone(&provider));
+    let signed =
+        signed.map_err(|error| TlsError::Setup(format!("--peer-trusted-ca-file: {error}")))?;
+    let verifier = PeerVerifier { signed, settings: Arc::clone(settings) };
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     if settings.is_empty() {
         return Ok(builder.with_no_client_auth());
     }
+    if settings.cert_file.is_empty() || settings.key_file.is_empty() {
+        return Err(TlsError::IncompletePair {
+            key: settings.key_file.clone(),
+            cert: settings.cert_file.clone(),
+        });
+    }
     let own = ReloadingCertificate::new(&settings.cert_file, &settings.key_file, provider)?;
     Ok(builder.with_client_cert_resolver(Arc::new(own)))
+}
+
+/// Checks the allowed names within the handshake, so that the peer learns why it is refused.
+#[derive(Debug)]
+struct PeerVerifier {
+    signed: Arc<dyn ServerCertVerifier>,
+    settings: Arc<TlsConfig>,
+}
+
+impl ServerCertVerifier for PeerVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verified = self.signed.verify_server_cert(leaf, chain, name, ocsp, now)?;
+        let is_allowed =
+            names::is_allowed(leaf, &self.settings.allowed_cns, &self.settings.allowed_hostnames);
+        is_allowed.then_some(verified).ok_or(CertificateError::NotValidForName.into())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signed.verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signed.verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.signed.supported_verify_schemes()
+    }
 }

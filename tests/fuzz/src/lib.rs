@@ -22,7 +22,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "bolt", run: bolt::run, seeds: seeds::bolt },
     Target { name: "envelope", run: vault::envelope, seeds: seeds::envelope },
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },
@@ -34,6 +34,7 @@ pub const TARGETS: [Target; 14] = [
     Target { name: "ledger", run: vault::ledger, seeds: seeds::ledger },
     Target { name: "wal", run: member::wal, seeds: seeds::wal },
     Target { name: "snap", run: member::snap, seeds: seeds::snap },
+    Target { name: "peer_stream", run: member::peer_stream, seeds: seeds::peer_stream },
     Target { name: "keys_yaml", run: texts::keys, seeds: seeds::keys },
     Target { name: "agent_yaml", run: texts::agent, seeds: seeds::agent },
     Target { name: "crontab", run: texts::crontab, seeds: seeds::crontab },

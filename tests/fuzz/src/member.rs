@@ -1,6 +1,7 @@
-//! Fuzz targets for a member's files: the write-ahead log and .snap.
+//! Fuzz targets for a member's input: the write-ahead log, .snap, and the streams of its peers.
 
 use crate::pieces::Pieces;
+use holdfast_core::raft::stream::{Decoder, StreamKind};
 use holdfast_core::wal::{SegmentReader, WalError, segment_name, summarize};
 use holdfast_core::{snap, v2store, wire};
 
@@ -56,4 +57,13 @@ pub fn snap(data: &[u8]) {
         }
     }
     let _ = v2store::decode(data);
+}
+
+/// Reads the input as each of the two streams of raft messages.
+pub fn peer_stream(data: &[u8]) {
+    for kind in [StreamKind::Messages, StreamKind::Appends] {
+        let mut decoder = Decoder::new(kind, 1, 2, 1 << 20);
+        decoder.push(data);
+        while let Ok(Some(_)) = decoder.next_message() {}
+    }
 }

@@ -340,3 +340,20 @@ pub fn crontab() -> Seeds {
     let with = |zone: u8| lines.map(|line| [&[zone], line.as_bytes()].concat());
     with(0).into_iter().chain(with(1)).collect()
 }
+
+/// Each kind of stream with each kind of frame.
+pub fn peer_stream() -> Seeds {
+    use holdfast_core::raft::stream::{Encoder, StreamKind};
+    use holdfast_core::raft::{Entry, Message, MessageKind};
+    let stream = |kind| {
+        let (mut encoder, mut out) = (Encoder::new(kind), Vec::new());
+        for term in [0, 1] {
+            let entry = Entry::proposal(holdfast_core::raftpb::EntryKind::Normal, "put".into());
+            let append = Message::new(MessageKind::Append, 2);
+            encoder.message(Message { term, entries: vec![entry], ..append }, &mut out);
+            encoder.heartbeat(&mut out);
+        }
+        out
+    };
+    vec![stream(StreamKind::Messages), stream(StreamKind::Appends)]
+}

@@ -72,6 +72,7 @@ impl ApplyThread {
         }
         self.snapshots.installed(metadata.index);
         self.applied.advance_to(metadata.index);
+        self.applied.skipped.notify_waiters();
         self.logger.info("applied snapshot", &[("snapshot-index", json!(metadata.index))]);
         self.commit_now(state)
     }

@@ -49,7 +49,7 @@ fn parts(flags: &[&str]) -> Parts {
     let opened = open(&config, StartMode::Found(founding), &logger(), Box::new(()), 7).unwrap();
     // It never runs, so no peer is dialled.
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (entered, client) = (runtime.enter(), PeerClient::new(&config).unwrap());
+    let (entered, client) = (runtime.enter(), PeerClient::new(&config));
     let (links, ends) =
         ThreadLinks::new(&config, &opened, client, &logger(), &metrics, &ThreadMonitor::new())
             .unwrap();
