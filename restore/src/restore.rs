@@ -343,10 +343,7 @@ impl fmt::Display for RestoreReport {
             }
             None => writeln!(f, "  to start etcd: {}", shell_line(&self.command))?,
         }
-        write!(
-            f,
-            "  (without an etcd binary, use `holdfast server` with the same flags; it runs a single member)"
-        )?;
+        write!(f, "  (without an etcd binary, use `holdfast server` with the same flags)")?;
         match self.joining.grow_line() {
             Some(grow) => write!(f, "\n  to add the other members once it runs: {grow}"),
             None => Ok(()),

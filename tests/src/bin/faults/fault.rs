@@ -102,8 +102,9 @@ impl Fault {
                 random.below(172_800).cast_signed() - 86_400
             ))),
             Fault::PowerLoss => {
-                shell(&format!("xfs_io -x -c shutdown /run/m{at}"));
+                // In this order: ext4 can report success for a sync that its shutdown cuts short.
                 machines.kill(at);
+                shell(&format!("xfs_io -x -c shutdown /run/m{at}"));
             }
         }
     }

@@ -54,7 +54,7 @@ fn main() {
     let arguments = Arguments::parse();
     if std::env::var_os(INSIDE).is_none() {
         if let Err(why) = machines::try_shell(&format!(
-            "unshare {} ip link add a type veth peer name b",
+            "unshare {} ip link add to0 type veth peer name eth0",
             NAMESPACES.join(" ")
         )) {
             return println!("faults: SKIPPED: {why}");
