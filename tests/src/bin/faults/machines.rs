@@ -173,6 +173,8 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         if std::thread::panicking() {
+            let ends: Vec<_> = self.members.iter_mut().map(|(_, child)| child.try_wait()).collect();
+            eprintln!("exit status of each member: {ends:?}");
             eprintln!("{}", try_shell("tail -n 15 /run/log*").unwrap_or_default());
         }
         for at in 0..self.count() {
