@@ -88,7 +88,7 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     let later = shell_line(&command);
     let (done, joining) = oneshot::channel();
     std::thread::spawn(move || {
-        drop(done.send(runtime.block_on(finish(join, id, dirs.snap(), later))))
+        drop(done.send(runtime.block_on(finish(join, id, dirs.snap(), later))));
     });
     let boot = Box::new(JoiningMember { joining, then_stop: arguments.then_stop });
     Ok(holdfast_server::run::run(&command, &environment, boot))
