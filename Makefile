@@ -47,11 +47,10 @@ lint:
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 # The whole-system suites run the binary as a process, so it is built before. All targets at once: then
-# both commands choose the same features, and nothing is compiled twice. Most tests wait for servers, so two
-# run on each processor.
+# both commands choose the same features, and nothing is compiled twice.
 test:
 	$(CARGO) build --workspace --all-targets --locked
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast $(CARGO) test --workspace --locked --no-fail-fast -- --test-threads $$((2 * $$(nproc)))
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast $(CARGO) test --workspace --locked --no-fail-fast
 
 kills:
 	tests/peers/build.sh etcd-3.6 bbolt

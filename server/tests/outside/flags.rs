@@ -102,8 +102,8 @@ fn invalid_variables_give_upstreams_errors() {
 
 #[test]
 fn unsupported_flags_are_reported() {
-    let (why, code) = startup_error(ours(&["--discovery-srv=example.com"]));
-    assert!(code == 1 && why.starts_with("--discovery-srv is not supported: "), "{code} {why}");
+    let (why, code) = startup_error(ours(&["--discovery=http://127.0.0.1:1"]));
+    assert!(code == 1 && why.starts_with("--discovery is not supported: "), "{code} {why}");
     // Upstream's sample configuration file has this flag with an empty value.
     let flags = ["--enable-pprof", "--max-snapshots=3", "--vv", "--discovery="];
     let server = Server::start(ours, "http", &flags);

@@ -10,7 +10,9 @@ use holdfast_api::etcdserverpb::request_op::Request as Step;
 use holdfast_api::health::HealthCheckRequest;
 use holdfast_api::txn::step;
 use holdfast_api::{v3electionpb, v3lockpb};
+use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
+use holdfast_tests::workload::eventually;
 use serde_json::{Value, json};
 
 use crate::raw::{Call, CallResult};
@@ -197,8 +199,9 @@ async fn run_behind_slow_write(
     if finished.is_empty() {
         return None;
     }
-    // The next round must begin with no write in progress.
+    // The next round must begin with no write in progress. It may outlast its own call.
     slow_write.await;
+    eventually(async || contents::revision(&etcd.client()).await).await;
     let is_late = |result: &CallResult| !matches!(result, CallResult::Status(_, OK, _));
     finished.iter().all(|(_, result, _)| is_late(result)).then_some(finished)
 }
