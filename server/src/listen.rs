@@ -116,7 +116,7 @@ pub struct Running {
     permits: Arc<Semaphore>,
     transport: Arc<Transport>,
     logger: Logger,
-    /// Ends the peer port when it is dropped. Calls of clients need that port until they have ended.
+    /// Ends the peer port when it is dropped. Calls of clients need it until they have ended.
     stop_peers: watch::Sender<bool>,
 }
 

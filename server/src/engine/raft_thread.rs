@@ -239,7 +239,7 @@ impl RaftThread {
         let mut ticks = 1;
         if leader != NOBODY {
             self.settings.head_start = 0;
-            // A closed connection is better evidence than silence, so the election timeout is halved.
+            // A closed connection is better evidence than silence, so the timeout is halved.
             // With pre-vote this can't depose a leader that a majority still hears.
             ticks += u32::from(
                 self.settings.pre_vote

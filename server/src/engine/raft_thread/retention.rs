@@ -50,8 +50,8 @@ impl Retention {
         self.stored < committed && log.size_bytes() > NEEDED_BYTES
     }
 
-    /// The last entry to drop when the file holds all up to `stored`. `followers` has the id and the
-    /// last matching entry of each connected member, if this one leads.
+    /// The last entry to drop when the file holds all up to `stored`. `followers` has the id and
+    /// the last matching entry of each connected member, if this one leads.
     pub(super) fn last_to_drop(
         &mut self,
         log: &MemoryLog,

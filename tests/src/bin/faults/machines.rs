@@ -44,7 +44,8 @@ pub(crate) fn make_network() {
     shell(&format!(
         "mount -t tmpfs none /run; ip link set lo up; ip link add br0 address 02:00:00:00:00:01 type bridge
          ip addr add {HUB}/24 dev br0; ip link set br0 up; echo nameserver {HUB} > /run/resolv.conf
-         file=$(realpath -m /etc/resolv.conf); case $file in /run/*) install -D /dev/null $file; esac
+         file=$(realpath -m /etc/resolv.conf)
+         case $file in /run/*) install -D /dev/null $file; esac
          mount --bind /run/resolv.conf $file"
     ));
     let mut records = String::new();
