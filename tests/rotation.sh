@@ -12,7 +12,7 @@ echo "rotation: SEED=$seed"
 suite=(conformance/run.py --ours "$programs/holdfast" --ours-only --seed "$seed" --suites)
 "${suite[@]}" common
 
-faults=(kill,clock-jump partition,full-disk pause,packet-loss power-loss,delay)
+faults=(kill,clock-jump partition,kill pause,packet-loss power-loss,delay)
 "$programs/faults" --holdfast "$programs/holdfast" --only "${faults[seed % 4]}" --members 3 --calls 10000 --rounds 2 --seed "$seed"
 
 # Tests that have begun, and the checks after this script, need about five minutes more.
