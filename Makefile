@@ -31,8 +31,8 @@ BEGAN := $(shell date +%s)
 	robustness format monitoring runbooks installing deb image development-binary faults rotation
 
 demo:
-	$(CARGO) build --profile demo --locked -p holdfast -p holdfast-tests --bin holdfast --bin demo
-	$(TARGET)/demo/demo --holdfast $(TARGET)/demo/holdfast $(if $(ETCD),--etcd $(ETCD))
+	$(CARGO) build --profile quick --locked -p holdfast -p holdfast-tests --bin holdfast --bin demo
+	$(TARGET)/quick/demo --holdfast $(TARGET)/quick/holdfast $(if $(ETCD),--etcd $(ETCD))
 
 check: packages peers lint test runbooks monitoring rotation installing
 
