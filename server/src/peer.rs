@@ -29,5 +29,5 @@ mod streams;
 mod transport;
 
 pub(crate) use client::{Call, PeerClient, read_body};
-pub(crate) use local::{Chunks, Recipient};
+pub(crate) use local::{Chunks, Local, Recipient};
 pub(crate) use transport::Transport;

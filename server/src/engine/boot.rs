@@ -51,7 +51,7 @@ use crate::locks::read;
 use crate::log::Logger;
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::peer::{PeerClient, Transport};
+use crate::peer::{Local, PeerClient, Transport};
 use crate::run::{Boot, Started};
 
 /// Upstream's default of `--quota-backend-bytes`.
@@ -155,6 +155,7 @@ impl ThreadLinks {
             logger: logger.clone(),
             metrics: metrics.clone(),
         });
+        let local = Local::new(config, ids, client, recipient, logger.clone(), metrics.clone());
         let links = ThreadLinks {
             raft,
             work,
@@ -172,7 +173,7 @@ impl ThreadLinks {
                 metrics,
             ),
             started_at: Instant::now(),
-            peers: Transport::new(config, ids, client, recipient, logger.clone(), metrics.clone()),
+            peers: Transport::new(local),
             removed,
             logger: logger.clone(),
             metrics: metrics.clone(),

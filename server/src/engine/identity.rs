@@ -5,7 +5,7 @@
 //! - Tokens are never printed.
 //! - A token type that is configured but cannot be set up ends the start.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_core::auth::jwt::Jwt;
@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use super::machine::{Shared, status};
 use crate::grpc::metadata::{self, Peer};
-use crate::locks::read;
+use crate::locks::{lock, read};
 
 /// The tokens of the type that `--auth-token` selects.
 pub(crate) struct Authenticator {
@@ -77,7 +77,7 @@ impl Authenticator {
         if let Some(token) = metadata::token(headers) {
             let known = match &self.kind {
                 Kind::Simple(tokens) => {
-                    locked(tokens).user_of(token, now).map(|user| auth.token_identity(user))
+                    lock(tokens).user_of(token, now).map(|user| auth.token_identity(user))
                 }
                 Kind::Signed(jwt) => jwt.verify(token, unix_seconds()),
                 Kind::Off => Err(AuthError::InvalidToken),
@@ -97,7 +97,7 @@ impl Authenticator {
         now: Duration,
     ) -> Result<Zeroizing<String>, AuthError> {
         match &self.kind {
-            Kind::Simple(tokens) => Ok(locked(tokens).assign(prefix, index, &identity.user, now)),
+            Kind::Simple(tokens) => Ok(lock(tokens).assign(prefix, index, &identity.user, now)),
             Kind::Signed(jwt) => jwt.sign(identity, unix_seconds()),
             Kind::Off => Err(AuthError::AuthFailed),
         }
@@ -106,20 +106,16 @@ impl Authenticator {
     /// Ends the tokens that an entry invalidated.
     pub(crate) fn log_out(&self, whom: &LoggedOut) {
         if let Kind::Simple(tokens) = &self.kind {
-            locked(tokens).log_out(whom);
+            lock(tokens).log_out(whom);
         }
     }
 
     /// Removes expired tokens.
     pub(crate) fn sweep(&self, now: Duration) {
         if let Kind::Simple(tokens) = &self.kind {
-            locked(tokens).sweep(now);
+            lock(tokens).sweep(now);
         }
     }
-}
-
-fn locked(tokens: &Mutex<SimpleTokens>) -> MutexGuard<'_, SimpleTokens> {
-    tokens.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Signed tokens (JWT) use the wall clock.

@@ -12,11 +12,13 @@
 use std::future::Future;
 use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::locks::lock;
 
 /// Bytes that are collected at most; larger writes are sent at once.
 const MAX_BYTES: usize = 16 * 1024;
@@ -38,16 +40,12 @@ struct WriteBuffer<S> {
     unflushed: bool,
 }
 
-/// Splits a stream into the part for the connection and the part that sends.
+/// Splits a stream into the part for the connection and the part that sends. Their lock never
+/// blocks: one task uses both.
 pub(super) fn buffered<S>(stream: S) -> (BufferedStream<S>, Flusher<S>) {
     let write_buffer = WriteBuffer { stream, waiting: BytesMut::new(), unflushed: false };
     let shared = Arc::new(Mutex::new(write_buffer));
     (BufferedStream { shared: shared.clone() }, Flusher { shared })
-}
-
-/// Never blocks: one task uses both parts.
-fn locked<S>(shared: &Mutex<WriteBuffer<S>>) -> MutexGuard<'_, WriteBuffer<S>> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<S: AsyncWrite + Unpin> Flusher<S> {
@@ -60,7 +58,7 @@ impl<S: AsyncWrite + Unpin> Flusher<S> {
     ) -> Poll<()> {
         let ended = connection.poll(context).is_ready();
         // A connection that ends has shut the stream down, which also sends the data.
-        let sent = locked(&self.shared).poll_send(context);
+        let sent = lock(&self.shared).poll_send(context);
         if ended || matches!(sent, Poll::Ready(Err(_))) { Poll::Ready(()) } else { Poll::Pending }
     }
 }
@@ -118,7 +116,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for BufferedStream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
-        Pin::new(&mut locked(&self.shared).stream).poll_read(context, buffer)
+        Pin::new(&mut lock(&self.shared).stream).poll_read(context, buffer)
     }
 }
 
@@ -128,7 +126,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for BufferedStream<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<Result<usize>> {
-        locked(&self.shared).poll_buffer(context, &[IoSlice::new(bytes)])
+        lock(&self.shared).poll_buffer(context, &[IoSlice::new(bytes)])
     }
 
     /// Does nothing: the data is sent after the connection was polled.
@@ -137,7 +135,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for BufferedStream<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
-        let mut write_buffer = locked(&self.shared);
+        let mut write_buffer = lock(&self.shared);
         ready!(write_buffer.poll_send(context))?;
         Pin::new(&mut write_buffer.stream).poll_shutdown(context)
     }
@@ -147,7 +145,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for BufferedStream<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        locked(&self.shared).poll_buffer(context, parts)
+        lock(&self.shared).poll_buffer(context, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -252,7 +250,7 @@ mod tests {
         let full = poll_fn(|context| Poll::Ready(endless.as_mut().poll(context).is_pending()));
         assert!(full.await, "writing must wait");
         drop(endless);
-        let waiting = locked(&flusher.shared).waiting.len();
+        let waiting = lock(&flusher.shared).waiting.len();
         assert!(waiting <= MAX_BYTES && written <= MAX_BYTES + 1_000, "{waiting} of {written}");
     }
 

@@ -55,7 +55,7 @@ pub(crate) trait Recipient: Send + Sync + 'static {
 }
 
 /// What all links share.
-pub(super) struct Local {
+pub(crate) struct Local {
     pub(super) id: u64,
     pub(super) cluster_id: u64,
     pub(super) client: PeerClient,
@@ -70,7 +70,7 @@ pub(super) struct Local {
 }
 
 impl Local {
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &Config,
         ids: WalMetadata,
         client: PeerClient,

@@ -11,19 +11,15 @@ use holdfast_bolt::{FilePages, ReadTx};
 use holdfast_core::ids::hex;
 use holdfast_core::membership::{Cluster, Connections, Member};
 use holdfast_core::raft::Message;
-use holdfast_core::wal::WalMetadata;
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::client::PeerClient;
 use super::link::Link;
-use super::local::{Local, Recipient};
+use super::local::Local;
 use super::{pipeline, queries, snapshot, streams};
-use crate::config::Config;
 use crate::locks::lock;
-use crate::log::Logger;
-use crate::metrics::Metrics;
 
 /// How long a peer must be connected to count for strict reconfiguration checks: as upstream.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
@@ -67,16 +63,9 @@ pub(crate) struct Transport {
 
 impl Transport {
     /// Without peers. Its tasks will run on the caller's runtime.
-    pub(crate) fn new(
-        config: &Config,
-        ids: WalMetadata,
-        client: PeerClient,
-        recipient: Box<dyn Recipient>,
-        logger: Logger,
-        metrics: Metrics,
-    ) -> Transport {
+    pub(crate) fn new(local: Local) -> Transport {
         Transport {
-            local: Arc::new(Local::new(config, ids, client, recipient, logger, metrics)),
+            local: Arc::new(local),
             incoming_snapshots: Arc::new(Semaphore::new(MAX_INCOMING_SNAPSHOTS)),
             incoming_posts: Arc::new(Semaphore::new(MAX_INCOMING_POSTS)),
             peers: Arc::default(),
@@ -146,7 +135,7 @@ impl Transport {
         lock(&self.peers).links.get(&message.to).is_some_and(|it| it.link.send(message))
     }
 
-    /// Begins to send a snapshot. [`Recipient::snapshot_sent`] follows.
+    /// Begins to send a snapshot. [`super::Recipient::snapshot_sent`] follows.
     pub(crate) fn send_snapshot(&self, message: Message, database: ReadTx<FilePages>) {
         match lock(&self.peers).links.get_mut(&message.to) {
             Some(RunningLink { link, tasks }) => {
