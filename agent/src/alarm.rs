@@ -22,6 +22,8 @@ pub enum AlarmId {
     SnapshotFinding,
     /// A member's HashKV differs from the one computed from its snapshot.
     HashMismatch,
+    /// The revision log missed revisions, or differs from etcd.
+    RevisionLog,
     /// Members disagree about a record.
     ContestedRecord,
     /// The clocks of this machine and the store differ too much.

@@ -12,11 +12,13 @@ pub mod examine;
 mod explain;
 mod fields;
 mod hooks;
+mod revision_log;
 mod sections;
 mod size;
 mod values;
 
 pub use hooks::{Command, HooksConfig};
+pub use revision_log::RevisionLogConfig;
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
     SpoolConfig, VaultConfig,
@@ -102,6 +104,9 @@ pub struct Config {
     /// When to run.
     #[serde(default, deserialize_with = "values::or_default")]
     pub schedule: ScheduleConfig,
+    /// Keeps every revision between snapshots; left out: only snapshots.
+    #[serde(default, deserialize_with = "revision_log::present")]
+    pub revision_log: Option<RevisionLogConfig>,
     /// What to keep; left out: the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly.
     #[serde(default)]
     pub retention: Option<RetentionPolicy>,

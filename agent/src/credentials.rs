@@ -1,8 +1,8 @@
-//! S3 settings for everyone who uses the agent's configuration: the variables of the process, or
+//! Store settings for all who use the agent's configuration: the variables of the process, or
 //! those in `agent.env` beside the configuration, which systemd reads for the agent's unit.
 //!
-//! The file counts only if the process has no `AWS_…` variable, so that two accounts are never
-//! mixed. A file that cannot be read counts as missing.
+//! The file's `AWS_…` variables count only if the process has none, and likewise for the other
+//! services. A file that cannot be read counts as missing.
 
 use holdfast_vault::store::Environment;
 use std::fs::File;
@@ -17,12 +17,8 @@ const MAX_BYTES: u64 = 64 << 10;
 
 /// The settings for a configuration in `folder`; `None`: those of the process.
 pub fn environment(folder: Option<&Path>) -> Environment {
-    let is_set = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-        name.as_encoded_bytes().starts_with(b"AWS_") && !value.is_empty()
-    };
-    let folder = folder.filter(|_| !std::env::vars_os().any(is_set));
     match folder.and_then(|folder| read(&folder.join(FILE))) {
-        Some(text) => Environment::new(variables(&text), std::env::home_dir()),
+        Some(text) => Environment::of_process().or(Environment::new(variables(&text), None)),
         None => Environment::of_process(),
     }
 }

@@ -8,6 +8,7 @@
 //! - A request for a round is answered by a round that began after the request.
 //! - Only the loop itself notifies systemd's watchdog.
 
+use crate::background::Background;
 use crate::cycle::{Action, Cycle, Ending, Event, Job};
 use crate::health::is_overdue;
 use crate::hooks::HookNotifier;
@@ -18,6 +19,7 @@ use crate::socket::{self, Answer, Listener, PendingRequest, Request};
 use crate::state::Lock;
 use crate::status::{Plan, StatusWriter};
 use crate::summary::RoundSummary;
+use futures::future::OptionFuture;
 use holdfast_policies::schedule::Schedule;
 use jiff::{SignedDuration, Timestamp};
 use prometheus_client::registry::Registry;
@@ -116,6 +118,7 @@ impl Daemon {
     pub async fn run(mut self, mut terminate: mpsc::Receiver<()>, listener: Option<Listener>) {
         let (sender, mut requests) = mpsc::channel(1);
         let serving = listener.map(|listener| tokio::spawn(socket::serve(listener, sender)));
+        let background = Background::start(&self.context);
         notify(&[NotifyState::Ready]);
         let watchdog = sd_notify::watchdog_enabled().map(|limit| limit / 3);
         let mut event = Event::Wake;
@@ -133,6 +136,7 @@ impl Daemon {
             self.publish(now);
             event = self.next_event(&mut terminate, &mut requests, watchdog).await;
         }
+        background.stop().await;
         self.save_state();
         if let Some(serving) = serving {
             // Removes the socket's file while this agent still holds the state directory.
@@ -157,7 +161,8 @@ impl Daemon {
                     }
                     // After a panic there is no worker. A new one opens the vault again.
                     let worker = self.worker.take();
-                    let worker = worker.unwrap_or_else(|| Worker::new(self.context.clone()));
+                    let mut worker = worker.unwrap_or_else(|| Worker::new(self.context.clone()));
+                    worker.is_requested = !self.in_round.is_empty();
                     self.running = Some(start(*job, worker));
                 }
                 Action::Abandon(job) => {
@@ -189,18 +194,13 @@ impl Daemon {
             notify(&[NotifyState::Watchdog]);
         }
         let pause = self.pause().min(watchdog.unwrap_or(LONGEST_WAIT));
-        let woken = match &mut self.running {
-            Some(running) => tokio::select! {
-                ended = &mut running.ended => Wakeup::Job(ended.ok()),
-                Some(()) = terminate.recv() => Wakeup::Signal,
-                Some(request) = requests.recv() => Wakeup::Request(request),
-                () = tokio::time::sleep(pause) => Wakeup::Timer,
-            },
-            None => tokio::select! {
-                Some(()) = terminate.recv() => Wakeup::Signal,
-                Some(request) = requests.recv() => Wakeup::Request(request),
-                () = tokio::time::sleep(pause) => Wakeup::Timer,
-            },
+        let job = OptionFuture::from(self.running.as_mut().map(|running| &mut running.ended));
+        let woken = tokio::select! {
+            Some(ended) = job => Wakeup::Job(ended.ok()),
+            Some(()) = terminate.recv() => Wakeup::Signal,
+            Some(request) = requests.recv() => Wakeup::Request(request),
+            () = self.context.shared.log.round_wanted.notified() => return Event::RoundRequested,
+            () = tokio::time::sleep(pause) => Wakeup::Timer,
         };
         match woken {
             Wakeup::Timer => Event::Wake,
@@ -295,6 +295,11 @@ impl Daemon {
     /// Updates the state file, the metrics, the hooks, the vault's status and systemd.
     fn publish(&mut self, now: Timestamp) {
         let since = self.cycle.running().map(|(_, since)| since);
+        self.context
+            .shared
+            .log
+            .is_in_round
+            .send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
         if since.is_none() {
             if self.worker.as_ref().is_some_and(Worker::has_read_vault) {
                 self.context.metrics.show_no_drill_yet();

@@ -99,6 +99,9 @@ impl Health<'_> {
         for alarm in &self.state.alarms {
             add(Kind::Alarm, format!("alarm: {alarm}"));
         }
+        for (part, error) in &self.state.outages {
+            add(Kind::Alarm, format!("alarm: {part}: {error}"));
+        }
         for damage in self.damaged {
             add(Kind::Damage, format!("damaged: {damage}"));
         }

@@ -21,7 +21,7 @@ use crate::damage::{self, DamagedObject};
 use crate::metrics::{JobLabel, gauge};
 use crate::round::{RoundError, RoundReport};
 use crate::state::StateError;
-use crate::vaults;
+
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::ObjectId;
@@ -40,6 +40,8 @@ pub struct Worker {
     keyless: Keyless,
     /// The process ends after this round, so nothing can wait in its spool.
     once: bool,
+    /// Somebody waits for the next round, so the snapshot of another agent will not do.
+    pub(crate) is_requested: bool,
 }
 
 /// The result of a job.
@@ -59,7 +61,14 @@ impl Worker {
     /// A worker that has not opened the vault yet.
     pub fn new(context: JobContext) -> Worker {
         let keyless = Keyless::default();
-        Worker { context, vault: None, opened_boot_ms: 0, keyless, once: false }
+        Worker {
+            context,
+            vault: None,
+            opened_boot_ms: 0,
+            keyless,
+            once: false,
+            is_requested: false,
+        }
     }
 
     /// A worker for a process that ends after one round: it keeps no stream in the spool.
@@ -93,6 +102,7 @@ impl Worker {
         self.update_damage();
         self.read_catalogue();
         if let Some(vault) = &self.vault {
+            self.context.shared.log.saw_commit(vault.head().number);
             let witness = vault.witness();
             let mut current = self.context.shared.lock();
             current.access = Some(vault.access().clone());
@@ -118,7 +128,7 @@ impl Worker {
     async fn opened(&mut self) -> Result<&mut Vault, RoundError> {
         let now_boot_ms = SystemClock.boot_ms();
         if self.vault.is_none() || now_boot_ms - self.opened_boot_ms > SEED_AGE_MS {
-            let opened = match self.open_again().await {
+            let opened = match self.context.open_vault().await {
                 Ok(opened) => opened,
                 // Without the key service the open vault stays in use, although its seeds are older
                 // than 30 days.
@@ -152,12 +162,6 @@ impl Worker {
         let current = self.context.shared.lock();
         let known = current.state.verdicts.iter();
         known.map(|known| ((known.main, known.sub), known.text.clone())).collect()
-    }
-
-    /// Opens the vault from the store and the key files alone.
-    async fn open_again(&self) -> Result<Vault, vaults::OpenError> {
-        let state = self.context.shared.lock().state.clone();
-        vaults::open(&self.context.config, &self.context.connect, &state).await
     }
 
     /// Ids of objects that are known to be missing or damaged.

@@ -6,10 +6,15 @@
 //! [`state`], [`metrics`], [`health`], [`http`], the main loop in [`daemon`], and the reports in
 //! [`hooks`], [`socket`] and [`status`].
 //!
-//! The agent never harms etcd: it only reads, takes one stream at a time, drains it fast, and takes
-//! none while the store cannot be reached.
+//! Between rounds [`revision_log`] follows every revision, `audit` proves that log and makes
+//! snapshots of it, and `replicas` copies the vault to other stores.
+//!
+//! The agent never harms etcd: it changes no key, takes one stream at a time, drains it fast, and
+//! takes none while the store cannot be reached.
 
 pub mod alarm;
+mod audit;
+mod background;
 pub mod changes;
 pub mod config;
 pub mod contested;
@@ -30,7 +35,9 @@ pub mod member;
 pub mod metrics;
 pub mod progress;
 pub mod reader;
+mod replicas;
 pub mod reports;
+pub mod revision_log;
 pub mod round;
 pub mod run;
 pub mod socket;

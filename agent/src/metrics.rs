@@ -9,6 +9,7 @@
 
 pub mod certificates;
 mod known;
+mod revision_log;
 mod text;
 
 pub use known::{Count, OptionalGauge, Persistent, Seconds};
@@ -129,6 +130,8 @@ pub struct Metrics {
     pub swept: Counter,
     /// Anonymous memory of the process; read when the page is read.
     pub rss_anon: Count,
+    /// The revision log and the replicas.
+    pub log: revision_log::LogMetrics,
 }
 
 impl Metrics {
@@ -141,6 +144,7 @@ impl Metrics {
         metrics.register_state(&mut registry);
         metrics.register_jobs(&mut registry);
         metrics.register_drill(&mut registry);
+        metrics.log.register(&mut registry);
         (metrics, registry)
     }
 

@@ -17,6 +17,7 @@ mod changes;
 mod error;
 mod facts;
 mod findings;
+mod log;
 mod same;
 mod take;
 
@@ -37,8 +38,10 @@ use holdfast_vault::format::{ObjectId, SegmentSettings};
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
 use holdfast_vault::vault::Vault;
+use log::Audit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
+use take::Content;
 
 /// The input of a round.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +66,7 @@ pub struct Round<'a> {
 }
 
 /// The report of a completed round.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct RoundReport {
     /// The catalogue entry of the snapshot that protects the cluster now.
     pub entry: CatalogueEntry,
@@ -108,7 +111,13 @@ impl Round<'_> {
         self.timed("store", vault.refresh()).await?;
         self.metrics.store_reachable.set(1);
         let known = vault.head().number;
-        let mut taken = self.take_from_any((!self.whole).then_some(&*vault)).await?;
+        let (mut taken, audit) = match Box::pin(self.audit(vault)).await? {
+            Audit::Passed(taken) if !self.whole && self.shared.log.incident().is_none() => {
+                (*taken, Audit::NoSnapshot)
+            }
+            audit @ (Audit::Failed(_) | Audit::Incomplete(_)) => (self.take().await?, audit),
+            _ => (self.take_from_any((!self.whole).then_some(&*vault)).await?, Audit::NoSnapshot),
+        };
         let stored = match self.store(vault, &taken, Some(known)).await {
             // Another writer was faster, or an object is missing by now, so the received changes no
             // longer fit.
@@ -126,8 +135,20 @@ impl Round<'_> {
         // The spool is not needed any more. This frees its disk space and cache before the
         // verification.
         let _guard = taken.guard;
+        if let (Content::Log(logged), Some(summary)) = (&taken.content, &stored.summary) {
+            logged.live.snapshot.get_or_init(|| summary.number);
+            self.shared.log.checksums.send_replace(Some(logged.live.clone()));
+            self.metrics.log.snapshots.inc();
+        }
         drop(taken.content);
-        self.read_back(vault, stored).await
+        let mut report = self.read_back(vault, stored).await?;
+        self.finish_audit(vault, audit, &mut report).await;
+        if let Some(incident) = taken.incident.filter(|open| open.revision <= report.entry.revision)
+        {
+            self.shared.log.close(&incident);
+            report.alarms.push(incident.alarm());
+        }
+        Ok(report)
     }
 
     /// Stores a snapshot that was taken before.
@@ -252,7 +273,14 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let source = || taken.content.source();
+        let lineage = vault.head().lineage.as_ref().map(|lineage| lineage.lineage_id.clone());
+        let left_log = taken
+            .incident
+            .clone()
+            .filter(|open| open.left_lineage == lineage)
+            .map(|open| open.text);
         let mut options = SnapshotOptions {
+            left_log,
             segment: SegmentSettings {
                 zstd_level: self.config.vault.compression_level,
                 ..SegmentSettings::default()
@@ -264,6 +292,11 @@ impl Round<'_> {
             ..SnapshotOptions::default()
         };
         let outcome = vault.snapshot(source(), &options).await?;
+        if matches!(taken.content, Content::Log(_))
+            && let Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason } = outcome
+        {
+            return Err(SnapshotError::Unfit { detail: reason }.into());
+        }
         let Outcome::Diverged { fork, reason } = &outcome else { return Ok(outcome) };
         if !taken.linearizable {
             let reason = format!(

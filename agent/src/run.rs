@@ -9,6 +9,7 @@ use crate::http::{self, ListenError};
 use crate::jobs::{JobContext, Shared, Worker};
 use crate::machine;
 use crate::metrics::Metrics;
+use crate::replicas;
 use crate::round::RoundReport;
 use crate::socket::{self, Answer, AskError, Request};
 use crate::state::{AgentState, Lock, StateError};
@@ -233,6 +234,12 @@ async fn one_round(
         }
     }
     report.warnings = context.shared.lock().state.warnings();
+    if !interrupted {
+        tokio::select! {
+            failed = replicas::copy_once(context) => report.warnings.extend(failed),
+            Some(()) = terminate.recv() => {}
+        }
+    }
     report.warnings.extend(interrupted.then(|| "the prune was stopped by a signal".to_owned()));
     report.warnings.extend(unsaved.map(|error| error.to_string()));
     Ok(Outcome::Round(Box::new(report)))

@@ -115,6 +115,9 @@ pub struct AgentState {
     /// Alarms, until a completed round no longer finds them.
     #[serde(default)]
     pub alarms: Vec<Alarm>,
+    /// What keeps the revision log or a replica from working now, by the part that is affected.
+    #[serde(skip)]
+    pub outages: BTreeMap<String, String>,
     /// The last drill, if it failed. It stays over restarts, because the next drill may be a week
     /// away.
     #[serde(default, skip_serializing_if = "Option::is_none")]

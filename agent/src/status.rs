@@ -5,6 +5,7 @@
 
 use crate::health::overdue_at;
 use crate::jobs::{CurrentState, JobContext};
+use crate::revision_log::{Role, milliseconds};
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, Status};
@@ -66,7 +67,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         head_era: witness.map_or(0, |witness| witness.era),
         head_number: witness.map_or(0, |witness| witness.number),
         head_sha256: witness.map(|witness| decode_hex(&witness.sha256)).unwrap_or_default().into(),
-        written_ms: 0,
+        ..Status::default()
     }
 }
 
@@ -124,7 +125,13 @@ impl StatusWriter {
     pub fn update(&self, context: &JobContext, plan: Plan, now: Timestamp) {
         let current = context.shared.lock();
         let Some(access) = current.access.clone() else { return };
-        let status = status(&current, &context.config.rounds(&context.machine), plan, now);
+        // The status of the active agent is the one that counts.
+        if context.shared.log.role() == Role::Standby {
+            return;
+        }
+        let mut status = status(&current, &context.config.rounds(&context.machine), plan, now);
+        status.log_overdue_ms =
+            context.config.revision_log.map_or(0, |log| milliseconds(log.overdue()));
         drop(current);
         self.pending.send_if_modified(|known| {
             if known.as_ref().is_some_and(|(_, known)| *known == status) {

@@ -9,7 +9,7 @@ use crate::config::EtcdConfig;
 use crate::member::{self, MemberStatus, Probe, Survey};
 use futures::future::join_all;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
-use holdfast_api::etcdserverpb::{RangeRequest, StatusResponse};
+use holdfast_api::etcdserverpb::{RangeRequest, ResponseHeader, StatusResponse};
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -38,10 +38,18 @@ pub enum ConnectError {
 /// # Errors
 /// A file cannot be read, or an endpoint is not valid.
 pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
+    connect_with_limit(config, MESSAGE_LIMIT_BYTES)
+}
+
+/// Like [`connect`], for answers of up to `limit` bytes.
+pub(crate) fn connect_with_limit(
+    config: &EtcdConfig,
+    limit: usize,
+) -> Result<Client, ConnectError> {
     let mut client = ClientConfig::new(config.endpoints.iter().cloned());
     client.request_timeout = config.request_timeout;
     client.walk_timeout = config.hash_timeout;
-    client.max_message_bytes = MESSAGE_LIMIT_BYTES;
+    client.max_message_bytes = limit;
     if let Some(ca) = &config.ca_file {
         let mut tls = Tls::new(Pem::File(ca.clone()));
         if let (Some(cert), Some(key)) = (&config.cert_file, &config.key_file) {
@@ -93,12 +101,16 @@ fn member_status(status: StatusResponse) -> MemberStatus {
 /// The revision of a linearizable read, from the first member that answers one. A learner does not.
 async fn quorum_revision(client: &Client) -> Option<i64> {
     for member in client.members() {
-        let request =
-            RangeRequest { key: b"\0".to_vec(), count_only: true, ..RangeRequest::default() };
-        match member.check("Range", member.kv().range(request).await) {
-            Ok(answer) => return answer.header.map(|header| header.revision),
+        match linearizable_header(member).await {
+            Ok(header) => return Some(header.revision),
             Err(error) => tracing::debug!(%error, "This member answers no linearizable read."),
         }
     }
     None
+}
+
+/// The header of a linearizable read.
+pub(crate) async fn linearizable_header(member: &Member) -> Result<ResponseHeader, ClientError> {
+    let request = RangeRequest { key: b"\0".to_vec(), count_only: true, ..RangeRequest::default() };
+    Ok(member.check("Range", member.kv().range(request).await)?.header.unwrap_or_default())
 }

@@ -186,6 +186,8 @@ pub struct VaultPlace {
     pub upload_limit: Option<u64>,
     /// The directory of the configuration, which may have the credentials of S3.
     pub folder: Option<PathBuf>,
+    /// 0 for the vault itself, from 1 for its replicas, which can have credentials of their own.
+    pub store_number: usize,
 }
 
 impl VaultPlace {
@@ -200,7 +202,17 @@ impl VaultPlace {
             cluster: config.cluster_id.clone(),
             upload_limit: config.upload_limit.map(Size::bytes),
             folder: Some(config.folder.clone()),
+            store_number: 0,
         })
+    }
+
+    /// The same vault in each of the configured replicas.
+    ///
+    /// # Errors
+    /// An address is not valid.
+    pub fn replicas(&self, config: &VaultConfig) -> Result<Vec<VaultPlace>, StoreError> {
+        let place = |(store_number, address)| VaultPlace { address, store_number, ..self.clone() };
+        Ok((1..).zip(config.replica_addresses()?).map(place).collect())
     }
 
     /// Opens its store. `create`: makes a missing folder.
@@ -210,7 +222,8 @@ impl VaultPlace {
     pub fn store(&self, create: bool) -> Result<Store, StoreError> {
         let upload_bytes_per_second = self.upload_limit;
         let options = StoreOptions { create, upload_bytes_per_second, ..StoreOptions::default() };
-        Store::at(&self.address, &credentials::environment(self.folder.as_deref()), options)
+        let environment = credentials::environment(self.folder.as_deref());
+        Store::at(&self.address, &environment.for_replica(self.store_number), options)
     }
 
     /// The options for opening it.

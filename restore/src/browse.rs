@@ -6,14 +6,18 @@
 pub mod diff;
 mod get;
 mod hint;
+mod history;
 mod list;
+mod logged;
 mod sorted;
 
 pub use get::get;
 pub use hint::value_hint;
+pub use history::{KeyChange, KeyHistory};
 pub use list::{Listing, Values, list};
 
 use holdfast_core::record::KeyValue;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::FormatError;
 use holdfast_vault::snapshot::SnapshotError;
 
@@ -84,6 +88,12 @@ pub enum BrowseError {
 impl From<SnapshotError> for BrowseError {
     fn from(error: SnapshotError) -> Self {
         FetchError::from(error).into()
+    }
+}
+
+impl From<ChainError> for BrowseError {
+    fn from(error: ChainError) -> Self {
+        SnapshotError::from(error).into()
     }
 }
 

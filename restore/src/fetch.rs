@@ -3,7 +3,7 @@
 //! The result is valid only after the reader has verified the whole snapshot
 //! ([`VerifiedSnapshot`]). The reader's threads fetch and decrypt ahead; this thread writes.
 
-use holdfast_core::buckets::{KEY, SmallBuckets};
+use holdfast_core::buckets::{KEY, LEASE, Lease, SmallBuckets};
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{
@@ -70,7 +70,7 @@ pub fn high_water(chain: &Chain) -> i64 {
     chain.head().high_water.as_ref().map_or(0, |mark| mark.revision)
 }
 
-/// Reads all buckets of a snapshot except `key`.
+/// Reads all buckets of a snapshot except `key`, with the leases at the end of its log.
 ///
 /// # Errors
 /// Missing or damaged objects, missing keys.
@@ -83,6 +83,17 @@ pub async fn small_buckets(reader: &SnapshotReader) -> Result<SmallBuckets, Fetc
         small.create(&bucket.name);
         for entry in reader.bucket(bucket).await? {
             small.put(&bucket.name, &entry.key, entry.value.to_vec());
+        }
+    }
+    if let Some(tail) = reader.tail() {
+        let leases = small.create(LEASE);
+        if tail.has_all_leases {
+            leases.clear();
+        }
+        for logged in tail.leases.values() {
+            let lease =
+                Lease { id: logged.id, ttl_seconds: logged.ttl_seconds, remaining_ttl_seconds: 0 };
+            leases.insert(Lease::bucket_key(lease.id).to_vec(), lease.to_bytes());
         }
     }
     Ok(small)

@@ -1,6 +1,7 @@
 //! Restores a cluster from a vault, adds members to it, reads snapshots, and tests them.
 //!
-//! In the order of a restore: [`select`] chooses a snapshot, [`plan`] decides what to do and prints
+//! In the order of a restore: [`select`] chooses a snapshot, [`point`] adds the revision log,
+//! [`plan`] decides what to do and prints
 //! it, [`fetch`] reads the records from the vault, [`rebuild`] writes them into a member's
 //! database, [`restore`] carries out the plan, [`swap`] puts the data directory in place and can
 //! undo that, [`server`] starts etcd on it, [`grow`] adds the other members. [`drill`] does all of
@@ -17,6 +18,7 @@ pub mod grow;
 mod leases;
 pub mod node;
 pub mod plan;
+pub mod point;
 pub mod readiness;
 pub mod rebuild;
 pub mod restore;

@@ -15,6 +15,7 @@ use holdfast_core::ids;
 use holdfast_core::membership::{Founding, InitialClusterError};
 use holdfast_core::versions::{EtcdVersion, VersionError};
 use holdfast_vault::format::hex;
+use holdfast_vault::log::LogTail;
 use holdfast_vault::proto::Facts;
 use serde::Serialize;
 
@@ -240,9 +241,9 @@ impl RestorePlan {
         let PlannedSnapshot { vault, selected, facts, high_water } = snapshot;
         let target = target(request, facts)?;
         let founding = founding(request, host)?;
-        let revision = selected.trim_to.unwrap_or(facts.revision);
+        let revision = selected.revision(facts.revision);
         let bump = BumpDecision::decide(request.bump, revision, *high_water, facts.kubernetes)?;
-        let need_bytes = need_bytes(facts);
+        let need_bytes = need_bytes(facts) + selected.log.as_ref().map_or(0, tail_bytes);
         let place = host.place.clone();
         // The least space that is certainly needed. The plan shows `need_bytes`, an upper estimate.
         let least_bytes = if selected.trim_to.is_some() { 0 } else { facts.live_bytes };
@@ -362,6 +363,11 @@ pub(crate) fn need_bytes(facts: &Facts) -> u64 {
     let built =
         if facts.source_bytes > 0 { pages.min(facts.source_bytes.max(live)) } else { pages };
     built.saturating_add(LOG_BYTES)
+}
+
+/// The same for the records that the revision log adds.
+fn tail_bytes(tail: &LogTail) -> u64 {
+    (tail.record_bytes + tail.record_count * RECORD_OVERHEAD_BYTES) / 4 * 5
 }
 
 fn as_text<S: serde::Serializer>(value: &EtcdVersion, serializer: S) -> Result<S::Ok, S::Error> {

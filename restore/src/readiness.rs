@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use holdfast_vault::Vault;
 use holdfast_vault::format::SeedId;
+use holdfast_vault::log::RecoveryPoint;
 use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report, Status};
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::status::AgentStatus;
@@ -48,6 +49,35 @@ pub struct Findings {
     pub status_unknown: String,
     /// Missing parts of the chain.
     pub gaps: Vec<String>,
+    /// The vault's store and its replicas; the caller adds them.
+    pub stores: Vec<StorePoint>,
+}
+
+/// What one store holds.
+#[derive(Debug, Clone)]
+pub struct StorePoint {
+    /// Its address.
+    pub address: String,
+    /// Its newest state, or why it cannot be read.
+    pub point: Result<Option<RecoveryPoint>, String>,
+}
+
+impl StorePoint {
+    /// Its newest state, if that is known.
+    pub fn known(&self) -> Option<RecoveryPoint> {
+        *self.point.as_ref().ok()?
+    }
+
+    /// `limit_ms`: how old the state may be; 0: no limit.
+    fn problem(&self, now_ms: i64, limit_ms: i64) -> Option<String> {
+        let address = &self.address;
+        if let Err(error) = &self.point {
+            return Some(format!("the recovery point of {address} is unknown: {error}"));
+        }
+        let age_ms = now_ms - self.known()?.time_ms;
+        (0 < limit_ms && limit_ms < age_ms)
+            .then(|| format!("the revision log in {address} ends {} ago", text::span(age_ms)))
+    }
 }
 
 /// Something that needs attention.
@@ -105,7 +135,8 @@ impl Findings {
 
     /// Tries to open every seed that a stored object uses.
     async fn try_keys(&mut self, vault: &Vault) {
-        let mut used = BTreeSet::new();
+        let mut used: BTreeSet<_> =
+            vault.chain().state().data_seeds().into_iter().cloned().collect();
         let mut live = BTreeSet::new();
         for extant in vault.chain().state().objects().values() {
             for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
@@ -205,6 +236,11 @@ impl Findings {
             );
         }
         self.gaps.iter().for_each(|gap| add(gap.clone(), 0));
+        let limit_ms = self.status.as_ref().map_or(0, |status| status.log_overdue_ms);
+        self.stores
+            .iter()
+            .filter_map(|store| store.problem(now_ms, limit_ms))
+            .for_each(|text| add(text, 0));
         for problem in self.status.iter().flat_map(|status| &status.problems) {
             add(problem.text.clone(), problem.since_ms);
         }

@@ -49,6 +49,8 @@ pub struct RestoreReport {
     pub hash: Option<MatchingHash>,
     /// Whether the digest over all records was compared with the source's.
     pub digest_compared: bool,
+    /// Whether the snapshot was made from the log, which knows no such digest.
+    pub from_log: bool,
     /// Milliseconds per step.
     pub steps: Vec<(&'static str, u64)>,
     /// The command that starts etcd on it.
@@ -181,6 +183,7 @@ pub async fn restore(
         changes: rebuilt.changes.iter().map(change_line).collect(),
         hash,
         digest_compared: verified.digest_compared,
+        from_log: verified.facts.is_from_log(),
         steps: steps.all,
         command: plan.command.clone(),
         kubelet: plan.kubelet.clone(),
@@ -249,7 +252,7 @@ pub async fn build_member(
 /// The HashKV that a restore of this snapshot must have, if known. There is none if the snapshot
 /// differs from its source because of contested records or records that vanished from the source.
 pub fn source_hash(facts: &Facts) -> Option<HashKv> {
-    if facts.live_sha256.is_empty() {
+    if facts.live_sha256.is_empty() && !facts.is_from_log() {
         return None;
     }
     facts.restored_hash_kv.or(facts.hash_kv)
@@ -320,7 +323,7 @@ impl fmt::Display for RestoreReport {
                 hash.hash, hash.revision
             )?;
         }
-        if !self.digest_compared {
+        if !self.digest_compared && !self.from_log {
             writeln!(
                 f,
                 "  could not compare the source's digest, because members had different data"
@@ -357,6 +360,7 @@ mod tests {
 
     fn report(data_dir: &str, moved_aside: Option<&str>) -> RestoreReport {
         RestoreReport {
+            from_log: false,
             data_dir: data_dir.into(),
             moved_aside: moved_aside.map(PathBuf::from),
             size_bytes: 0,

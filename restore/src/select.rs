@@ -14,6 +14,7 @@ use std::str::FromStr;
 
 use crate::text;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
+use holdfast_vault::log::LogTail;
 
 /// How many snapshots an error lists.
 const LISTED: usize = 5;
@@ -52,12 +53,14 @@ pub struct Candidate {
 }
 
 /// The selected snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selected {
     /// The snapshot's number.
     pub number: u64,
     /// Drop records above this revision; `None` keeps all.
     pub trim_to: Option<i64>,
+    /// The revisions that the log adds to it.
+    pub log: Option<LogTail>,
     /// Why it was selected.
     pub reason: String,
     /// What the operator should know before a restore.
@@ -150,6 +153,13 @@ impl fmt::Display for Candidate {
     }
 }
 
+impl Selected {
+    /// The revision that is read, given the snapshot's own.
+    pub fn revision(&self, snapshot: i64) -> i64 {
+        self.log.as_ref().map(|tail| tail.through).or(self.trim_to).unwrap_or(snapshot)
+    }
+}
+
 impl Candidate {
     /// Whether it can be restored at `revision`.
     pub fn contains(&self, revision: i64) -> bool {
@@ -226,7 +236,7 @@ fn latest(newest_first: &[&Candidate], now_ms: i64) -> Result<Selected, SelectEr
             listed(&skipped)
         )],
     };
-    Ok(Selected { number: chosen.number, trim_to: None, reason, notes })
+    Ok(Selected { number: chosen.number, trim_to: None, log: None, reason, notes })
 }
 
 fn numbered(
@@ -242,7 +252,13 @@ fn numbered(
     if chosen.is_future(now_ms) {
         notes.push(format!("it is dated in the future: {}", text::time(chosen.taken_ms)));
     }
-    Ok(Selected { number, trim_to: None, reason: "selected by its number".to_owned(), notes })
+    Ok(Selected {
+        number,
+        trim_to: None,
+        log: None,
+        reason: "selected by its number".to_owned(),
+        notes,
+    })
 }
 
 fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, SelectError> {
@@ -259,7 +275,13 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
     };
     if chosen.revision == revision {
         let reason = format!("taken at exactly revision {revision}");
-        return Ok(Selected { number: chosen.number, trim_to: None, reason, notes: Vec::new() });
+        return Ok(Selected {
+            number: chosen.number,
+            trim_to: None,
+            log: None,
+            reason,
+            notes: Vec::new(),
+        });
     }
     let reason = format!(
         "the nearest snapshot that contains revision {revision}; it has the revisions from {} to {}",
@@ -270,7 +292,7 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
          revision {}",
         chosen.revision
     )];
-    Ok(Selected { number: chosen.number, trim_to: Some(revision), reason, notes })
+    Ok(Selected { number: chosen.number, trim_to: Some(revision), log: None, reason, notes })
 }
 
 fn at_time(
@@ -308,7 +330,7 @@ fn at_time(
         text::time(time_ms),
         text::span(time_ms.saturating_sub(chosen.taken_ms))
     );
-    Ok(Selected { number: chosen.number, trim_to: None, reason, notes })
+    Ok(Selected { number: chosen.number, trim_to: None, log: None, reason, notes })
 }
 
 /// The newest snapshots, for error messages.

@@ -62,6 +62,8 @@ pub(crate) struct VaultPlace {
     pub(crate) place: vaults::VaultPlace,
     /// The agent's configuration, if it belongs to this vault.
     pub(crate) config: Option<Config>,
+    /// The configuration's stores, also if another address was given.
+    pub(crate) configured: Option<VaultConfig>,
     /// The configuration file that supplied what no flag gave.
     config_file: Option<PathBuf>,
 }
@@ -117,13 +119,22 @@ impl KeyArguments {
         };
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
         let place = vaults::VaultPlace {
+            store_number: vault
+                .as_ref()
+                .and_then(|vault| vault.store_number(&address))
+                .unwrap_or(0),
             address,
             providers: files.providers(&connect())?,
             cluster: self.cluster.clone().or(configured),
             upload_limit: None,
             folder: vault.as_ref().map(|vault| vault.folder.clone()),
         };
-        Ok(VaultPlace { place, config, config_file: config_file.filter(|_| vault.is_some()) })
+        Ok(VaultPlace {
+            place,
+            config,
+            config_file: config_file.filter(|_| vault.is_some()),
+            configured: vault,
+        })
     }
 }
 

@@ -35,6 +35,9 @@ pub(crate) struct AgentArguments {
 }
 
 pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+    if !arguments.once {
+        super::server::restart_with_purge_delay();
+    }
     let config = Config::load(&arguments.config)?;
     logging::start(log, Some(&config.log));
     if arguments.test_hooks {

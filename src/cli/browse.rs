@@ -15,7 +15,7 @@ use std::io::{BufWriter, Stdout, Write};
 /// The revision at which a snapshot is read.
 pub(crate) fn revision(vault: &Vault, selected: &Selected) -> i64 {
     let entry = vault.chain().catalogue().get(selected.number);
-    selected.trim_to.or(entry.map(|entry| entry.revision)).unwrap_or_default()
+    selected.revision(entry.map_or(0, |entry| entry.revision))
 }
 
 /// Buffered standard output.

@@ -7,7 +7,7 @@ use super::store::Output;
 use super::{describe, runtime};
 use clap::Args;
 use holdfast_restore::browse::diff::{Change, diff};
-use holdfast_restore::fetch::select_in;
+use holdfast_restore::point;
 use holdfast_restore::select::{Selected, Selector};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -69,12 +69,13 @@ pub(crate) fn run(arguments: &DiffArguments) -> ExitCode {
 fn compare(arguments: &DiffArguments) -> anyhow::Result<bool> {
     runtime()?.block_on(async {
         let vault = arguments.vault.resolve()?.open().await?;
-        let select = |selector| -> anyhow::Result<(Selected, i64)> {
-            let selected = select_in(vault.chain(), selector)?;
+        let select = async |selector| -> anyhow::Result<(Selected, i64)> {
+            let selected = point::select(vault.chain(), selector).await?;
+super::point::print_warnings(&selected);
             let revision = revision(&vault, &selected);
             Ok((selected, revision))
         };
-        let (first, second) = (select(arguments.first)?, select(arguments.second)?);
+        let (first, second) = (select(arguments.first).await?, select(arguments.second).await?);
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let mut chain = vault.into_chain();
         let prefix = arguments.prefix.clone().into_vec();

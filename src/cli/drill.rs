@@ -1,8 +1,8 @@
 //! `holdfast drill`: tests a snapshot by restoring it.
 
 use super::access::VaultArguments;
+use super::point::PointArguments;
 use super::progress::Progress;
-use super::restore::SnapshotArguments;
 use super::runtime;
 use super::store::Output;
 use clap::Args;
@@ -19,7 +19,7 @@ pub(crate) struct DrillArguments {
     #[command(flatten)]
     vault: VaultArguments,
     #[command(flatten)]
-    which: SnapshotArguments,
+    which: PointArguments,
     /// The etcd binary to start instead of the bundled server; a name without a slash is looked up
     /// in PATH
     #[arg(long, value_name = "FILE")]
@@ -47,7 +47,7 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let place = arguments.vault.resolve()?;
         let agent = place.config.as_ref().map(|config| config.state_directory.clone());
         let mut vault = place.open().await?;
-        let selected = arguments.which.select(vault.chain())?;
+        let selected = arguments.which.select(vault.chain()).await?;
         let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
         let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
         let request = DrillRequest {

@@ -2,11 +2,12 @@
 
 use super::access::VaultArguments;
 use super::browse::{etcdctl_json, output, printable, put, revision, written};
+use super::point::PointArguments;
 use super::progress::Progress;
-use super::restore::SnapshotArguments;
 use super::runtime;
 use clap::{Args, ValueEnum};
 use holdfast_restore::browse::{KeyEntry, Listing, Values, get, list};
+use holdfast_restore::point;
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -21,7 +22,7 @@ pub(crate) struct GetArguments {
     #[command(flatten)]
     vault: VaultArguments,
     #[command(flatten)]
-    which: SnapshotArguments,
+    which: PointArguments,
     /// Print all keys that begin with KEY; reads the whole snapshot
     #[arg(long)]
     prefix: bool,
@@ -48,10 +49,10 @@ pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     let format = if arguments.print_value_only { OutputFormat::Value } else { format };
     runtime()?.block_on(async {
         let mut vault = arguments.vault.resolve()?.open().await?;
-        let selected = arguments.which.select(vault.chain())?;
+        let selected = arguments.which.select(vault.chain()).await?;
         let revision = revision(&vault, &selected);
         let count = if arguments.prefix {
-            let reader = vault.reader(selected.number).await?;
+            let reader = point::open(&mut vault, &selected).await?;
             let values = Values::Whole;
             let listing = Listing { prefix: key.clone(), up_to: selected.trim_to, values };
             let total = reader.fetch_bytes();

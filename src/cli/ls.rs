@@ -2,12 +2,13 @@
 
 use super::access::VaultArguments;
 use super::browse::{key_json, output, printable, put, written};
+use super::point::PointArguments;
 use super::progress::Progress;
-use super::restore::SnapshotArguments;
 use super::runtime;
 use super::store::Output;
 use clap::Args;
 use holdfast_restore::browse::{KeyEntry, Listing, Values, list, value_hint};
+use holdfast_restore::point;
 use holdfast_restore::text;
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -24,7 +25,7 @@ pub(crate) struct LsArguments {
     #[command(flatten)]
     vault: VaultArguments,
     #[command(flatten)]
-    which: SnapshotArguments,
+    which: PointArguments,
     /// Also show the revision, size and type of each value
     #[arg(short, long)]
     long: bool,
@@ -42,8 +43,8 @@ pub(crate) struct LsArguments {
 pub(crate) fn run(arguments: &LsArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let mut vault = arguments.vault.resolve()?.open().await?;
-        let selected = arguments.which.select(vault.chain())?;
-        let reader = vault.reader(selected.number).await?;
+        let selected = arguments.which.select(vault.chain()).await?;
+        let reader = point::open(&mut vault, &selected).await?;
         let prefix = arguments.prefix.clone().into_vec();
         let listing = Listing { prefix, up_to: selected.trim_to, values: Values::Start };
         let total = reader.fetch_bytes();

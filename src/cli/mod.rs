@@ -15,8 +15,10 @@ mod generate;
 mod get;
 mod grow;
 mod join;
+mod log;
 pub(crate) mod logging;
 mod ls;
+mod point;
 mod progress;
 mod restore;
 pub(crate) mod server;
@@ -57,6 +59,8 @@ pub(crate) enum Command {
     Ls(ls::LsArguments),
     /// Compare two snapshots: list the keys that were added, removed or changed
     Diff(diff::DiffArguments),
+    /// List the changes of a key, with revision and time
+    Log(log::KeyLogArguments),
     /// Restore a snapshot into the data directory of a new single-member cluster
     Restore(Box<restore::RestoreArguments>),
     /// Undo the last restore: put the previous data directory back
@@ -103,6 +107,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Get(arguments) => get::run(&arguments),
         Command::Ls(arguments) => ls::run(&arguments),
         Command::Diff(arguments) => Ok(diff::run(&arguments)),
+        Command::Log(arguments) => log::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),
         Command::Undo(arguments) => restore::undo(&arguments),
         Command::Grow(arguments) => grow::run(&arguments),

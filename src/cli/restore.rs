@@ -3,76 +3,24 @@
 pub(crate) mod member;
 
 use super::access::VaultArguments;
+use super::point::PointArguments;
 use super::progress::Progress;
 use super::{now_ms, runtime};
 use clap::Args;
 use holdfast_core::versions::EtcdVersion;
-use holdfast_policies::moment::{Direction, Moment, MomentError};
-use holdfast_restore::fetch::{high_water, select_in};
 use holdfast_restore::node::{EtcdManifest, Node};
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
+use holdfast_restore::point;
 use holdfast_restore::restore::restore;
-use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::server::{ServerProgram, version_of};
 use holdfast_restore::swap::{self, DurableOps, Place};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, ChainError, Witness};
 use holdfast_vault::snapshot::ReadOptions;
-use jiff::{Timestamp, tz::TimeZone};
 use member::{Member, MemberArguments};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-
-/// The options that choose a snapshot.
-#[derive(Args)]
-pub(crate) struct SnapshotArguments {
-    /// The snapshot's number, or `latest`
-    #[arg(long, value_name = "N", default_value = "latest")]
-    snapshot: String,
-    /// Choose the state at this revision
-    #[arg(long, value_name = "REVISION", conflicts_with = "snapshot")]
-    revision: Option<i64>,
-    /// Choose the newest snapshot taken at or before this time: as `snapshots` prints it, or
-    /// "2026-12-18 15:00", 15:00, "yesterday 15:00", "2 hours ago" (in this machine's time zone
-    /// unless one is given; a date alone means 00:00)
-    #[arg(
-        long,
-        value_name = "TIME",
-        value_parser = parse_past_time,
-        conflicts_with_all = ["snapshot", "revision"]
-    )]
-    time: Option<Moment>,
-}
-
-impl SnapshotArguments {
-    /// What to select. Prints how `--time` was interpreted.
-    fn selector(&self) -> anyhow::Result<Selector> {
-        Ok(match (self.revision, &self.time) {
-            (Some(revision), _) => Selector::Revision(revision),
-            (_, Some(time)) => {
-                eprintln!("--time is {time}");
-                time.notes.iter().for_each(|note| eprintln!("  {note}"));
-                Selector::Time(time.timestamp().as_millisecond())
-            }
-            _ => self.snapshot.parse()?,
-        })
-    }
-
-    /// Selects the snapshot. For `--time`, prints which one.
-    pub(crate) fn select(&self, chain: &Chain) -> anyhow::Result<Selected> {
-        let selected = select_in(chain, self.selector()?)?;
-        if self.time.is_some() {
-            eprintln!("  selected snapshot {}: {}", selected.number, selected.reason);
-        }
-        Ok(selected)
-    }
-}
-
-/// Parses a time in the past, in this machine's time zone.
-fn parse_past_time(text: &str) -> Result<Moment, MomentError> {
-    Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Back)
-}
 
 /// Arguments of `holdfast restore`.
 #[derive(Args)]
@@ -80,7 +28,7 @@ pub(crate) struct RestoreArguments {
     #[command(flatten)]
     vault: VaultArguments,
     #[command(flatten)]
-    which: SnapshotArguments,
+    which: PointArguments,
     #[command(flatten)]
     member: MemberArguments,
     /// Cluster token [default: a random one, so that old members cannot rejoin]
@@ -191,8 +139,8 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
             at_least.check(vault.chain()).await?;
         }
         eprintln!("{}", head(&vault, now_ms()));
-        let selected = arguments.which.select(vault.chain())?;
-        let reader = vault.reader(selected.number).await?;
+        let selected = arguments.which.select(vault.chain()).await?;
+        let reader = point::open(&mut vault, &selected).await?;
         let mut place = Place::inspect(&member.data_dir)?;
         if let Some(wal_dir) = &member.wal_dir {
             place = place.with_log_dir(wal_dir)?;
@@ -203,7 +151,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
             vault: vault.store().address(),
             selected: &selected,
             facts: &facts,
-            high_water: high_water(vault.chain()),
+            high_water: point::high_water(vault.chain()).await,
         };
         let plan = RestorePlan::make(&snapshot, &request(arguments, member).await?, &host)?;
         println!("{plan}\n");

@@ -45,7 +45,7 @@ pub(super) fn restart_with_purge_delay() {
         return;
     };
     let arguments: Vec<OsString> = arguments.collect();
-    // `exec` returns only if it fails. Then the server runs without the setting.
+    // `exec` returns only if it fails. Then the program runs without the setting.
     let _ = Command::new(program).arg0(own_name).args(arguments).env(name, value).exec();
 }
 

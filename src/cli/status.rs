@@ -1,5 +1,7 @@
 //! `holdfast status`: whether a recovery would work now.
 
+mod stores;
+
 use super::access::VaultArguments;
 use super::progress::Progress;
 use super::store::Output;
@@ -36,10 +38,13 @@ pub(crate) struct StatusArguments {
 
 pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let vault = arguments.vault.resolve()?.open().await?;
+        let place = arguments.vault.resolve()?;
+        let replicas = stores::replicas(&place)?;
+        let vault = place.open().await?;
         let now = now_ms();
         let progress = Progress::reading("Checking", vault.store(), 0);
-        let findings = Findings::gather(&vault, now).await;
+        let mut findings = Findings::gather(&vault, now).await;
+        findings.stores = stores::points(&vault, &replicas).await;
         drop(progress);
         let readiness = findings.evaluate(now, arguments.max_age);
         match arguments.output {
@@ -85,6 +90,12 @@ fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) 
             "overdue_ms": moment(status.overdue_ms),
             "next_drill_ms": moment(status.next_drill_ms),
         })),
+        "stores": findings.stores.iter().map(|store| json!({
+            "address": store.address,
+            "revision": store.known().map(|point| point.revision),
+            "recovery_point_ms": store.known().map(|point| point.time_ms),
+            "error": store.point.as_ref().err(),
+        })).collect::<Vec<_>>(),
         "snapshots": findings.snapshots,
         "space_bytes": findings.space_bytes,
         "keys_open_everything": findings.locked.is_empty(),
@@ -111,6 +122,9 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
             None => "none".to_owned(),
         },
     );
+    if findings.stores.len() > 1 || !vault.head().log_epochs().is_empty() {
+        recovery_points(&mut out, findings, now);
+    }
     out.field("Next backup", &next_backup(findings, now));
     out.field(
         "Proven restore",
@@ -186,6 +200,18 @@ fn summary(out: &mut Screen, readiness: &Readiness, age: &str) {
             since => format!(" (since {})", text::time(since)),
         };
         out.paragraph(2, &format!("- {}{since}", problem.text));
+    }
+}
+
+fn recovery_points(out: &mut Screen, findings: &Findings, now: i64) {
+    for (place, store) in findings.stores.iter().enumerate() {
+        let point = store.known().map(|point| {
+            format!("{} ago, revision {}", text::span((now - point.time_ms).max(0)), point.revision)
+        });
+        out.field(
+            if place == 0 { "Recovery point" } else { "" },
+            &format!("{}, in {}", point.as_deref().unwrap_or("unknown"), store.address),
+        );
     }
 }
 

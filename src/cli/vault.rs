@@ -1,6 +1,7 @@
 //! `holdfast vault …`: creates, checks, prunes and inspects a vault.
 
 mod check;
+mod copy;
 mod export;
 mod keys;
 mod prune;
@@ -37,6 +38,8 @@ pub(crate) enum VaultCommand {
     Rewrap(keys::RewrapArguments),
     /// Write a snapshot to an unencrypted file that etcdutl can restore
     Export(export::ExportArguments),
+    /// Copy the vault to another store, bring a copy up to date, or heal a store from a copy
+    Copy(copy::CopyArguments),
 }
 
 pub(crate) fn run(command: VaultCommand) -> anyhow::Result<ExitCode> {
@@ -53,6 +56,7 @@ pub(crate) fn run(command: VaultCommand) -> anyhow::Result<ExitCode> {
             }
             VaultCommand::Keys(arguments) => keys::keys(&arguments).await,
             VaultCommand::Rewrap(arguments) => keys::rewrap(&arguments).await,
+            VaultCommand::Copy(arguments) => copy::copy(&arguments).await,
             VaultCommand::Export(arguments) => export::export(&arguments).await,
         }
     })

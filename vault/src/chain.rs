@@ -135,6 +135,12 @@ pub enum ChainError {
         /// What is wrong with it.
         detail: String,
     },
+    /// The revision log has as many epochs as a commit may list.
+    #[error(
+        "agents have taken over the revision log 1,024 times within its window; find out why \
+         they restart. It continues when the oldest part has expired"
+    )]
+    TooManyEpochs,
     /// No index seed to seal a commit with: the vault was opened for reading only.
     #[error("the commit cannot be sealed: no index seed is open")]
     ReadOnly,

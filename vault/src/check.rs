@@ -7,6 +7,7 @@
 
 mod body;
 mod chain;
+mod log;
 mod objects;
 mod stream;
 
@@ -82,6 +83,7 @@ impl Vault {
             checker.root().await?;
             checker.wraps().await?;
             checker.commits().await?;
+            checker.log().await?;
         }
         checker.gaps();
         checker.objects(&chosen, options.snapshots.is_empty()).await?;

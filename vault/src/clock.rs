@@ -16,17 +16,13 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now_ms(&self) -> i64 {
-        read(rustix::time::ClockId::Realtime)
+        jiff::Timestamp::now().as_millisecond()
     }
 
     fn boot_ms(&self) -> i64 {
-        read(rustix::time::ClockId::Boottime)
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        time.tv_sec.saturating_mul(1000).saturating_add(time.tv_nsec / 1_000_000)
     }
-}
-
-fn read(clock: rustix::time::ClockId) -> i64 {
-    let time = rustix::time::clock_gettime(clock);
-    time.tv_sec.saturating_mul(1000).saturating_add(time.tv_nsec / 1_000_000)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod error;
 mod frame;
 mod header;
 mod ids;
+mod log;
 mod names;
 mod open;
 mod padding;
@@ -47,6 +48,7 @@ pub use ids::{
     ClusterId, HoldId, LineageId, ObjectId, ReportId, SeedId, StoreId, VaultId, WrapId, WriterId,
     hex,
 };
+pub use log::{LogRecords, MAX_LOG_BYTES, OpenedLog, open_log, seal_log};
 pub use names::{
     ROOT_NAME, cluster_prefix, commit_name, commit_prefix, hint_name, object_name,
     parse_commit_name, status_name, wrap_folders, wrap_names,
@@ -56,7 +58,7 @@ pub use open::{
     open_object,
 };
 pub use padding::padme;
-pub use record::{FrameRecords, LiveHash, Record, RecordError, TagKey};
+pub use record::{FrameRecords, LiveHash, OwnedRecord, Record, RecordError, TagKey};
 pub use scratch::Scratch;
 pub use seal::{DIGEST_KEY_BYTES, DigestKey};
 pub use segment::{

@@ -14,6 +14,7 @@
 //!   buckets.
 //! - [`Vault::plan_prune`] and [`Vault::prune`], [`Vault::check`], [`Vault::pin`], [`Vault::hold`],
 //!   [`Vault::report`], [`Vault::key_uses`], [`Vault::rewrap`].
+//! - [`log`] holds the revisions between snapshots; [`Vault::copy_to`] keeps replicas.
 //! - [`Vault::write_status`] and [`Vault::read_status`]: the agent's next run and its problems.
 //! - [`Vault::witness`] is the part of the head that an agent's state file keeps; an open with
 //!   [`VaultOptions::witness`] fails if the chain is behind it.
@@ -31,9 +32,11 @@ pub mod chain;
 pub mod check;
 pub mod clock;
 mod clusters;
+pub mod copy;
 pub mod format;
 pub mod init;
 pub mod keys;
+pub mod log;
 pub mod ownership;
 pub mod prune;
 pub mod relief;

@@ -15,8 +15,10 @@ mod record;
 mod sweep;
 
 pub use agent_policy::AgentPolicy;
+pub(crate) use sweep::unnamed;
 
 use crate::chain::ChainError;
+use crate::log::expiry::Expiry;
 use crate::store::{ABANDONED_MS, ObjectInfo, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
@@ -168,12 +170,14 @@ impl Vault {
             sweeper.commits(self, &commits).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
+        sweeper.log(self).await?;
+        let expiry = Expiry::find(self.chain(), clocks.now_ms(), &options.broken).await?;
         let swept = sweeper.ids.clone();
         let wraps = sweeper.wrap_ids.clone();
         let mut done = (Vec::new(), 0);
         let recorded = self
             .small_commit(|chain| {
-                let draft = record(chain, options, clocks, (&swept, &wraps, &commits));
+                let draft = record(chain, options, clocks, (&swept, &wraps, &commits), &expiry);
                 let forgotten = draft.catalogue.forget.iter().copied().collect();
                 done = (forgotten, draft.condemned.len());
                 Ok(Some(draft).filter(|draft| !draft.actions.is_empty()))

@@ -1,4 +1,4 @@
-//! Object stores: a local directory or an S3-compatible bucket, behind one type with typed errors.
+//! Object stores: a local directory, S3, Azure or Google, behind one type with typed errors.
 //!
 //! An acknowledged write is durable. The local directory syncs files and folders. In object_store
 //! 0.14, put, multipart completion and new directories are synced under `with_fsync(true)`; deletes
@@ -10,9 +10,11 @@
 mod address;
 mod directory;
 pub mod doctor;
+mod environment;
 mod error;
 mod error_response;
 pub mod faults;
+mod http;
 mod leftovers;
 pub mod locate;
 mod masked;
@@ -23,10 +25,10 @@ mod unfinished;
 mod upload;
 mod versions;
 
-pub use address::{Address, PathContext};
+pub use address::{Address, PathContext, Service};
+pub use environment::Environment;
 pub use error::StoreError;
 pub(crate) use error::is_bad_medium;
-pub use s3::Environment;
 pub(crate) use unfinished::ABANDONED_MS;
 pub use unfinished::UnfinishedUpload;
 pub use upload::{PART_BYTES, Upload};
@@ -34,8 +36,8 @@ pub use versions::ObjectVersion;
 
 use bytes::Bytes;
 use error::{classify, classify_read};
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
@@ -142,14 +144,20 @@ impl Store {
                 let store = Store::with_backend(Arc::new(inner), &address.to_string(), options);
                 Ok(Store { directory: Some(path), ..store })
             }
-            Address::S3 { bucket, prefix } => {
-                let connected = s3::connect(bucket, environment)?;
+            Address::Bucket { service, bucket, prefix } => {
                 let wrong = |error: object_store::path::Error| error.to_string();
                 let prefix = Path::parse(prefix).map_err(wrong);
                 let prefix = prefix.map_err(|detail| StoreError::Configuration { detail })?;
-                let inner = Arc::new(connected.s3.clone());
+                let (inner, bucket): (Arc<dyn ObjectStore>, _) = match service {
+                    Service::S3 => {
+                        let connected = s3::connect(bucket, environment)?;
+                        (Arc::new(connected.s3.clone()), Some(Arc::new(connected)))
+                    }
+                    Service::Azure => (Arc::new(http::azure(bucket, environment)?), None),
+                    Service::Google => (Arc::new(http::google(bucket, environment)?), None),
+                };
                 let store = Store::with_backend(inner, &address.to_string(), options);
-                Ok(Store { prefix, bucket: Some(Arc::new(connected)), ..store })
+                Ok(Store { prefix, bucket, ..store })
             }
         }
     }
@@ -269,7 +277,19 @@ impl Store {
     pub async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
         let path = self.path(name);
         let meta = self.retry(name, || self.inner.head(&path)).await?;
-        Ok(info(name.to_owned(), &meta))
+        // Google numbers the generations of an object whether it keeps the old ones or not.
+        let version =
+            meta.version.clone().filter(|_| !self.address.starts_with(Service::Google.scheme()));
+        Ok(ObjectInfo { version, ..info(name.to_owned(), &meta) })
+    }
+
+    /// Whether `name` exists.
+    pub async fn exists(&self, name: &str) -> Result<bool, StoreError> {
+        match self.head(name).await {
+            Ok(_) => Ok(true),
+            Err(StoreError::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Lists all objects below the folder `prefix`, in the order of the store, after the name
@@ -285,7 +305,12 @@ impl Store {
             None => self.inner.list(Some(&folder)),
         };
         let (prefix, root) = (self.full(prefix), self.prefix.clone());
+        // Not every server with Azure's interface can begin a listing in the middle.
+        let skipped = start_after
+            .filter(|_| self.address.starts_with(Service::Azure.scheme()))
+            .map(|name| self.path(name));
         stream
+            .try_filter(move |meta| std::future::ready(Some(&meta.location) > skipped.as_ref()))
             .map(move |item| match item {
                 Ok(meta) => Ok(info(below(&root, &meta.location), &meta)),
                 Err(error) => Err(classify(&prefix, &error)),
@@ -303,9 +328,19 @@ impl Store {
         prefix: &str,
         limit: usize,
     ) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.list_after(prefix, None, limit).await
+    }
+
+    /// Like [`Store::list_all`], but only the names after `start_after`.
+    pub async fn list_after(
+        &self,
+        prefix: &str,
+        start_after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
         self.retry_call(prefix, || async {
             let mut found = Vec::new();
-            let mut stream = self.list(prefix, None);
+            let mut stream = self.list(prefix, start_after);
             while let Some(item) = stream.next().await {
                 found.push(item?);
                 if found.len() > limit {

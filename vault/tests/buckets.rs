@@ -174,7 +174,11 @@ async fn credentials_are_also_read_from_the_aws_credentials_file() {
     let text = "[default]\naws_access_key_id = FIRST\naws_secret_access_key = hidden\n\
                 [prod]\naws_access_key_id = SECOND\naws_secret_access_key = hidden\n";
     std::fs::write(home.path().join(".aws/credentials"), text).unwrap();
-    let address = Address::S3 { bucket: "backups".into(), prefix: String::new() };
+    let address = Address::Bucket {
+        service: holdfast_vault::store::Service::S3,
+        bucket: "backups".into(),
+        prefix: String::new(),
+    };
     let open = |more: &[(&str, &str)]| {
         let own = [("AWS_ENDPOINT_URL".to_owned(), server.endpoint())].into_iter();
         let more = more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));

@@ -45,7 +45,7 @@ fn totals(records: &[Plain]) -> LiveTotals {
         record_count: records.len() as u64,
         tombstone_count: records.iter().filter(|record| record.tombstone).count() as u64,
         live_bytes: records.iter().map(|record| record.value.len() as u64).sum(),
-        live_sha256: sha256.finalize().into(),
+        live_sha256: Some(sha256.finalize().into()),
     }
 }
 

@@ -85,7 +85,24 @@ async fn describe(vault: &mut Vault) -> String {
         )
         .unwrap();
     }
-    text
+    text + &describe_log(vault).await
+}
+
+async fn describe_log(vault: &Vault) -> String {
+    let epochs = vault.head().log_epochs().len();
+    if epochs == 0 {
+        return String::new();
+    }
+    let (tail, records) = crate::log::follow(vault, holdfast_vault::log::Until::End).await;
+    let digest = hex(&Sha256::digest(
+        records.iter().flat_map(|record| record.value.clone()).collect::<Vec<_>>(),
+    ));
+    format!(
+        "log epochs {epochs} through {} time {} gap {} values {digest}\n",
+        tail.through,
+        tail.time_ms,
+        tail.obstacle.is_some()
+    )
 }
 
 /// Writes the vault of a scene from memory to a folder.

@@ -3,6 +3,8 @@
 //! document lacks something, this reader lacks it too. It lists the live records of every snapshot
 //! and compares them with the stored descriptions.
 
+#[path = "independent_reader/log.rs"]
+mod log;
 #[path = "independent_reader/sealed.rs"]
 mod sealed;
 #[path = "independent_reader/wire.rs"]
@@ -271,6 +273,9 @@ fn read_vault(folder: &Path, name: &str) -> String {
     }
     for entry in cluster.catalogue(&head) {
         write!(text, "{}", cluster.snapshot(&entry, &lives)).unwrap();
+    }
+    if head.has(35) {
+        text += &log::describe(&cluster, &head.message(35), &cluster.catalogue(&head)[0]);
     }
     text
 }

@@ -47,7 +47,7 @@ pub(super) fn totals(answered: &ReceivedChanges) -> Option<LiveTotals> {
         record_count: trailer.records,
         tombstone_count: trailer.tombstones,
         live_bytes: trailer.live_bytes,
-        live_sha256: trailer.live_sha256.as_slice().try_into().ok()?,
+        live_sha256: Some(trailer.live_sha256.as_slice().try_into().ok()?),
     })
 }
 

@@ -36,13 +36,8 @@ impl Config {
                  created without encryption",
             );
         }
-        // Only the address's form is checked here; the vault is opened later.
-        let around = PathContext { folder: Path::new("/"), home: &|_| Some(PathBuf::from("/")) };
-        if let Err(StoreError::Configuration { detail }) =
-            Address::parse(OsStr::new(&self.vault.url), &around)
-        {
-            return Err(("vault.url", detail));
-        }
+        self.check_addresses()?;
+        self.revision_log.map_or(Ok(()), |log| log.check())?;
         if !(1..=19).contains(&self.vault.compression_level) {
             return wrong("vault.compressionLevel", "1 to 19");
         }
@@ -57,6 +52,24 @@ impl Config {
         }
         self.hooks.as_ref().map_or(Ok(()), HooksConfig::check)?;
         self.check_times()
+    }
+
+    /// Only the form is checked here; the stores are opened later.
+    fn check_addresses(&self) -> Result<(), (&'static str, String)> {
+        let around = PathContext { folder: Path::new("/"), home: &|_| Some(PathBuf::from("/")) };
+        let replicas = self.vault.replicas.iter().map(|url| ("vault.replicas", url));
+        let mut known = Vec::new();
+        for (field, url) in std::iter::once(("vault.url", &self.vault.url)).chain(replicas) {
+            match Address::parse(OsStr::new(url), &around) {
+                Err(StoreError::Configuration { detail }) => return Err((field, detail)),
+                address if known.contains(&address) => {
+                    return Err((field, format!("{url} is named twice")));
+                }
+                _ if known.len() > 4 => return Err((field, "at most 4".to_owned())),
+                address => known.push(address),
+            }
+        }
+        Ok(())
     }
 
     fn check_times(&self) -> Result<(), (&'static str, String)> {

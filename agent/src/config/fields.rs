@@ -54,6 +54,7 @@ pub(super) const FILE: &[Field] = &[
     needed(section("etcd", ETCD, "{endpoints: [\"https://127.0.0.1:2379\"], caFile: …}")),
     needed(section("vault", VAULT, "{url: \"s3://backups/production\", encryptionConfig: …}")),
     section("schedule", SCHEDULE, ""),
+    section("revisionLog", REVISION_LOG, ""),
     section("retention", RETENTION, ""),
     section("prune", PRUNE, ""),
     section("drill", DRILL, ""),
@@ -82,6 +83,7 @@ const ETCD: &[Field] = &[
 
 const VAULT: &[Field] = &[
     needed(value("url", text, "s3://backups/production, or file:///srv/vault")),
+    texts("replicas", "[\"az://backups/production\"]"),
     value("clusterId", text, "production"),
     value("encryptionConfig", text, "encryption.yaml"),
     value("recoveryRecipient", recipient, "HFPUB-…, as `holdfast vault recovery-key` prints it"),
@@ -97,6 +99,12 @@ const SCHEDULE: &[Field] = &[
     value("jitter", time, "10m"),
     value("retryAfter", time, "30s"),
     value("longestRetry", time, "15m"),
+];
+
+const REVISION_LOG: &[Field] = &[
+    value("recoveryPoint", time, "5s"),
+    value("window", time, "1d"),
+    value("spoolLimit", size, "2GiB"),
 ];
 
 const RETENTION: &[Field] = &[

@@ -44,8 +44,8 @@ pub struct EtcdConfig {
     /// The longest time without a new byte of the stream.
     #[serde(default = "defaults::stall", with = "holdfast_policies::duration")]
     pub stall_timeout: Duration,
-    /// Holdfast's own server sends only changes. After this time its whole database is read again.
-    /// 0s: always.
+    /// The revision log and Holdfast's own server give only changes. After this time the whole
+    /// database is read again. 0s: always.
     #[serde(default = "defaults::whole_reading", with = "holdfast_policies::duration")]
     pub whole_reading: Duration,
     /// The time limit for HashKV, which reads the member's whole database.
@@ -57,8 +57,11 @@ pub struct EtcdConfig {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct VaultConfig {
-    /// `file:///srv/vault`, `s3://bucket/prefix`, or a path.
+    /// `file:///srv/vault`, `s3://`, `az://` or `gs://bucket/prefix`, or a path.
     pub url: String,
+    /// Further stores, which get a copy of everything.
+    #[serde(default, deserialize_with = "super::values::texts")]
+    pub replicas: Vec<String>,
     /// The configuration file's directory, for relative paths.
     #[serde(skip)]
     pub folder: PathBuf,
@@ -95,6 +98,25 @@ impl VaultConfig {
     /// The address is not valid; the error shows a valid form.
     pub fn address(&self) -> Result<Address, StoreError> {
         locate::from_config(OsStr::new(&self.url), &self.folder)
+    }
+
+    /// The sensitive prefixes as bytes.
+    pub fn sensitive_prefixes(&self) -> Vec<Vec<u8>> {
+        self.sensitive_prefixes.iter().map(|prefix| prefix.clone().into_bytes()).collect()
+    }
+
+    /// The addresses of the replicas.
+    ///
+    /// # Errors
+    /// One is not valid.
+    pub fn replica_addresses(&self) -> Result<Vec<Address>, StoreError> {
+        self.replicas.iter().map(|url| locate::from_config(OsStr::new(url), &self.folder)).collect()
+    }
+
+    /// 0 for the vault's own address, from 1 for those of its replicas.
+    pub fn store_number(&self, address: &Address) -> Option<usize> {
+        let mut all = std::iter::once(self.address().ok()?).chain(self.replica_addresses().ok()?);
+        all.position(|one| one == *address)
     }
 }
 

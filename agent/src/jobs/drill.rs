@@ -19,7 +19,7 @@ impl Worker {
         let context = self.context.clone();
         // The vault is opened again, because the drill must also prove that the configured keys
         // open its seeds.
-        let report = match (&context.config.drill, self.open_again().await) {
+        let report = match (&context.config.drill, self.context.open_vault().await) {
             (Some(config), Ok(mut vault)) => {
                 let report = prove_newest(&mut vault, &*context.drill, config).await;
                 if let Some(number) = report.as_ref().ok().and_then(possibly_damaged) {

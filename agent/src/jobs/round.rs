@@ -7,10 +7,13 @@ use crate::contested::Side;
 use crate::cycle::{Ending, Job};
 use crate::damage::{self, DamagedObject};
 use crate::metrics::{gauge, seconds};
+use crate::revision_log::Role;
 use crate::round::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::state::{RecordVerdict, SnapshotMark};
 use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::vault::Vault;
+use jiff::Timestamp;
 
 impl Worker {
     pub(super) async fn round(&mut self) -> JobResult {
@@ -67,6 +70,9 @@ impl Worker {
     /// key service was away, and checks the relief chains of earlier processes.
     pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
         self.opened().await?;
+        if let Some(report) = self.left_to_active_agent().await? {
+            return Ok(report);
+        }
         let (verdicts, damaged) = (&self.verdicts(), &self.damaged());
         let whole = self.reads_all(now_ms);
         let unverified = self.mark_unverified();
@@ -81,6 +87,30 @@ impl Worker {
         report.alarms.extend(self.rewrap_open_vaults().await);
         report.alarms.extend(self.check_relief_chains(now_ms).await);
         Ok(report)
+    }
+
+    /// An agent on standby takes no snapshot as long as the active one keeps the schedule.
+    async fn left_to_active_agent(&mut self) -> Result<Option<RoundReport>, RoundError> {
+        let log = &self.context.shared.log;
+        let has_work = self.is_requested
+            || log.incident().is_some()
+            || !self.context.shared.lock().damaged.is_empty();
+        if has_work || log.role() != Role::Standby {
+            return Ok(None);
+        }
+        let (rounds, now) = (self.context.config.rounds(&self.context.machine), Timestamp::now());
+        let vault = self.opened().await?;
+        vault.refresh().await?;
+        let is_fresh = |entry: &&CatalogueEntry| {
+            let taken =
+                Timestamp::from_millisecond(entry.taken_ms).ok().filter(|taken| *taken <= now);
+            taken
+                .and_then(|taken| rounds.next_after(rounds.next_after(taken)?))
+                .is_some_and(|second| now < second)
+        };
+        let entry = vault.chain().catalogue().latest().filter(is_fresh).cloned();
+        self.context.metrics.store_reachable.set(1);
+        Ok(entry.map(|entry| RoundReport { entry, ..RoundReport::default() }))
     }
 
     fn round_done(&mut self, report: RoundReport, now_ms: i64) -> JobResult {
@@ -130,6 +160,7 @@ impl Worker {
         }
         current.state.last_error.clear();
         current.state.alarms.clone_from(&report.alarms);
+        current.state.alarms.extend(self.context.shared.log.incident().map(|open| open.alarm()));
         current.state.waiting_since_ms = 0;
         current.state.round_warnings.clone_from(&report.warnings);
         drop(current);

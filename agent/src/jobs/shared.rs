@@ -8,8 +8,10 @@ use crate::drill::Drill;
 use crate::health::{Health, Problem};
 use crate::hooks::HookStatus;
 use crate::metrics::Metrics;
+use crate::revision_log::LogLink;
 use crate::state::{AgentState, StateError};
-use crate::vaults::ConnectKms;
+use crate::vaults::{self, ConnectKms, OpenError};
+use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
 use jiff::Timestamp;
 use std::path::Path;
@@ -17,7 +19,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The agent's state behind a lock.
 #[derive(Debug, Default)]
-pub struct Shared(Mutex<CurrentState>);
+pub struct Shared {
+    current: Mutex<CurrentState>,
+    /// What the jobs and the revision log tell each other.
+    pub log: LogLink,
+}
 
 /// The state of the running process.
 #[derive(Debug, Default)]
@@ -58,12 +64,13 @@ impl Shared {
     /// With a state that was read from the state file.
     pub fn new(state: AgentState, started: Timestamp) -> Shared {
         let damaged = damage::unrepaired_messages(&state.damaged);
-        Shared(Mutex::new(CurrentState { state, started, damaged, ..CurrentState::default() }))
+        let current = CurrentState { state, started, damaged, ..CurrentState::default() };
+        Shared { current: Mutex::new(current), log: LogLink::default() }
     }
 
     /// Locks the state.
     pub fn lock(&self) -> MutexGuard<'_, CurrentState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -85,6 +92,12 @@ pub struct JobContext {
 }
 
 impl JobContext {
+    /// Opens the vault from the store and the key files alone.
+    pub(crate) async fn open_vault(&self) -> Result<Vault, OpenError> {
+        let state = self.shared.lock().state.clone();
+        vaults::open(&self.config, &self.connect, &state).await
+    }
+
     /// Takes over the run history and writes the state file.
     ///
     /// # Errors

@@ -114,7 +114,7 @@ impl Round<'_> {
             before,
             asked: asked.filter(|asked| scope(asked) == scope(&computed)),
             computed,
-            sensitive_prefixes: self.sensitive_prefixes(),
+            sensitive_prefixes: self.config.vault.sensitive_prefixes(),
             answered,
         };
         let content = Content::Changes(Arc::new(changed));

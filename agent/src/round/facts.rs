@@ -12,6 +12,7 @@ use holdfast_vault::proto::{Facts, Member};
 const TOMBSTONE_RULE: &str = "keep-at-c";
 
 /// Facts about the stream, which are needed after its spool was handed on.
+#[derive(Default)]
 pub(super) struct StreamFacts {
     pub(super) bytes: u64,
     pub(super) sha256: [u8; 32],

@@ -10,12 +10,14 @@ use super::facts::{self, DatabaseCounts, StreamFacts};
 use super::same::blocking;
 use super::{Round, RoundError};
 use crate::alarm::Alarm;
+use crate::audit::{LogSource, Logged};
 use crate::changes::{Changed, ChangesReader};
 use crate::contested::Streamed;
 use crate::failures::{self, FailedMember};
 use crate::hash::{self, HashAnswer};
 use crate::member::{self, Choice, Survey};
 use crate::reader::{Scan, SpoolReader, Spooled, Unchanged, UnchangedReader};
+use crate::revision_log::Incident;
 use crate::source::{self, Deadlines, Received};
 use crate::spool::{Spool, SpoolWriter};
 use crate::stop::{Stop, StopOnDrop};
@@ -39,6 +41,8 @@ pub struct MemberSnapshot {
     pub(super) reached: bool,
     /// An alarm that concerns the whole cluster.
     pub(super) alarm: Option<Alarm>,
+    /// The incident of the revision log that was open before it was taken.
+    pub(super) incident: Option<Incident>,
     stream_bytes: u64,
     revision: i64,
     taken_ms: i64,
@@ -55,6 +59,8 @@ pub(super) enum Content {
     Changes(Arc<Changed>),
     /// The same records as the newest snapshot.
     Unchanged(Arc<Unchanged>),
+    /// The newest snapshot and the revision log after it.
+    Log(Arc<Logged>),
 }
 
 impl Content {
@@ -63,6 +69,7 @@ impl Content {
         match self {
             Content::Whole(spooled) => Box::new(SpoolReader::new(Arc::clone(spooled))),
             Content::Changes(changed) => Box::new(ChangesReader::new(Arc::clone(changed))),
+            Content::Log(logged) => Box::new(LogSource::new(Arc::clone(logged))),
             Content::Unchanged(same) => Box::new(UnchangedReader::new(Arc::clone(same))),
         }
     }
@@ -73,6 +80,7 @@ impl Content {
             Content::Whole(spooled) => spooled.asked.zip(spooled.computed.get().copied()),
             Content::Changes(changed) => changed.asked.map(|asked| (asked, changed.computed.hash)),
             Content::Unchanged(same) => same.hashes(),
+            Content::Log(logged) => logged.facts.hash_kv.map(|equal| (equal, equal.hash)),
         }
     }
 
@@ -81,7 +89,7 @@ impl Content {
         match self {
             Content::Whole(spooled) => spooled.record(revision),
             Content::Changes(changed) => changed.record(revision),
-            Content::Unchanged(_) => None,
+            Content::Unchanged(_) | Content::Log(_) => None,
         }
     }
 }
@@ -112,7 +120,7 @@ impl MemberSnapshot {
 
     /// Whether the member's whole database was read.
     pub fn is_whole(&self) -> bool {
-        !matches!(self.content, Content::Changes(_))
+        !matches!(self.content, Content::Changes(_) | Content::Log(_))
     }
 
     /// Whether its records must be compared one by one.
@@ -132,12 +140,14 @@ impl MemberSnapshot {
             Content::Whole(spooled) => &spooled.facts,
             Content::Changes(changed) => &changed.facts,
             Content::Unchanged(same) => &same.facts,
+            Content::Log(logged) => &logged.facts,
         };
         let (revision, raft_index) = (facts.revision, facts.raft_index);
         MemberSnapshot {
             reached: survey.is_reached(&choice, revision, raft_index),
             linearizable: survey.quorum_revision.is_some(),
             alarm: survey.alarm(),
+            incident: None,
             client,
             content,
             choice,
@@ -165,12 +175,14 @@ impl Round<'_> {
         &self,
         vault: Option<&Vault>,
     ) -> Result<MemberSnapshot, RoundError> {
+        let incident = self.shared.log.incident();
+        let vault = vault.filter(|_| incident.is_none());
         let mut target = self.choose().await?;
         loop {
             let error = match self.take_from(target.clone(), vault).await {
                 Ok(taken) => {
                     self.remember_failures(&[], Some(taken.choice.status.member_id));
-                    return Ok(taken);
+                    return Ok(MemberSnapshot { incident, ..taken });
                 }
                 Err(error) => error,
             };
@@ -218,7 +230,7 @@ impl Round<'_> {
     }
 
     /// Asks all members for their status and chooses one.
-    async fn choose(&self) -> Result<Target, RoundError> {
+    pub(super) async fn choose(&self) -> Result<Target, RoundError> {
         let client = survey::connect(&self.config.etcd)?;
         let mut survey = self.timed("member", survey::survey(&client)).await;
         survey.failed.clone_from(&self.shared.lock().state.failed_members);
@@ -280,16 +292,11 @@ impl Round<'_> {
             scan,
             facts,
             asked,
-            sensitive_prefixes: self.sensitive_prefixes(),
+            sensitive_prefixes: self.config.vault.sensitive_prefixes(),
             stop: stop.clone(),
             computed: OnceLock::new(),
         };
         Ok(MemberSnapshot::of(target, Content::Whole(Arc::new(spooled)), &stream, stop))
-    }
-
-    pub(super) fn sensitive_prefixes(&self) -> Vec<Vec<u8>> {
-        let prefixes = self.config.vault.sensitive_prefixes.iter();
-        prefixes.map(|prefix| prefix.clone().into_bytes()).collect()
     }
 
     pub(super) fn deadlines(&self) -> Deadlines {

@@ -18,7 +18,7 @@ use holdfast_vault::snapshot::view::{
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::{BrowseError, decode};
+use super::{BrowseError, decode, logged};
 use crate::select::Selected;
 
 /// What happened to a key between the first and the second snapshot.
@@ -83,6 +83,9 @@ pub async fn diff(
     (first, second): (&Selected, &Selected),
     prefix: &[u8],
 ) -> Result<BTreeMap<Vec<u8>, Change>, BrowseError> {
+    if first.log.is_some() || second.log.is_some() {
+        return logged::diff(chain, [first, second], prefix).await;
+    }
     let mut undecodable = None;
     let found = retry_missing(chain, async |chain| {
         let sides = [Side::open(chain, first).await?, Side::open(chain, second).await?];

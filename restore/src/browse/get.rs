@@ -6,7 +6,7 @@ use holdfast_core::record::KeyValue;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::snapshot::view::{SnapshotView, retry_missing};
 
-use super::{BrowseError, KeyEntry, decode};
+use super::{BrowseError, KeyEntry, decode, logged};
 use crate::select::Selected;
 
 /// The key in the selected snapshot; `None` if it does not exist there.
@@ -18,6 +18,11 @@ pub async fn get(
     selected: &Selected,
     key: &[u8],
 ) -> Result<Option<KeyEntry>, BrowseError> {
+    if let Some(tail) = &selected.log
+        && let Some(newest) = logged::get(chain, tail, key).await?
+    {
+        return Ok(newest);
+    }
     let up_to = selected.trim_to.unwrap_or(i64::MAX);
     let found = retry_missing(chain, async |chain| {
         let view = SnapshotView::open(chain, selected.number).await?;

@@ -14,7 +14,7 @@ use crate::fetch::blocking;
 /// Limit for keys and values in memory, in bytes.
 const MEMORY_BYTES: usize = 96 << 20;
 /// Bytes of a value that are kept to guess its type.
-const START_BYTES: usize = 100;
+pub(super) const START_BYTES: usize = 100;
 
 /// What is listed.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -52,7 +52,7 @@ impl DrillRun<'_> {
         self.report.records = rebuilt.counts.records;
         self.report.size_bytes = rebuilt.summary.size_bytes;
         self.reached(Level::L2);
-        if !built.verified.digest_compared {
+        if !built.verified.digest_compared && !built.verified.facts.is_from_log() {
             self.note("could not compare the source's digest, because members had different data");
         }
         if !rebuilt.created_leases.is_empty() {

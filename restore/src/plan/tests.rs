@@ -47,8 +47,12 @@ fn make(
     facts: &Facts,
     trim_to: Option<i64>,
 ) -> Result<RestorePlan, PlanError> {
-    let selected =
-        Selected { number: 42, trim_to, reason: "the newest snapshot".to_owned(), notes: vec![] };
+    let selected = Selected {
+        number: 42,
+        trim_to,
+        reason: "the newest snapshot".to_owned(),
+        ..Selected::default()
+    };
     let (vault, high_water) = ("file:///backup", 950);
     RestorePlan::make(
         &PlannedSnapshot { vault, selected: &selected, facts, high_water },
@@ -149,7 +153,8 @@ fn plan_shows_how_kubelet_starts_the_member() {
 fn plan_warns_of_problems_at_the_first_start() {
     let mut host = host();
     host.place.log_elsewhere = true;
-    let selected = Selected { number: 1, trim_to: None, reason: String::new(), notes: vec![] };
+    let selected =
+        Selected { number: 1, trim_to: None, reason: String::new(), ..Selected::default() };
     let facts = Facts {
         encryption_key_ids: vec![
             "aescbc:v1:k-2021-12-09T14".to_owned(),

@@ -1,12 +1,13 @@
 //! `holdfast vault export`: writes a snapshot as an unencrypted file or stream.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::point::PointArguments;
 use crate::cli::progress::Progress;
-use crate::cli::restore::SnapshotArguments;
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_restore::export::{Destination, ExportError, Exported};
 use holdfast_restore::fetch::{self, FetchError};
+use holdfast_restore::point;
 use holdfast_vault::snapshot::ReadOptions;
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -22,7 +23,7 @@ pub(crate) struct ExportArguments {
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
     #[command(flatten)]
-    which: SnapshotArguments,
+    which: PointArguments,
     #[command(flatten)]
     vault: VaultArguments,
 }
@@ -44,8 +45,8 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
         }
     };
     let mut vault = arguments.vault.resolve()?.open().await?;
-    let selected = arguments.which.select(vault.chain())?;
-    let reader = vault.reader(selected.number).await?;
+    let selected = arguments.which.select(vault.chain()).await?;
+    let reader = point::open(&mut vault, &selected).await?;
     let selection = format!("snapshot {}: {}", selected.number, selected.reason);
     let progress_line = || Progress::reading("Exporting", vault.store(), reader.fetch_bytes());
     let Some(stream) = stream else {

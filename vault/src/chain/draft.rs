@@ -10,7 +10,7 @@ use super::state::State;
 use crate::format::{ObjectId, WriterId};
 use crate::proto::{
     Action, AgentPolicy, CatalogueEntry, Commit, HighWater, Hold, LedgerRef, Lineage, ObjectRef,
-    Pin, Seed,
+    Pin, RevisionLog, Seed,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +47,8 @@ pub struct Draft {
     pub recovery_public: Option<Bytes>,
     /// The agent's retention policy; `None`: as in the head.
     pub agent_policy: Option<AgentPolicy>,
+    /// The revision log after this commit; `None`: as in the head.
+    pub revision_log: Option<RevisionLog>,
     /// The new floor; 0: as in the head.
     pub floor: u64,
     /// Whether the epoch grows by one, because this writer takes over.
@@ -117,6 +119,12 @@ impl Draft {
                 .clone()
                 .unwrap_or_else(|| head.recovery_public.clone()),
             agent_policy: self.agent_policy.clone().or_else(|| head.agent_policy.clone()),
+            revision_log: self
+                .revision_log
+                .as_ref()
+                .or(head.revision_log.as_ref())
+                .filter(|log| !log.epochs.is_empty())
+                .cloned(),
             ..head.clone()
         }
     }

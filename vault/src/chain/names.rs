@@ -41,6 +41,23 @@ impl Names {
         parse_commit_name(self.cluster, name)
     }
 
+    /// The folder of the revision log.
+    pub fn logs(&self) -> String {
+        format!("{}log", cluster_prefix(self.cluster))
+    }
+
+    /// The name of log object `number` of `epoch`.
+    pub fn log(&self, epoch: u64, number: u64) -> String {
+        format!("{}/{epoch}/{number:020}", self.logs())
+    }
+
+    /// Epoch and number of the log object with this name.
+    pub fn parse_log(&self, name: &str) -> Option<(u64, u64)> {
+        let mut parts = name.rsplit('/').map(|part| part.parse().ok());
+        let (number, epoch) = (parts.next()??, parts.next()??);
+        (self.log(epoch, number) == name).then_some((epoch, number))
+    }
+
     /// The name of an object with a random id.
     ///
     /// # Panics

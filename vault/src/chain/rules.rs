@@ -11,6 +11,8 @@
 use crate::proto::Commit;
 use holdfast_policies::prune::KEPT_COMMITS;
 
+/// The epoch of a chain that never had a revision log.
+pub const FIRST_EPOCH: u64 = 1;
 /// The longest life of a round, in milliseconds of the clock that also counts suspend.
 pub const ROUND_LIMIT_MS: i64 = 6 * 3_600_000;
 /// If more time than this passed since the head was read, LIST must confirm a created commit.

@@ -154,6 +154,12 @@ impl State {
         self.objects.iter().filter(|(_, stored)| stored.removed.is_none())
     }
 
+    /// The ids of the data seeds that existing objects name, those of the log included.
+    pub fn data_seeds(&self) -> BTreeSet<&bytes::Bytes> {
+        let log = self.head.log_epochs().iter().map(|epoch| &epoch.data_seed_id);
+        self.objects.values().map(|stored| &stored.object.data_seed_id).chain(log).collect()
+    }
+
     /// Applies the next commit, whose stored bytes have the digest `sha256`. On an error nothing
     /// changes.
     pub fn apply(&mut self, commit: Commit, sha256: Digest) -> Result<(), StateError> {

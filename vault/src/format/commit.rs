@@ -5,6 +5,7 @@
 //! attempt id is the id of its object. The same rules are checked before a commit is sealed.
 
 use super::body::{check_reference, is_id};
+use super::header::HAS_LOG;
 use super::{
     ClusterId, Expected, FinishedObject, FormatError, NewObject, ObjectContext, ObjectName,
     OpenedObject, VaultId, open_message, seal_message,
@@ -33,7 +34,8 @@ pub fn seal_commit(
     check_commit(commit).map_err(refused)?;
     check_owner(commit, context.vault, context.cluster, new.id().as_bytes()).map_err(refused)?;
     let signed = SignedCommit { commit: commit.encode_to_vec().into(), signatures };
-    let sealed = seal_message(ObjectKind::Commit, context, new, &signed)?;
+    let new = new.with_features(if commit.revision_log.is_some() { HAS_LOG } else { 0 });
+    let sealed = seal_message(ObjectKind::Commit, context, &new, &signed)?;
     if sealed.0.reference.size_bytes > MAX_COMMIT_BYTES {
         return Err(refused(format!(
             "{} bytes are more than a commit may have",

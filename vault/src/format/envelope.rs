@@ -42,6 +42,7 @@ pub struct ObjectContext<'a> {
 pub struct NewObject {
     id: ObjectId,
     salt: [u8; 32],
+    optional: u64,
 }
 
 impl NewObject {
@@ -54,7 +55,12 @@ impl NewObject {
     pub fn with_id(id: ObjectId, entropy: &mut dyn Entropy) -> NewObject {
         let mut salt = [0; 32];
         entropy.fill(&mut salt);
-        NewObject { id, salt }
+        NewObject { id, salt, optional: 0 }
+    }
+
+    /// The same with these optional feature bits in its header.
+    pub(super) fn with_features(&self, optional: u64) -> NewObject {
+        NewObject { optional, ..self.clone() }
     }
 
     /// The object's id.
@@ -151,7 +157,7 @@ impl<W: Write> ObjectWriter<W> {
             format: FORMAT,
             min_reader: FORMAT,
             kind,
-            optional: 0,
+            optional: new.optional,
             vault: context.vault,
             cluster: context.cluster,
             object: new.id,

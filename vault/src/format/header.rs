@@ -57,7 +57,10 @@ const RESERVE: usize = INDEX_COMMITMENT + 32;
 const REQUIRED_NAMES: [&str; 0] = [];
 /// Optional feature bits that prevent older versions from writing. Those would drop unknown fields
 /// from what each commit repeats.
-const WRITE_GUARDS: u64 = 0xffff_ffff << 32;
+const WRITE_GUARDS: u64 = (0xffff_ffff << 32) & !HAS_LOG;
+/// Set in commits that list a revision log. An older writer would drop the list and the log's
+/// seeds.
+pub(super) const HAS_LOG: u64 = 1 << 32;
 
 /// The fields of a header.
 #[derive(Debug, Clone, PartialEq, Eq)]

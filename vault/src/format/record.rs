@@ -62,6 +62,31 @@ impl Record<'_> {
     }
 }
 
+/// A record that owns its bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnedRecord {
+    /// Its revision.
+    pub revision: (i64, i64),
+    /// Whether it marks a deletion.
+    pub tombstone: bool,
+    /// Its value, as etcd wrote it.
+    pub value: Vec<u8>,
+}
+
+impl OwnedRecord {
+    /// The record with borrowed bytes.
+    pub fn as_record(&self) -> Record<'_> {
+        let (main, sub) = self.revision;
+        Record { main, sub, tombstone: self.tombstone, value: &self.value }
+    }
+
+    /// A copy of a record.
+    pub fn of(record: &Record<'_>) -> OwnedRecord {
+        let (revision, tombstone) = (record.revision(), record.tombstone);
+        OwnedRecord { revision, tombstone, value: record.value.to_vec() }
+    }
+}
+
 /// Length of an encoded record with a value of this length.
 pub(crate) fn encoded_len(main: i64, sub: i64, previous: i64, value_len: usize) -> usize {
     varint_bytes(main.abs_diff(previous))

@@ -47,7 +47,7 @@ async fn first_commit(
         tag_key: tag_key.to_bytes(),
         writer_id: access.writer().to_bytes(),
         attempt_id: attempt.to_bytes(),
-        epoch: 1,
+        epoch: crate::chain::rules::FIRST_EPOCH,
         lineage: Some(Lineage {
             lineage_id: lineage.to_bytes(),
             since_number: 1,

@@ -6,6 +6,7 @@
 
 use super::PruneOptions;
 use crate::chain::Chain;
+use crate::log::expiry::first_needed;
 use crate::proto::{self, ObjectKind, ObjectRef};
 use holdfast_policies::clocks::Clocks;
 use holdfast_policies::prune::{
@@ -95,6 +96,7 @@ pub(super) fn verdicts(
     clocks: Clocks,
 ) -> Vec<RetentionDecision> {
     let head = chain.head();
+    let first_needed = first_needed(chain, clocks.now_ms(), &options.broken);
     let facts: Vec<SnapshotFact> = chain
         .catalogue()
         .entries()
@@ -114,6 +116,10 @@ pub(super) fn verdicts(
             let forever = pinned.as_ref().is_some_and(|pin| pin.expires_ms.is_none());
             let later = |pin: &Pin| pin.expires_ms.unwrap_or(i64::MAX);
             let longest = [pinned.clone(), held].into_iter().flatten().max_by_key(later);
+            let in_window = first_needed.filter(|first| *first <= number).map(|_| Pin {
+                reason: "the revision log's window needs it".to_owned(),
+                expires_ms: None,
+            });
             let level = entry.proven_level.checked_sub(1);
             SnapshotFact {
                 number,
@@ -122,7 +128,7 @@ pub(super) fn verdicts(
                 proven_level: level.and_then(|level| u8::try_from(level).ok()),
                 lineage: entry.lineage_id.to_vec(),
                 restorable: !options.broken.contains(&number),
-                pin: if forever { pinned } else { longest },
+                pin: if forever { pinned } else { in_window.or(longest) },
             }
         })
         .collect();

@@ -9,6 +9,7 @@ use super::facts::{Facts, verdicts};
 use crate::chain::Chain;
 use crate::chain::draft::Draft;
 use crate::format::ObjectId;
+use crate::log::expiry::Expiry;
 use crate::proto::action::Kind;
 use crate::proto::{self, SeedKind};
 use bytes::Bytes;
@@ -25,6 +26,7 @@ pub(super) fn record(
     options: &PruneOptions,
     clocks: Clocks,
     done: Done<'_>,
+    expiry: &Expiry,
 ) -> Draft {
     let (swept, wraps, commits) = done;
     let mut draft = Draft::default();
@@ -56,6 +58,10 @@ pub(super) fn record(
         draft.floor = plan.floor;
         add_action(&mut draft, Kind::Floor, 0, "");
     }
+    draft.revision_log = expiry.apply(chain.head());
+    if draft.revision_log.is_some() {
+        add_action(&mut draft, Kind::Log, 0, "expired");
+    }
     seeds(&mut draft, chain, wraps, clocks.now_ms());
     let live = |snapshot: u64| kept.contains(&snapshot);
     let head = chain.head();
@@ -77,8 +83,7 @@ fn add_action(draft: &mut Draft, kind: Kind, snapshot: u64, reason: &str) {
 
 /// Retires data seeds that no object names, and drops them when their wraps are deleted.
 fn seeds(draft: &mut Draft, chain: &Chain, gone: &BTreeSet<Bytes>, now_ms: i64) {
-    let named: BTreeSet<&Bytes> =
-        chain.state().objects().values().map(|stored| &stored.object.data_seed_id).collect();
+    let named = chain.state().data_seeds();
     for seed in &chain.head().seeds {
         let mut changed = seed.clone();
         changed.condemned_wraps.retain(|wrap| !gone.contains(&wrap.wrap_id));

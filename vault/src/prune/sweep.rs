@@ -8,7 +8,7 @@
 use super::PruneOptions;
 use super::facts::object_kind;
 use crate::chain::draft::Draft;
-use crate::chain::rules::ORPHAN_AGE_MS;
+use crate::chain::rules::{FIRST_EPOCH, ORPHAN_AGE_MS};
 use crate::chain::{Chain, ChainError};
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
@@ -64,6 +64,20 @@ impl Sweeper {
         Ok(())
     }
 
+    /// Deletes the log objects that the head shows as expired.
+    pub(super) async fn log(&mut self, vault: &Vault) -> Result<(), ChainError> {
+        let (head, names) = (vault.head(), vault.access().names());
+        if head.epoch <= FIRST_EPOCH {
+            return Ok(());
+        }
+        for item in vault.store().list_all(&names.logs(), 4_000_000).await? {
+            if names.parse_log(&item.name).is_some_and(|place| head.has_expired(place)) {
+                self.delete(vault, &item.name, item.size_bytes).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes wraps that were condemned longer ago than the grace. Either the seed has other wraps
     /// that open it, or no object uses the seed and no writer can.
     pub(super) async fn wraps(
@@ -73,13 +87,7 @@ impl Sweeper {
         now_ms: i64,
     ) -> Result<(), ChainError> {
         let grace_ms = i64::try_from(options.grace.length().as_millis()).unwrap_or(i64::MAX);
-        let named: BTreeSet<Bytes> = vault
-            .chain()
-            .state()
-            .objects()
-            .values()
-            .map(|stored| stored.object.data_seed_id.clone())
-            .collect();
+        let named = vault.chain().state().data_seeds();
         for seed in vault.head().seeds.clone() {
             let needed = named.contains(&seed.seed_id) || seed.kind() != SeedKind::Data;
             if needed && seed.wraps.is_empty() {
@@ -169,7 +177,7 @@ impl Vault {
 }
 
 /// Whether the chain names no such object, wrap or probe.
-fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
+pub(crate) fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
     let access = chain.access();
     let all = |seed: &proto::Seed| {
         let wraps = seed.wraps.iter().chain(&seed.condemned_wraps);

@@ -18,6 +18,7 @@ use crate::format::{
     Bound, BucketEntry, FrameBuffer, FrameOpener, LiveHash, ObjectId, OpenedBody, Record,
     SegmentIndex, open_spill,
 };
+use crate::log::LogTail;
 use crate::proto::segment_ref::Class;
 use crate::proto::{Body, CatalogueEntry, Facts, ObjectKind, SegmentRef, SmallBucket};
 use crate::store::{StoreError, is_bad_medium};
@@ -63,7 +64,8 @@ pub struct VerifiedSnapshot {
     /// The bytes of their values.
     pub live_bytes: u64,
     /// Whether the digest over all records was compared. That is not possible if the vault has
-    /// other records than its source had (contested ones, or ones that vanished wrongly).
+    /// other records than its source had (contested ones, or ones that vanished wrongly), and for
+    /// a snapshot from the log.
     pub digest_compared: bool,
 }
 
@@ -83,6 +85,7 @@ pub struct SnapshotReader {
     opened: OpenedBody,
     segments: Arc<Vec<Segment>>,
     frames: Arc<[PlannedFrame]>,
+    tail: Option<LogTail>,
 }
 
 impl std::fmt::Debug for SnapshotReader {
@@ -151,7 +154,17 @@ impl SnapshotReader {
         drop(indexes);
         merge::order(&mut frames);
         let (segments, frames) = (Arc::new(segments), frames.into());
-        Ok(SnapshotReader { access, entry, opened, segments, frames })
+        Ok(SnapshotReader { access, entry, opened, segments, frames, tail: None })
+    }
+
+    /// Makes [`SnapshotReader::records`] go on with this part of the log.
+    pub fn with_tail(self, tail: Option<LogTail>) -> SnapshotReader {
+        SnapshotReader { tail, ..self }
+    }
+
+    /// The part of the log that follows the snapshot's records.
+    pub fn tail(&self) -> Option<&LogTail> {
+        self.tail.as_ref()
     }
 
     /// The snapshot's catalogue entry.
@@ -171,7 +184,8 @@ impl SnapshotReader {
 
     /// How many bytes a read fetches.
     pub fn fetch_bytes(&self) -> u64 {
-        self.frames.iter().map(|frame| u64::from(frame.entry.sealed_len)).sum()
+        let frames: u64 = self.frames.iter().map(|frame| u64::from(frame.entry.sealed_len)).sum();
+        frames + self.tail().map_or(0, |tail| tail.stored_bytes)
     }
 
     /// The small buckets, in order of names.

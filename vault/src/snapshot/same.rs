@@ -25,6 +25,11 @@ pub struct SameSource {
 }
 
 impl Vault {
+    /// The facts of the newest snapshot; empty if there is none, or if its body is lost.
+    pub async fn newest_facts(&self) -> Result<Facts, SnapshotError> {
+        Ok(Base::load(self.chain()).await?.facts().cloned().unwrap_or_default())
+    }
+
     /// The newest snapshot, if a source at this revision and compaction revision may have the same
     /// records. `damaged`: objects that are known to be lost or damaged.
     ///
@@ -57,7 +62,7 @@ fn same_source(base: &Base, damaged: &BTreeSet<ObjectId>) -> Option<SameSource> 
         record_count: facts.record_count,
         tombstone_count: facts.tombstone_count,
         live_bytes: facts.live_bytes,
-        live_sha256: facts.live_sha256.as_ref().try_into().ok()?,
+        live_sha256: Some(facts.live_sha256.as_ref().try_into().ok()?),
     };
     let differences = Differences { number: entry.number, named: Arc::new(named), totals };
     Some(SameSource { differences, facts: facts.clone() })

@@ -243,8 +243,19 @@ fn refusal(
         linearizable: options.linearizable && known,
         ..result.counts
     };
+    // The raft index of a snapshot from the log is too low to show that a member is behind.
+    if base.facts().is_some_and(Facts::is_from_log)
+        && facts.revision < entry.revision
+        && !source.linearizable
+    {
+        let reason =
+            format!("revision {} is below the last snapshot's {}", facts.revision, entry.revision);
+        return Some(Outcome::Late { reason });
+    }
     match history::compare(&base_facts, &source) {
-        HistoryMatch::Same => None,
+        HistoryMatch::Same => {
+            options.left_log.clone().map(|reason| Outcome::Diverged { fork: source.fork(), reason })
+        }
         HistoryMatch::Late { reason } => Some(Outcome::Late { reason }),
         HistoryMatch::Diverged { fork, reason } => Some(Outcome::Diverged { fork, reason }),
         HistoryMatch::Unrelated { reason } => Some(Outcome::Unrelated { reason }),

@@ -10,8 +10,8 @@ use crate::access::Access;
 use crate::chain::Chain;
 use crate::chain::state::object_id;
 use crate::format::{
-    Bound, FrameBuffer, FrameOpener, FrameRecords, IndexRecord, ObjectId, Record, SegmentIndex,
-    TagKey,
+    Bound, FrameBuffer, FrameOpener, FrameRecords, IndexRecord, ObjectId, OwnedRecord, Record,
+    SegmentIndex, TagKey,
 };
 use crate::proto::segment_ref::Class;
 use crate::proto::{CatalogueEntry, ObjectKind, SegmentRef};
@@ -173,24 +173,6 @@ impl SnapshotView {
             }
         }
         Ok(None)
-    }
-}
-
-/// A record that owns its bytes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnedRecord {
-    /// Its revision.
-    pub revision: (i64, i64),
-    /// Whether it marks a deletion.
-    pub tombstone: bool,
-    /// Its value, as etcd wrote it.
-    pub value: Vec<u8>,
-}
-
-impl OwnedRecord {
-    fn of(record: &Record<'_>) -> OwnedRecord {
-        let (revision, tombstone) = (record.revision(), record.tombstone);
-        OwnedRecord { revision, tombstone, value: record.value.to_vec() }
     }
 }
 

@@ -152,6 +152,9 @@ impl Walk {
     pub fn add_index(&mut self, segment: usize, index: Box<dyn BaseIndex>) {
         assert_eq!(self.queue.get(self.opened), Some(&segment), "an index that was not needed");
         self.opened += 1;
+        // The source has nothing more below this segment. Without this, one that sends few
+        // differences would keep all indexes open.
+        self.skip_to(Some(self.segments[segment].range.0));
         self.result.counts.base_live +=
             if self.segments[segment].contested { 0 } else { self.segments[segment].live.len() };
         self.open.push(Open { segment, index, next: 0 });
@@ -214,9 +217,10 @@ impl Walk {
         result.segments = self.walked;
         let digest = match self.totals {
             Some(totals) => totals.live_sha256,
-            None => self.hash.finish(),
+            None => Some(self.hash.finish()),
         };
-        result.live_sha256 = self.exact.then_some(digest);
+        result.live_sha256 = digest.filter(|_| self.exact);
+        result.exact = self.exact;
         result
     }
 }

@@ -1,4 +1,4 @@
-//! Parses store addresses: a path, `file:///path` or `s3://bucket/prefix`.
+//! Parses store addresses: a path, `file:///path`, or `s3://`, `az://` or `gs://bucket/prefix`.
 //!
 //! Parsing has no side effects: the folder for relative paths and the users' home directories are
 //! arguments. In a path, every character is literal; in a URL, `%20` is a space. Anything else is
@@ -21,13 +21,45 @@ use std::path::{Path, PathBuf};
 pub enum Address {
     /// An absolute path on this machine.
     Local(PathBuf),
-    /// A bucket of an S3-compatible store and a prefix in it (empty: none).
-    S3 {
+    /// A bucket, which Azure calls a container, and a prefix in it (empty: none).
+    Bucket {
+        /// Its interface.
+        service: Service,
         /// The bucket's name.
         bucket: String,
         /// Without leading and trailing slashes.
         prefix: String,
     },
+}
+
+/// The interface of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    /// Amazon S3 and compatible servers.
+    S3,
+    /// Azure Blob Storage.
+    Azure,
+    /// Google Cloud Storage.
+    Google,
+}
+
+impl Service {
+    /// The beginning of its addresses.
+    pub fn scheme(self) -> &'static str {
+        match self {
+            Service::S3 => "s3://",
+            Service::Azure => "az://",
+            Service::Google => "gs://",
+        }
+    }
+
+    fn variables(self) -> &'static str {
+        match self {
+            Service::S3 => "AWS_*",
+            Service::Azure => "AZURE_*",
+            Service::Google => "GOOGLE_*",
+        }
+    }
 }
 
 /// Resolves what an address may leave out.
@@ -84,13 +116,17 @@ fn parse(text: &OsStr, context: &PathContext<'_>) -> Result<Address, String> {
     if url.is_empty() {
         return Err("it is empty; expected a path, file:///path or s3://bucket/prefix".to_owned());
     }
-    if url.starts_with("s3://") || url.starts_with("file://") {
+    let service = [Service::S3, Service::Azure, Service::Google]
+        .into_iter()
+        .find(|service| url.starts_with(service.scheme()));
+    if service.is_some() || url.starts_with("file://") {
         if text.to_str().is_none() {
             return Err("a URL must be valid UTF-8: write other bytes as %xx".to_owned());
         }
-        return match url.split_once("://") {
-            Some(("file", rest)) => file(rest).map(Address::Local),
-            _ => bucket(url.trim_start_matches("s3://")),
+        let rest = url.split_once("://").unwrap_or_default().1;
+        return match service {
+            Some(service) => bucket(service, rest),
+            None => file(rest).map(Address::Local),
         };
     }
     if let Some(why) = mistyped::explain(&shown) {
@@ -152,32 +188,38 @@ fn file(rest: &str) -> Result<PathBuf, String> {
     Ok(normalized(Path::new(&OsString::from_vec(bytes))))
 }
 
-/// Parses what follows `s3://`.
-fn bucket(rest: &str) -> Result<Address, String> {
+/// Parses what follows a service's scheme.
+fn bucket(service: Service, rest: &str) -> Result<Address, String> {
+    let scheme = service.scheme();
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if rest.contains('?') || bucket.contains('@') {
-        return Err("an address must not contain credentials or options; set them in the \
-                    environment (AWS_*)"
-            .to_owned());
+        return Err(format!(
+            "an address must not contain credentials or options; set them in the environment ({})",
+            service.variables()
+        ));
     }
     if bucket.is_empty() {
         return Err(match prefix.trim_matches('/') {
-            "" => "s3:// needs a bucket: s3://bucket/prefix".to_owned(),
-            prefix => format!("s3:// needs a bucket after its two slashes: s3://{prefix}"),
+            "" => format!("{scheme} needs a bucket: {scheme}bucket/prefix"),
+            prefix => format!("{scheme} needs a bucket after its two slashes: {scheme}{prefix}"),
         });
     }
-    if bucket.contains(':') || bucket.ends_with(".amazonaws.com") {
+    if service == Service::S3 && (bucket.contains(':') || bucket.ends_with(".amazonaws.com")) {
         return Err(mistyped::server(bucket, prefix));
     }
     let named = |one: char| one.is_ascii_alphanumeric() || "-._".contains(one);
     if let Some(bad) = bucket.chars().find(|one| !named(*one)) {
-        return Err(format!("a bucket's name cannot contain {bad:?}: s3://bucket/prefix"));
+        return Err(format!("a bucket's name cannot contain {bad:?}: {scheme}bucket/prefix"));
     }
-    Ok(Address::S3 { bucket: bucket.to_owned(), prefix: s3_prefix(prefix.trim_matches('/'))? })
+    Ok(Address::Bucket {
+        service,
+        bucket: bucket.to_owned(),
+        prefix: bucket_prefix(prefix.trim_matches('/'))?,
+    })
 }
 
 /// Decodes the prefix in a bucket.
-fn s3_prefix(written: &str) -> Result<String, String> {
+fn bucket_prefix(written: &str) -> Result<String, String> {
     let wrong =
         |detail: &str| format!("the prefix {written:?}: {detail}; use letters, digits, - and _");
     let prefix =
@@ -201,9 +243,11 @@ impl std::fmt::Display for Address {
                 write!(f, "file://")?;
                 write_encoded(f, path.as_os_str().as_bytes())
             }
-            Address::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
-            Address::S3 { bucket, prefix } => {
-                write!(f, "s3://{bucket}/")?;
+            Address::Bucket { service, bucket, prefix } if prefix.is_empty() => {
+                write!(f, "{}{bucket}", service.scheme())
+            }
+            Address::Bucket { service, bucket, prefix } => {
+                write!(f, "{}{bucket}/", service.scheme())?;
                 write_encoded(f, prefix.as_bytes())
             }
         }

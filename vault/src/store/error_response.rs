@@ -75,7 +75,7 @@ impl<'a> ErrorResponse<'a> {
             Some(StoreError::Denied { name: name.clone(), detail, advice })
         };
         match (self.status, code) {
-            (_, "NoSuchBucket") => Some(StoreError::NoBucket {
+            (_, "NoSuchBucket" | "ContainerNotFound") => Some(StoreError::NoBucket {
                 bucket: self.field("BucketName").map_or_else(|| bucket_of(&name), str::to_owned),
                 server: self.server.map(|server| format!(" at {server}")).unwrap_or_default(),
                 name,
@@ -161,7 +161,7 @@ pub(super) fn server(text: &str) -> Option<&str> {
 }
 
 fn bucket_of(name: &str) -> String {
-    let place = name.strip_prefix("s3://").unwrap_or(name);
+    let place = name.split_once("://").map_or(name, |(_, place)| place);
     place.split('/').next().unwrap_or_default().to_owned()
 }
 

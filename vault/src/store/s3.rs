@@ -11,18 +11,18 @@ mod profile;
 
 use super::error::{classify, shorten};
 use super::error_response::ErrorResponse;
-use super::{StoreError, error};
+use super::{Environment, StoreError, error, http};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector,
 };
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+
 pub(super) use parts::Parts;
 use profile::Profile;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+
 use std::path::PathBuf;
-use std::time::Duration;
+
 use url::Url;
 
 /// Longest response that is read: a page has 1,000 entries of a few hundred bytes.
@@ -35,45 +35,6 @@ const PROVIDERS: [&str; 3] = [
     "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 ];
-
-/// The S3 settings of a process: its variables, and the home directory with ~/.aws.
-#[derive(Clone, Default)]
-pub struct Environment {
-    variables: BTreeMap<String, String>,
-    home: Option<PathBuf>,
-}
-
-impl std::fmt::Debug for Environment {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.variables.keys()).finish()
-    }
-}
-
-impl Environment {
-    /// The settings of this process.
-    pub fn of_process() -> Environment {
-        let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        Environment::new(variables, std::env::home_dir())
-    }
-
-    /// Uses these variables, except empty ones and those that don't begin with `AWS_`.
-    pub fn new(
-        variables: impl IntoIterator<Item = (String, String)>,
-        home: Option<PathBuf>,
-    ) -> Environment {
-        let variables = variables
-            .into_iter()
-            .map(|(name, value)| (name, value.trim().to_owned()))
-            .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
-        Environment { variables: variables.collect(), home }
-    }
-
-    fn get(&self, name: &str) -> Option<&str> {
-        self.variables.get(name).map(String::as_str)
-    }
-}
 
 /// A bucket.
 pub(super) struct Bucket {
@@ -93,10 +54,8 @@ impl std::fmt::Debug for Bucket {
 pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket, StoreError> {
     let wrong = |detail: String| StoreError::Configuration { detail };
     let mut builder = AmazonS3Builder::new();
-    for (name, value) in &environment.variables {
-        if let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() {
-            builder = builder.with_config(key, value);
-        }
+    for (key, value) in environment.settings("AWS_") {
+        builder = builder.with_config(key, value);
     }
     let mut endpoint = ENDPOINTS
         .into_iter()
@@ -118,26 +77,14 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
             "the S3 endpoint uses plain http: contents are encrypted, but names and sizes are not"
         );
     }
-    let options = ClientOptions::new()
-        .with_allow_http(plain_http)
-        .with_timeout(Duration::from_secs(120))
-        .with_connect_timeout(Duration::from_secs(10));
-    let retry = RetryConfig {
-        backoff: BackoffConfig {
-            init_backoff: Duration::from_millis(200),
-            max_backoff: Duration::from_secs(5),
-            base: 2.0,
-        },
-        max_retries: 2,
-        retry_timeout: Duration::from_secs(60),
-    };
+    let options = http::client_options(plain_http);
     let mut builder = builder
         .with_bucket_name(bucket)
         .with_checksum_algorithm(Checksum::SHA256)
         .with_client_options(options.clone())
         .with_virtual_hosted_style_request(hosted)
         .with_disable_bulk_delete(true)
-        .with_retry(retry);
+        .with_retry(http::retry());
     if let Some(endpoint) = &endpoint {
         builder = builder.with_endpoint(endpoint).with_allow_http(plain_http);
     }

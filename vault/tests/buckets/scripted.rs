@@ -88,7 +88,11 @@ impl Scripted {
         let own = [("AWS_ENDPOINT_URL", self.endpoint())];
         let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
         let more = more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let address = Address::S3 { bucket: "backups".into(), prefix: "prod".into() };
+        let address = Address::Bucket {
+            service: holdfast_vault::store::Service::S3,
+            bucket: "backups".into(),
+            prefix: "prod".into(),
+        };
         let options = StoreOptions {
             first_pause: Duration::from_millis(1),
             max_pause: Duration::from_millis(2),

@@ -111,6 +111,12 @@ pub const SCENES: &[Scene] = &[
         },
     },
     Scene {
+        name: "log",
+        options: sealed,
+        create: |setup| Box::pin(log(setup)),
+        shows: |text| text.contains("log epochs 3") && text.contains("gap true"),
+    },
+    Scene {
         name: "unsealed",
         options: unsealed,
         create: |setup| Box::pin(simple(setup, unsealed)),
@@ -333,5 +339,18 @@ async fn simple(setup: Setup, options: fn(u64) -> VaultOptions) -> Vault {
     let mut etcd = Etcd::new();
     write_keys(&mut etcd, 0, 20);
     snapshot(&mut vault, &etcd, &small()).await;
+    vault
+}
+
+/// Two epochs that overlap, and a third after a gap.
+async fn log(setup: Setup) -> Vault {
+    let mut vault = simple(setup, sealed).await;
+    let (base, etcd) = (vault.snapshots()[0].revision, Etcd::filled(500, 40));
+    for after in [base, base + 3, base + 10] {
+        let mut writer = crate::log::begin(&mut vault, after).await.unwrap();
+        for more in [0, 4] {
+            crate::log::append(&vault, &mut writer, &etcd, after + more).await.unwrap();
+        }
+    }
     vault
 }

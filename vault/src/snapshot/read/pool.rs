@@ -10,6 +10,7 @@ use super::{
     read_local,
 };
 use crate::format::{FrameBuffer, Record};
+use crate::log::TailRecords;
 use crate::proto::{CatalogueEntry, Facts};
 use crate::snapshot::SnapshotError;
 use crate::snapshot::merge::{Decoded, Merge, PlannedFrame, Pull};
@@ -35,6 +36,7 @@ pub struct RecordStream {
     entry: CatalogueEntry,
     facts: Facts,
     ended: bool,
+    tail: Option<TailRecords>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -87,6 +89,7 @@ impl RecordStream {
             entry: reader.entry.clone(),
             facts: reader.facts(),
             ended: false,
+            tail: reader.tail().map(|tail| TailRecords::new(&reader.access, tail)),
             threads,
         }
     }
@@ -115,8 +118,9 @@ impl RecordStream {
                     }
                 }
                 Pull::End => {
-                    self.ended = true;
-                    return Ok(None);
+                    let record = self.tail.as_mut().map_or(Ok(None), TailRecords::next)?;
+                    self.ended = record.is_none();
+                    return Ok(record);
                 }
             }
         }

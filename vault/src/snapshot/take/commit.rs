@@ -71,7 +71,7 @@ fn entry(prepared: &Prepared, body: &ObjectRef, lineage_id: bytes::Bytes) -> Cat
         record_count: facts.record_count,
         live_bytes: facts.live_bytes,
         raft_index: facts.raft_index,
-        contested: !prepared.contested.is_empty() || prepared.walk.live_sha256.is_none(),
+        contested: !prepared.contested.is_empty() || !prepared.walk.exact,
         source_version: facts.server_version.clone(),
         ..CatalogueEntry::default()
     }

@@ -35,7 +35,7 @@ pub(super) fn mark_named(
 pub(super) fn check_totals(totals: &LiveTotals, result: &WalkResult) -> Result<(), SnapshotError> {
     let source = (totals.record_count, totals.tombstone_count, totals.live_bytes);
     let found = (result.record_count, result.tombstone_count, result.live_bytes);
-    if result.live_sha256.is_none() || source == found {
+    if !result.exact || source == found {
         return Ok(());
     }
     let detail = format!(

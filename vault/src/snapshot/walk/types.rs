@@ -61,8 +61,9 @@ pub struct LiveTotals {
     pub tombstone_count: u64,
     /// The bytes of their values.
     pub live_bytes: u64,
-    /// SHA-256 over them in order of revision, as [`crate::format::LiveHash`] computes it.
-    pub live_sha256: [u8; 32],
+    /// SHA-256 over them in order of revision, as [`crate::format::LiveHash`] computes it;
+    /// `None` for the log, which has only checksums of the older records.
+    pub live_sha256: Option<[u8; 32]>,
 }
 
 /// A record as an index describes it.
@@ -222,8 +223,10 @@ pub struct WalkResult {
     /// The bytes of their values.
     pub live_bytes: u64,
     /// SHA-256 over them in order of revision; `None` if the vault keeps other records than the
-    /// source has.
+    /// source has, or the source knows no digest.
     pub live_sha256: Option<[u8; 32]>,
+    /// Whether the vault keeps exactly the records of the source.
+    pub exact: bool,
     /// How many bits were turned off because of compaction.
     pub compacted: u64,
 }

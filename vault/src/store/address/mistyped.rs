@@ -67,10 +67,12 @@ fn suggestion(scheme: &str, rest: &str) -> String {
              AWS_ENDPOINT_URL=https://s3.REGION.backblazeb2.com",
             s3(&below.replacen(':', "/", 1))
         ),
-        "az" | "azure" | "abfs" | "gs" | "gcs" | "swift" => format!(
-            "{known}: addresses are not supported; use a directory or s3://bucket/prefix (Azure \
-             and Google can both be used through an S3 gateway)"
-        ),
+        "az" | "azure" | "abfs" | "abfss" => {
+            "an Azure address must be written az://container/prefix".to_owned()
+        }
+        "gs" | "gcs" => "a Google address must be written gs://bucket/prefix".to_owned(),
+        "swift" => "swift: addresses are not supported; use its S3 interface: s3://bucket/prefix"
+            .to_owned(),
         _ if scheme.len() == 1 && rest.starts_with(['/', '\\']) => format!(
             "Windows drives are not supported; write the path where the drive is mounted, such as \
              /mnt/{known}/{}",

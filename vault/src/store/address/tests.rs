@@ -92,8 +92,9 @@ fn errors_suggest_the_intended_address() {
         ("rest:https://host/prod", "/mnt/backup"),
         ("b2:backups:prod", "s3://backups/prod with AWS_ENDPOINT_URL=https://s3.REGION"),
         (r"C:\backup\etcd", "/mnt/c/backup/etcd"),
-        ("az://c/p", "not supported"),
-        ("gs://c/p", "not supported"),
+        ("azure:c:/p", "az://container/prefix"),
+        ("gs:c:/p", "gs://bucket/prefix"),
+        ("az://c/p?sig=x", "AZURE_*"),
         ("xyz://c/p", "not a known scheme"),
         ("prod:2026", "in front: ./prod:2026"),
         ("\"s3://backups/prod\"", "quotation marks"),
@@ -177,7 +178,7 @@ proptest! {
     fn prefixes_round_trip_through_printing(
         prefix in "[a-zA-Z0-9é+=,@~ $&'()*;!-]{1,20}(/[a-z ]{1,9}){0,2}"
     ) {
-        let address = Address::S3 { bucket: "backups".to_owned(), prefix };
+        let address = Address::Bucket { service: Service::S3, bucket: "backups".to_owned(), prefix };
         prop_assert_eq!(read(&address.to_string()).unwrap(), address);
     }
 

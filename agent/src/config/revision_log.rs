@@ -1,0 +1,59 @@
+//! The section `revisionLog:`.
+
+use super::Size;
+use serde::{Deserialize, Deserializer};
+use std::time::Duration;
+
+/// How the revisions between snapshots are kept.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct RevisionLogConfig {
+    /// The time between two log objects while etcd is written to.
+    #[serde(with = "holdfast_policies::duration")]
+    pub recovery_point: Duration,
+    /// How far back every revision can be restored.
+    #[serde(with = "holdfast_policies::duration")]
+    pub window: Duration,
+    /// How much may wait in the state directory while the store is away.
+    pub spool_limit: Size,
+}
+
+impl Default for RevisionLogConfig {
+    fn default() -> Self {
+        RevisionLogConfig {
+            recovery_point: Duration::from_secs(5),
+            window: Duration::from_secs(86_400),
+            spool_limit: Size::from_bytes(2 << 30),
+        }
+    }
+}
+
+impl RevisionLogConfig {
+    /// The time between two log objects while nothing is written. They tell an idle cluster from an
+    /// agent that has stopped.
+    pub fn heartbeat(&self) -> Duration {
+        self.recovery_point.max(Duration::from_secs(60))
+    }
+
+    /// The age at which the end of the log needs attention.
+    pub fn overdue(&self) -> Duration {
+        self.heartbeat() * 3
+    }
+
+    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
+        if !(1..=600).contains(&self.recovery_point.as_secs()) {
+            return Err(("revisionLog.recoveryPoint", "1s to 10m".to_owned()));
+        }
+        if !(60..=35 * 86_400).contains(&self.window.as_secs()) {
+            return Err(("revisionLog.window", "1m to 35d".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// The section's name alone switches the log on.
+pub(super) fn present<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<RevisionLogConfig>, D::Error> {
+    super::values::or_default(from).map(Some)
+}

@@ -1,0 +1,71 @@
+//! The metrics of the revision log and of the replicas.
+
+use super::known::Count;
+use super::seconds;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use std::sync::atomic::AtomicU64;
+
+/// Only an agent with a revision log gives the gauges a value.
+#[derive(Debug, Clone, Default)]
+pub struct LogMetrics {
+    /// 1: this agent writes the log.
+    pub active: Count,
+    /// The newest revision that it has stored.
+    pub revision: Count,
+    /// Bytes that wait for the store.
+    pub spool_bytes: Count,
+    /// Bytes of stored log objects.
+    pub uploaded_bytes: Counter,
+    /// Gaps, events out of order, and failed audits.
+    pub incidents: Counter,
+    /// Snapshots that were made from the log.
+    pub snapshots: Counter,
+    /// Parts that have not worked for a while.
+    pub outages: Count,
+    recovery_points: Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>,
+}
+
+impl LogMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let gauges = [
+            ("log_active", "1: this agent writes the revision log", &self.active),
+            ("log_revision", "Newest revision that this agent stored in the log", &self.revision),
+            ("log_spool_bytes", "Log objects that wait for the store", &self.spool_bytes),
+            ("outages", "Parts of the revision log and replicas that keep failing", &self.outages),
+        ];
+        for (name, help, gauge) in gauges {
+            registry.register(name, help, gauge.clone());
+        }
+        let counters = [
+            ("log_uploaded_bytes", "Bytes of stored log objects", &self.uploaded_bytes),
+            ("log_incidents", "Gaps, events out of order, and failed audits", &self.incidents),
+            ("log_snapshots", "Snapshots that were made from the log", &self.snapshots),
+        ];
+        for (name, help, counter) in counters {
+            registry.register(name, help, counter.clone());
+        }
+        let help = "This store has everything that etcd acknowledged until then";
+        registry.register(
+            "store_recovery_point_timestamp_seconds",
+            help,
+            self.recovery_points.clone(),
+        );
+    }
+
+    /// Records that `store` has everything up to this time; 0: unknown.
+    pub fn stored(&self, store: &str, time_ms: i64) {
+        if time_ms > 0 {
+            self.recovery_points
+                .get_or_create(&[("store", store.to_owned())])
+                .set(seconds(time_ms));
+        }
+    }
+
+    /// Removes the recovery points, because another agent knows them better.
+    pub fn stand_by(&self) {
+        self.recovery_points.clear();
+    }
+}

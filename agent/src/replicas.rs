@@ -1,0 +1,170 @@
+//! Keeps the replicas up to date: the chain after each commit, and each log object when it is
+//! sealed.
+//!
+//! No store waits for another. Log objects come from the spool while it has them, so they reach a
+//! replica while the vault's own store is away.
+
+use crate::background::Outage;
+use crate::jobs::JobContext;
+use crate::revision_log::{Role, Sealed};
+use crate::vaults::{OpenError, VaultPlace};
+use futures::future::join_all;
+use holdfast_vault::copy::{CopyError, CopyMode};
+use holdfast_vault::log::store_verified;
+use holdfast_vault::{Store, StoreError, Vault};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Commits of other processes are copied after this time at the latest.
+const COPY_EVERY: Duration = Duration::from_secs(900);
+
+#[derive(Debug, thiserror::Error)]
+enum ReplicaError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Copy(#[from] CopyError),
+    #[error("{0} is damaged in the vault and cannot be copied; run `holdfast vault check`")]
+    Unavailable(String),
+}
+
+struct Replica<'a> {
+    context: &'a JobContext,
+    index: usize,
+    /// The store, with the newest epoch whose commit it has.
+    ready: watch::Sender<Option<(Store, u64)>>,
+}
+
+fn all(context: &JobContext) -> Vec<Replica<'_>> {
+    (0..context.config.vault.replicas.len())
+        .map(|index| Replica { context, index, ready: watch::Sender::new(None) })
+        .collect()
+}
+
+/// Never ends.
+pub(crate) async fn keep(context: &JobContext) {
+    join_all(
+        all(context)
+            .iter()
+            .map(|replica| futures::future::join(replica.keep_chain(), replica.keep_log())),
+    )
+    .await;
+}
+
+/// Copies the vault to each replica; a text for each one that failed.
+pub(crate) async fn copy_once(context: &JobContext) -> Vec<String> {
+    let mut failed = Vec::new();
+    for replica in all(context) {
+        failed.extend(
+            replica
+                .copy(&mut None)
+                .await
+                .err()
+                .map(|error| format!("{}: {error}", replica.part("the vault"))),
+        );
+    }
+    failed
+}
+
+impl Replica<'_> {
+    fn part(&self, what: &str) -> String {
+        format!("cannot copy {what} to {}", self.context.config.vault.replicas[self.index])
+    }
+
+    async fn keep_chain(&self) {
+        let link = &self.context.shared.log;
+        let (mut vault, mut commits) = (None, link.head.subscribe());
+        let mut outage = Outage::new(self.context, self.part("the vault"));
+        loop {
+            let _ = tokio::time::timeout(COPY_EVERY, commits.changed()).await;
+            while link.role() != Role::Standby
+                && let Err(error) = self.copy(&mut vault).await
+            {
+                outage.failed(&error).await;
+                if matches!(error, ReplicaError::Unavailable(_)) {
+                    // Trying again at once would only read the damaged object again.
+                    let _ = tokio::time::timeout(COPY_EVERY, commits.changed()).await;
+                }
+            }
+            outage.ended();
+        }
+    }
+
+    async fn copy(&self, vault: &mut Option<Vault>) -> Result<(), ReplicaError> {
+        let config = &self.context.config.vault;
+        let places = VaultPlace::configured(config, &self.context.connect)?.replicas(config)?;
+        // A folder is never created: its disk may not be mounted.
+        let store = places[self.index].store(false)?;
+        let vault = match vault {
+            Some(vault) => vault,
+            None => vault.insert(self.context.open_vault().await?),
+        };
+        let mut report = vault.copy_to(&store, CopyMode::Mirror).await?;
+        tracing::info!(
+            replica = store.address(),
+            commit = vault.head().number,
+            copied_bytes = report.copied_bytes,
+            "Replica updated."
+        );
+        self.ready.send_replace(Some((store.clone(), vault.head().epoch)));
+        if let Some(name) = report.unavailable.pop() {
+            return Err(ReplicaError::Unavailable(name));
+        }
+        if let Some(latest) = vault.chain().catalogue().latest()
+            && self.context.config.revision_log.is_none()
+        {
+            self.context.metrics.log.stored(store.address(), latest.taken_ms);
+        }
+        Ok(())
+    }
+
+    async fn keep_log(&self) {
+        let (mut sealed, mut ready) =
+            (self.context.shared.log.sealed.subscribe(), self.ready.subscribe());
+        let mut outage = Outage::new(self.context, self.part("the revision log"));
+        let mut copied = (0, 0);
+        loop {
+            let state = sealed.borrow_and_update().clone().zip(ready.borrow_and_update().clone());
+            let due = state
+                .filter(|(newest, (_, epoch))| newest.place > copied && newest.place.0 <= *epoch);
+            let Some((newest, (store, _))) = due else {
+                tokio::select! {
+                    _ = sealed.changed() => continue,
+                    _ = ready.changed() => continue,
+                }
+            };
+            let next = (copied.0, copied.1 + 1).max((newest.place.0, 1));
+            if let Err(error) = copy_log(&newest, next, &store).await {
+                outage.failed(error).await;
+                continue;
+            }
+            outage.ended();
+            copied = next;
+            if copied == newest.place {
+                self.context.metrics.log.stored(store.address(), newest.complete_ms);
+            }
+        }
+    }
+}
+
+async fn copy_log(
+    newest: &Sealed,
+    (epoch, number): (u64, u64),
+    store: &Store,
+) -> Result<(), StoreError> {
+    let name = newest.access.names().log(epoch, number);
+    let bytes = match newest.spool.read((epoch, number)) {
+        Some(bytes) => Some(bytes),
+        // It may have expired. If it is lost, the copy of the chain reports that.
+        None => match newest.access.store().get_sealed(&name).await {
+            Err(error) if error.is_loss() => None,
+            read => read?,
+        },
+    };
+    match bytes {
+        Some(bytes) => store_verified(store, &name, &bytes).await,
+        None => Ok(()),
+    }
+}

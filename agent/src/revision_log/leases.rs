@@ -1,0 +1,48 @@
+//! Asks etcd about leases, which a watch does not show. A granted time to live never changes, so
+//! each lease is asked for once.
+
+use crate::survey::linearizable_header;
+use futures::{StreamExt, TryStreamExt};
+use holdfast_api::client::{ClientError, Member};
+use holdfast_api::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
+use holdfast_vault::proto::{LeaseList, LogLease};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Leases by id. One without a time to live had ended when it was asked for.
+pub(crate) type KnownLeases = BTreeMap<i64, LogLease>;
+
+/// Adds those of `ids` that are not known yet.
+pub(crate) async fn learn(
+    member: &Member,
+    known: &mut KnownLeases,
+    ids: impl Iterator<Item = i64>,
+) -> Result<(), ClientError> {
+    let unknown: BTreeSet<i64> = ids.filter(|id| *id != 0 && !known.contains_key(id)).collect();
+    let mut answers = futures::stream::iter(unknown).map(|id| ask(member, id)).buffer_unordered(16);
+    while let Some(lease) = answers.try_next().await? {
+        known.insert(lease.id, lease);
+    }
+    Ok(())
+}
+
+async fn ask(member: &Member, id: i64) -> Result<LogLease, ClientError> {
+    let answer =
+        member.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await;
+    let answer = member.check("LeaseTimeToLive", answer)?;
+    Ok(LogLease { id, ttl_seconds: answer.granted_ttl, remaining_seconds: answer.ttl, revision: 0 })
+}
+
+/// Lists all leases, and keeps only those in `known`.
+pub(crate) async fn list(
+    member: &Member,
+    known: &mut KnownLeases,
+) -> Result<LeaseList, ClientError> {
+    let from_revision = linearizable_header(member).await?.revision;
+    let listed =
+        member.check("LeaseLeases", member.lease().lease_leases(LeaseLeasesRequest {}).await)?;
+    let ids: BTreeSet<i64> = listed.leases.iter().map(|lease| lease.id).collect();
+    learn(member, known, ids.iter().copied()).await?;
+    known.retain(|id, lease| ids.contains(id) && lease.ttl_seconds > 0);
+    let to_revision = linearizable_header(member).await?.revision;
+    Ok(LeaseList { from_revision, to_revision, leases: known.values().copied().collect() })
+}

@@ -1,0 +1,108 @@
+//! `holdfast log`: lists the changes of a key, newest first.
+
+use super::access::VaultArguments;
+use super::browse::{printable, written};
+use super::runtime;
+use super::store::Output;
+use clap::Args;
+use holdfast_restore::browse::{KeyChange, KeyHistory};
+use holdfast_restore::text;
+use holdfast_vault::format::hex;
+use serde_json::{Value, json};
+use std::ffi::OsString;
+use std::io::{Write, stdout};
+use std::num::NonZeroU64;
+use std::process::ExitCode;
+
+/// Arguments of `holdfast log`.
+#[derive(Args)]
+pub(crate) struct KeyLogArguments {
+    /// The key
+    key: OsString,
+    #[command(flatten)]
+    vault: VaultArguments,
+    /// Stop after this many changes; older parts of the vault are then not read
+    #[arg(short = 'n', long, value_name = "N")]
+    limit: Option<NonZeroU64>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
+    runtime()?.block_on(async {
+        let (vault, key) =
+            (arguments.vault.resolve()?.open().await?, arguments.key.as_encoded_bytes());
+        let mut history = KeyHistory::new(vault.chain(), key);
+        let mut previous = None;
+        for _ in 0..arguments.limit.map_or(u64::MAX, NonZeroU64::get) {
+            let Some(change) = history.next().await? else { break };
+            written(print(&change, previous.as_ref(), arguments.output))?;
+            previous = Some(change);
+        }
+        if arguments.output == Output::Json {
+            written(writeln!(stdout(), "{}]", if previous.is_some() { "\n" } else { "[" }))?;
+        }
+        if let Some((_, last)) = history.unknown().first() {
+            eprintln!(
+                "Changes up to revision {last} may be missing: the vault has only snapshots \
+                 of that time."
+            );
+        }
+        if previous.is_some() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        eprintln!("holdfast: the vault holds no change of {}", printable(key));
+        Ok(ExitCode::FAILURE)
+    })
+}
+
+fn print(change: &KeyChange, previous: Option<&KeyChange>, output: Output) -> std::io::Result<()> {
+    let mut out = stdout().lock();
+    match (output, previous) {
+        (Output::Json, None) => return write!(out, "[\n{}", as_json(change)),
+        (Output::Json, Some(_)) => return write!(out, ",\n{}", as_json(change)),
+        (Output::Table, None) => writeln!(
+            out,
+            "{:>10}  {:<20}  {:<6}  {:>7}  {:>10}",
+            "REVISION", "TIME", "CHANGE", "VERSION", "SIZE"
+        )?,
+        (Output::Table, Some(later)) if later.lineage != change.lineage => {
+            writeln!(out, "before the cluster's history was replaced:")?;
+        }
+        (Output::Table, Some(_)) => {}
+    }
+    let time = change.time_ms.map_or_else(|| "-".to_owned(), text::time);
+    write!(out, "{:>10}  {time:<20}  {}", change.entry.mod_revision, kind(change))?;
+    if !change.deleted {
+        write!(
+            out,
+            "  {:>7}  {:>10}",
+            change.entry.version,
+            text::bytes(change.entry.value_bytes)
+        )?;
+    }
+    writeln!(out)
+}
+
+fn kind(change: &KeyChange) -> &'static str {
+    match change.entry.version {
+        _ if change.deleted => "delete",
+        1 => "create",
+        _ => "update",
+    }
+}
+
+fn as_json(change: &KeyChange) -> Value {
+    json!({
+        "revision": change.entry.mod_revision,
+        "time_ms": change.time_ms,
+        "change": kind(change),
+        "version": change.entry.version,
+        "value_bytes": change.entry.value_bytes,
+        "lease": change.entry.lease,
+        "lease_ttl_seconds": change.lease.map(|lease| lease.ttl_seconds),
+        "lease_remaining_seconds": change.lease.map(|lease| lease.remaining_seconds),
+        "lineage": hex(&change.lineage),
+    })
+}

@@ -1,0 +1,52 @@
+//! `holdfast vault copy`: copies a cluster's part of a vault to another store.
+
+use crate::cli::access::{VaultArguments, given};
+use crate::cli::progress::Progress;
+use clap::Args;
+use holdfast_agent::vaults::VaultPlace;
+use holdfast_restore::text;
+use holdfast_vault::copy::CopyMode;
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+/// Arguments of `holdfast vault copy`.
+#[derive(Args)]
+pub(crate) struct CopyArguments {
+    /// The other store. If agent.yaml does not name it, variables such as REPLICA1_AWS_REGION
+    /// give it settings of its own
+    #[arg(long, value_name = "URL")]
+    to: OsString,
+    /// Read everything in the other store and replace what is lost or damaged; delete nothing.
+    /// Without this, missing objects are added, and those that were pruned here are deleted there
+    #[arg(long)]
+    heal: bool,
+    #[command(flatten)]
+    vault: VaultArguments,
+}
+
+pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> {
+    let (source, address) = (arguments.vault.resolve()?, given(&arguments.to)?);
+    anyhow::ensure!(address != source.place.address, "--to is the vault itself: {address}");
+    let store_number =
+        source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
+    let target = VaultPlace { address, store_number, ..source.place.clone() };
+    let mut vault = source.open().await?;
+    let target = target.store(!arguments.heal)?;
+    let progress = Progress::reading("Copying", vault.store(), 0);
+    let report = vault
+        .copy_to(&target, if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror })
+        .await?;
+    drop(progress);
+    for name in &report.unavailable {
+        println!("DAMAGED {name}: neither store has a sound copy");
+    }
+    println!(
+        "Copied {} ({}) to {}, up to commit {}; deleted {} there",
+        text::count(report.copied, "object"),
+        text::bytes(report.copied_bytes),
+        target.address(),
+        vault.head().number,
+        text::count(report.deleted, "object")
+    );
+    Ok(if report.unavailable.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

@@ -1,0 +1,216 @@
+//! Copies a cluster to another store, with the same names and bytes, and heals a store from a copy.
+//!
+//! Objects come first, then the commits that name them, and deletions last, so the target's head
+//! can be restored at any moment. A new target gets its root at the end. Nothing damaged is copied,
+//! and everything that is written is read back. A target with commits of its own is left alone.
+
+mod transfer;
+
+use crate::chain::{Chain, ChainError};
+use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
+use crate::prune::unnamed;
+use crate::status::STATUS_LIMIT_BYTES;
+use crate::store::{ObjectInfo, Store, StoreError};
+use crate::vault::Vault;
+use bytes::Bytes;
+use futures::StreamExt;
+use std::collections::BTreeSet;
+use transfer::{Item, Proof, Transferred};
+
+const MAX_NAMES: usize = 8_000_000;
+
+/// What a copy is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyMode {
+    /// Adds the names that the target lacks, and deletes what the source has pruned.
+    Mirror,
+    /// Also reads the target's objects and replaces damaged ones. Deletes nothing, and the target
+    /// may be ahead.
+    Heal,
+}
+
+/// The result of a copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CopyReport {
+    /// Objects that were written.
+    pub copied: usize,
+    /// Their bytes.
+    pub copied_bytes: u64,
+    /// Objects that were deleted.
+    pub deleted: usize,
+    /// Objects that the target needs, and that are lost or damaged in the source.
+    pub unavailable: Vec<String>,
+}
+
+/// Why a copy failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    /// The source's chain cannot be read.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    /// One of the stores failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The target has the root of another vault.
+    #[error("{0} holds another vault; copy to an empty place")]
+    OtherVault(String),
+    /// The target has a commit that the source does not have.
+    #[error(
+        "{address} has a commit {number} that the source does not have: it is ahead, or was \
+         written to by itself. Nothing was copied; compare both with `holdfast snapshots`"
+    )]
+    Branch {
+        /// The target.
+        address: String,
+        /// The commit.
+        number: u64,
+    },
+}
+
+impl Vault {
+    /// Copies this cluster to `target`. A copy that was interrupted continues with the next call.
+    pub async fn copy_to(
+        &mut self,
+        target: &Store,
+        mode: CopyMode,
+    ) -> Result<CopyReport, CopyError> {
+        // Listed first, so that the head knows all that another copy has put there.
+        let listed = target.list_all(&self.access().names().folder(), MAX_NAMES).await?;
+        self.refresh().await?;
+        let (chain, source) = (self.chain(), self.store());
+        chain.check_writable()?;
+        let root = missing_root(chain, target).await?;
+        check_same_chain(chain, target, &listed, mode).await?;
+        let present: BTreeSet<&str> = listed.iter().map(|item| item.name.as_str()).collect();
+        let mut report = CopyReport::default();
+        for (items, at_once) in [(objects(chain), 1), (log(chain).await?, 4), (commits(chain), 1)] {
+            let wanted = items
+                .iter()
+                .filter(|item| mode == CopyMode::Heal || !present.contains(item.name.as_str()));
+            let transfer = |item| transfer::transfer(item, source, target, &present);
+            let mut transfers = futures::stream::iter(wanted).map(transfer).buffered(at_once);
+            while let Some(transferred) = transfers.next().await {
+                match transferred? {
+                    Transferred::Nothing => {}
+                    Transferred::Bytes(bytes) => {
+                        report.copied += 1;
+                        report.copied_bytes += bytes;
+                    }
+                    Transferred::Unavailable(name) => report.unavailable.push(name),
+                }
+            }
+        }
+        if let Some(root) = root {
+            target.put(ROOT_NAME, root).await?;
+        }
+        if mode == CopyMode::Mirror && report.unavailable.is_empty() {
+            report.deleted = delete_pruned(chain, target, &listed).await?;
+            let status = chain.access().names().status();
+            if let Ok(bytes) = source.get(&status, STATUS_LIMIT_BYTES).await {
+                target.put(&status, bytes).await?;
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// The source's root, if the target has no sound one.
+async fn missing_root(chain: &Chain, target: &Store) -> Result<Option<Bytes>, CopyError> {
+    let limit = MAX_CLEAR_BYTES as u64;
+    match target.get(ROOT_NAME, limit).await.map(|bytes| decode_root(&bytes)) {
+        Ok(Ok((vault, _))) if vault == chain.access().vault() => Ok(None),
+        Ok(Err(crate::format::ClearError::Damaged { .. })) | Err(StoreError::NotFound { .. }) => {
+            // A file of that name that never was a root belongs to somebody else.
+            if target.exists(ROOT_NAME).await?
+                && target.folders(&chain.access().names().folder()).await?.is_empty()
+            {
+                return Err(CopyError::OtherVault(target.address().to_owned()));
+            }
+            Ok(Some(chain.access().store().get(ROOT_NAME, limit).await?))
+        }
+        Ok(_) => Err(CopyError::OtherVault(target.address().to_owned())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Compares the newest sound commit that both have; it names the digests of all before it.
+async fn check_same_chain(
+    chain: &Chain,
+    target: &Store,
+    listed: &[ObjectInfo],
+    mode: CopyMode,
+) -> Result<(), CopyError> {
+    let (head, access) = (chain.head(), chain.access());
+    for item in listed.iter().rev() {
+        let Some((era, number)) = access.names().parse_commit(&item.name) else { continue };
+        let branch = || CopyError::Branch { address: target.address().to_owned(), number };
+        if (era, number) > (head.era, head.number) {
+            if mode == CopyMode::Mirror {
+                return Err(branch());
+            }
+        } else if number >= head.floor
+            && let Some(theirs) = target.get_sealed(&item.name).await?
+            && let Some(ours) = access.store().get_sealed(&item.name).await?
+        {
+            return if ours == theirs { Ok(()) } else { Err(branch()) };
+        }
+    }
+    Ok(())
+}
+
+/// The wraps and the objects that the chain names.
+fn objects(chain: &Chain) -> Vec<Item> {
+    let (access, mut items) = (chain.access(), Vec::new());
+    for seed in &chain.head().seeds {
+        for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
+            for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
+                let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
+                items.push(Item { name, proof: Proof::Digest(wrap.sha256.clone()), needed });
+            }
+        }
+    }
+    items.extend(chain.state().objects().iter().map(|(id, stored)| Item {
+        name: access.names().object(stored.object.kind(), *id),
+        proof: Proof::Digest(stored.object.sha256.clone()),
+        needed: stored.condemned.is_none(),
+    }));
+    items
+}
+
+async fn log(chain: &Chain) -> Result<Vec<Item>, ChainError> {
+    let mut items = Vec::new();
+    for epoch in chain.head().log_epochs() {
+        let run = crate::log::Run::find(chain.access(), epoch).await?;
+        items.extend(
+            run.numbers.map(|number| Item::sealed(chain.access().names().log(run.epoch, number))),
+        );
+    }
+    Ok(items)
+}
+
+fn commits(chain: &Chain) -> Vec<Item> {
+    let (head, names) = (chain.head(), chain.access().names());
+    (head.floor..=head.number).map(|number| Item::sealed(names.commit(head.era, number))).collect()
+}
+
+/// Deletes what the chain has let go of. What is merely missing in the source stays.
+async fn delete_pruned(
+    chain: &Chain,
+    target: &Store,
+    listed: &[ObjectInfo],
+) -> Result<usize, StoreError> {
+    let (head, names, is_unnamed) = (chain.head(), chain.access().names(), unnamed(chain));
+    target.put(&names.hint(), head.number.to_string().into()).await?;
+    let mut deleted = 0;
+    for item in listed {
+        let is_pruned = is_unnamed(item)
+            || names.parse_log(&item.name).is_some_and(|place| head.has_expired(place))
+            || names.parse_commit(&item.name).is_some_and(|(_, number)| number < head.floor);
+        // The target may be the source under another address, with uploads of a running round.
+        if is_pruned && !chain.access().store().exists(&item.name).await? {
+            target.delete(&item.name).await?;
+            deleted += 1;
+        }
+    }
+    Ok(deleted)
+}

@@ -1,0 +1,162 @@
+//! Log objects: all records of consecutive revisions, in frames as in a segment.
+//!
+//! The records of an opened object are complete: each revision of its range is there, and the sub
+//! revisions count from 0 without a gap.
+
+use super::{
+    Bound, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords, NewObject,
+    ObjectContext, ObjectWriter, OpenedObject, OwnedRecord, Record, open_message,
+};
+use crate::keys::Keyring;
+use crate::proto::{LogObject, LogPosition, ObjectKind};
+use bytes::Bytes;
+use prost::Message;
+
+/// Longest log object, both as stored and with its frames decompressed.
+pub const MAX_LOG_BYTES: u64 = 128 << 20;
+const FRAME_BYTES: usize = 1 << 20;
+
+/// The records of a log object that is not sealed yet.
+#[derive(Default)]
+pub struct LogRecords {
+    normal: Lane,
+    sensitive: Lane,
+    count: u64,
+    bytes: u64,
+}
+
+#[derive(Default)]
+struct Lane {
+    frames: Vec<Vec<u8>>,
+    previous: i64,
+}
+
+impl LogRecords {
+    /// Adds the next record in order of revision.
+    pub fn push(&mut self, record: &Record<'_>, sensitive: bool) {
+        let lane = if sensitive { &mut self.sensitive } else { &mut self.normal };
+        match lane.frames.last_mut().filter(|frame| frame.len() < FRAME_BYTES) {
+            Some(frame) => record.encode(lane.previous, frame),
+            None => {
+                let mut frame = Vec::new();
+                record.encode(0, &mut frame);
+                lane.frames.push(frame);
+            }
+        }
+        lane.previous = record.main;
+        self.count += 1;
+        self.bytes += record.value.len() as u64;
+    }
+
+    /// The bytes of all values.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+/// Seals a log object, and adds the counts to its message.
+pub fn seal_log(
+    context: &ObjectContext<'_>,
+    new: &NewObject,
+    message: LogObject,
+    records: &LogRecords,
+    zstd_level: i32,
+) -> Result<Vec<u8>, FormatError> {
+    let context = ObjectContext { data: context.data.filter(|_| records.count > 0), ..*context };
+    let mut object = ObjectWriter::new(ObjectKind::Log, &context, new, Vec::new())?;
+    let normal = records.normal.frames.iter().map(|plain| (FrameClass::Normal, plain));
+    let sensitive = records.sensitive.frames.iter().map(|plain| (FrameClass::Sensitive, plain));
+    let mut frames = normal.chain(sensitive).peekable();
+    while let Some((class, plain)) = frames.next() {
+        object.frame(class, Compression::Zstd(zstd_level), plain, frames.peek().is_none())?;
+    }
+    let message = LogObject { record_count: records.count, record_bytes: records.bytes, ..message };
+    Ok(object.finish(&message.encode_to_vec())?.1)
+}
+
+/// A log object whose message was opened and checked.
+pub struct OpenedLog {
+    /// The message.
+    pub message: LogObject,
+    /// Its position, with the digest that its successor names.
+    pub position: LogPosition,
+    /// The object that contains it.
+    pub object: OpenedObject,
+    bytes: Bytes,
+}
+
+/// Opens the log object that was read under the name of this epoch and number.
+pub fn open_log(
+    bytes: Bytes,
+    expected: &Expected<'_>,
+    name: (u64, u64),
+    keyring: &Keyring,
+) -> Result<OpenedLog, FormatError> {
+    let (message, object) = open_message::<LogObject>(&bytes, expected, keyring)?;
+    let mut position = message.position.clone().unwrap_or_default();
+    position.sha256 = object.sha256.unwrap_or_default().to_vec().into();
+    if (position.epoch, position.number) != name {
+        return Err(object
+            .index_error(format!("it is object {} of epoch {}", position.number, position.epoch)));
+    }
+    let through = message.after_revision.checked_add_unsigned(message.time_deltas_ms.len() as u64);
+    if message.after_revision < 0
+        || through != Some(position.through_revision)
+        || through == Some(i64::MAX)
+    {
+        return Err(object.index_error("it does not have one time for each revision"));
+    }
+    if object.frames.iter().map(|frame| u64::from(frame.plain_len)).sum::<u64>() > MAX_LOG_BYTES {
+        return Err(object.index_error("its records are longer than 128 MiB"));
+    }
+    Ok(OpenedLog { message, position, object, bytes })
+}
+
+impl OpenedLog {
+    /// Its last revision.
+    pub fn through(&self) -> i64 {
+        self.position.through_revision
+    }
+
+    /// Its length as stored.
+    pub fn size_bytes(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    /// Each revision with the time at which the writer received it.
+    pub fn times(&self) -> impl Iterator<Item = (i64, i64)> {
+        let times = self.message.time_deltas_ms.iter().scan(0i64, |time, delta| {
+            *time = time.saturating_add(*delta);
+            Some(*time)
+        });
+        (self.message.after_revision + 1..=self.through()).zip(times)
+    }
+
+    /// Its records in order of revision; needs the data seed.
+    pub fn records(&self, keyring: &Keyring) -> Result<Vec<OwnedRecord>, FormatError> {
+        let (mut records, mut buffer) = (Vec::new(), FrameBuffer::new());
+        for frame in &self.object.frames {
+            let sealed = frame.slice(&self.bytes).unwrap_or_default();
+            let opener = self.object.frames_opener(keyring)?;
+            for record in
+                FrameRecords::new(opener.open(sealed, frame, Bound::ByObject, &mut buffer)?)
+            {
+                let record = record.map_err(|error| self.object.index_error(error.to_string()))?;
+                records.push(OwnedRecord::of(&record));
+            }
+        }
+        records.sort_by_key(|record| record.revision);
+        let after = self.message.after_revision;
+        let last = records.iter().try_fold((after, 0), |(main, sub), record| {
+            let continues = main > after && record.revision == (main, sub + 1);
+            (continues || (record.revision.0 - 1, record.revision.1) == (main, 0))
+                .then_some(record.revision)
+        });
+        if last.is_none_or(|last| last.0 != self.through())
+            || records.len() as u64 != self.message.record_count
+        {
+            return Err(self.object.index_error("its records do not cover its revisions"));
+        }
+        Ok(records)
+    }
+}

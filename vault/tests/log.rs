@@ -1,0 +1,247 @@
+//! The revision log: epochs that overlap, faults at every call, damage, leases and expiry.
+
+use crate::support::*;
+use holdfast_vault::Vault;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::format::{LogRecords, Record};
+use holdfast_vault::log::{self, LogTail, LogWriter, NewEpoch, Until, store_verified};
+use holdfast_vault::proto::{LeaseList, LogLease, LogObject};
+use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
+use std::sync::Arc;
+use std::time::Duration;
+
+const HOUR_MS: i64 = 3_600_000;
+pub const FAULTS: [Fault; 6] = [
+    Fault::FailBefore,
+    Fault::FailAfter,
+    Fault::Cut,
+    Fault::Flip(300),
+    Fault::ExistsForOwn,
+    Fault::StaleList,
+];
+
+pub async fn begin(vault: &mut Vault, after_revision: i64) -> Result<LogWriter, ChainError> {
+    let lineage_id = vault.head().lineage.clone().unwrap().lineage_id;
+    vault
+        .begin_epoch(&NewEpoch {
+            lineage_id,
+            after_revision,
+            window_ms: 240 * HOUR_MS,
+            ..NewEpoch::default()
+        })
+        .await
+}
+
+/// Stores the revisions up to `through`. Each is received a millisecond after the one before.
+pub async fn append(
+    vault: &Vault,
+    writer: &mut LogWriter,
+    etcd: &Etcd,
+    through: i64,
+) -> Result<(), ChainError> {
+    append_with(vault, writer, etcd, through, LogObject::default()).await
+}
+
+async fn append_with(
+    vault: &Vault,
+    writer: &mut LogWriter,
+    etcd: &Etcd,
+    through: i64,
+    mut message: LogObject,
+) -> Result<(), ChainError> {
+    let (after, mut records) = (writer.last().through_revision, LogRecords::default());
+    for Plain { rev: (main, sub), tombstone, value } in between(etcd, after, through) {
+        records.push(&Record { main, sub, tombstone, value: &value }, main % 3 == 0);
+        message.time_deltas_ms.push(if main == after + 1 { main } else { 1 });
+    }
+    let sealed = writer.seal(LogObject { after_revision: after, ..message }, &records, 1)?;
+    let name = vault.access().names().log(sealed.position.epoch, sealed.position.number);
+    Ok(store_verified(vault.store(), &name, &sealed.bytes).await?)
+}
+
+pub fn between(etcd: &Etcd, after: i64, through: i64) -> Vec<Plain> {
+    etcd.records
+        .iter()
+        .map(|(_, record)| record)
+        .filter(|record| after < record.rev.0 && record.rev.0 <= through)
+        .cloned()
+        .collect()
+}
+
+/// The log after the oldest snapshot.
+pub async fn follow(vault: &Vault, until: Until) -> (LogTail, Vec<Plain>) {
+    let tail = LogTail::find(vault.chain(), &vault.snapshots()[0], until).await.unwrap();
+    let (mut cursor, mut found) = (tail.cursor(vault.access(), tail.after), Vec::new());
+    while let Some((_, records)) = cursor.next_records(tail.through).await.unwrap() {
+        found.extend(records.iter().map(|record| plain(&record.as_record())));
+    }
+    (tail, found)
+}
+
+/// A vault with a snapshot of revision 5, and an etcd with `more` revisions since.
+pub async fn started(inner: &Inner, more: usize) -> (Vault, Etcd) {
+    let (mut vault, mut etcd) =
+        (Vault::init(over(inner.clone()), options(1)).await.unwrap(), Etcd::filled(5, 40));
+    small_snapshot(&mut vault, &etcd).await;
+    etcd.put_keys(more, 40);
+    (vault, etcd)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_reaches_all_that_the_sound_objects_of_any_epochs_cover() {
+    for seed in 1..=150 {
+        let inner = memory();
+        let (mut vault, mut etcd) = started(&inner, 80).await;
+        etcd.noise += seed;
+        let (mut covered, mut damaged) = (std::collections::BTreeSet::new(), 0);
+        for epoch in 0..4 {
+            let mut writer =
+                begin(&mut vault, etcd.random(6 + 6 * epoch).cast_signed()).await.unwrap();
+            for _ in 0..etcd.random(10) {
+                let after = writer.last().through_revision;
+                let through = after + etcd.random(5).cast_signed();
+                append(&vault, &mut writer, &etcd, through).await.unwrap();
+                if etcd.random(8) > 0 {
+                    covered.extend(after + 1..=through);
+                    continue;
+                }
+                put(
+                    &inner,
+                    &vault.access().names().log(writer.last().epoch, writer.last().number),
+                    "damaged",
+                )
+                .await;
+                damaged += 1;
+            }
+        }
+        let end = (5..).find(|revision| !covered.contains(&(revision + 1))).unwrap();
+        let (tail, records) = follow(&vault, Until::End).await;
+        assert_eq!(records, between(&etcd, 5, end), "seed {seed}");
+        assert!(
+            tail.obstacle.is_some() || covered.last() <= Some(&end),
+            "seed {seed}: ends without a word"
+        );
+        for until in [Until::Revision(9), Until::Time(9)] {
+            assert_eq!(follow(&vault, until).await.1, between(&etcd, 5, end.min(9)), "seed {seed}");
+        }
+        assert_eq!(vault.check(&check_all()).await.unwrap().findings.len(), damaged);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_long_epoch_is_found_behind_lost_objects() {
+    let inner = memory();
+    let (mut vault, etcd) = started(&inner, 1).await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    for number in 1..=1700 {
+        append(&vault, &mut writer, &etcd, 5 + number / 1700).await.unwrap();
+    }
+    for number in [1536, 1699] {
+        delete(&inner, &vault.access().names().log(2, number)).await;
+    }
+    assert_eq!(follow(&vault, Until::End).await.0.through, 6);
+}
+
+/// Goes on after the log's end, as an agent does, and notes what was acknowledged.
+async fn term(vault: &mut Vault, etcd: &Etcd, acknowledged: &mut i64) -> Result<(), ChainError> {
+    vault.refresh().await?;
+    let end = log::newest(vault.chain()).await?.map_or(5, |last| last.through());
+    let mut writer = begin(vault, end).await?;
+    for through in [end + 2, end + 4] {
+        append(vault, &mut writer, etcd, through).await?;
+        *acknowledged = through;
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fault_or_a_handover_at_any_call_loses_nothing_acknowledged() {
+    // A writer whose calls all fail from some call on has ended there.
+    for (fault, calls) in
+        FAULTS.map(|fault| (fault, 1)).into_iter().chain([(Fault::FailBefore, 200)])
+    {
+        for call in 1.. {
+            let (inner, mut acknowledged) = (memory(), 0);
+            let (mut other, etcd) = started(&inner, 12).await;
+            term(&mut other, &etcd, &mut acknowledged).await.unwrap();
+            let faulty = Arc::new(Faulty::new(inner));
+            let mut vault = Vault::open(over(faulty.clone()), options(2)).await.unwrap();
+            let first = faulty.calls() + call;
+            (first..first + calls).for_each(|call| faulty.at_call(call, fault));
+            let _ = term(&mut vault, &etcd, &mut acknowledged).await;
+            other.refresh().await.unwrap();
+            assert!(
+                follow(&other, Until::End).await.0.through >= acknowledged,
+                "{fault:?} at {call}"
+            );
+            term(&mut other, &etcd, &mut acknowledged).await.unwrap();
+            assert_eq!(
+                follow(&other, Until::End).await.1,
+                between(&etcd, 5, acknowledged),
+                "{fault:?} at {call}"
+            );
+            if faulty.calls() < first {
+                assert!(call > 15);
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_list_of_leases_ends_only_those_that_were_granted_before_it() {
+    let (mut vault, etcd) = started(&memory(), 5).await;
+    let lease = |id, revision| LogLease { id, revision, ttl_seconds: 60, remaining_seconds: 0 };
+    let lease_list =
+        Some(LeaseList { from_revision: 7, to_revision: 9, leases: vec![lease(4, 0)] });
+    let message = LogObject {
+        used_leases: vec![lease(1, 6), lease(2, 8), lease(3, 10)],
+        lease_list,
+        ..LogObject::default()
+    };
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    append_with(&vault, &mut writer, &etcd, 10, message).await.unwrap();
+    for (revision, all, ids) in
+        [(8, false, vec![1, 2]), (9, true, vec![2, 4]), (10, true, vec![2, 3, 4])]
+    {
+        let (tail, _) = follow(&vault, Until::Revision(revision)).await;
+        assert_eq!((tail.has_all_leases, tail.leases.into_keys().collect()), (all, ids));
+    }
+}
+
+#[tokio::test]
+async fn the_window_stays_restorable_and_the_rest_expires() {
+    let clock = ManualClock::new(1_800_000_000_000);
+    let inner: Inner = Arc::new(Clocked::new(memory(), clock.clone()));
+    let open = |seed| options_with(seed, clock.clone());
+    let (mut vault, mut etcd) =
+        (Vault::init(over(inner.clone()), open(1)).await.unwrap(), Etcd::filled(5, 40));
+    small_snapshot(&mut vault, &etcd).await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    for day in 1..=50i64 {
+        clock.forward(24 * HOUR_MS + 100);
+        etcd.put_keys(2, 40);
+        etcd.compact(etcd.revision);
+        if day == 8 {
+            writer = begin(&mut vault, etcd.revision - 2).await.unwrap();
+        }
+        if day <= 25 {
+            append(&vault, &mut writer, &etcd, etcd.revision).await.unwrap();
+        }
+        small_snapshot(&mut vault, &etcd).await;
+        vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+        // Opened anew, so that the log's seeds must still have their wraps.
+        let reader = Vault::open(over(inner.clone()), open(2)).await.unwrap();
+        let expected = between(&etcd, 5 + 2 * (day - 10).max(0), 55);
+        assert_eq!(follow(&reader, Until::End).await.1, expected, "day {day}");
+        assert!(names(&inner, "/log/").await.len() <= 11, "day {day}");
+        let head = get(&inner, names(&inner, "/commit/").await.last().unwrap()).await;
+        assert_eq!(
+            head[28] == 1,
+            vault.head().revision_log.is_some(),
+            "older writers are kept out"
+        );
+    }
+    assert!(names(&inner, "/log/").await.is_empty() && vault.head().revision_log.is_none());
+    assert_eq!(vault.snapshots().len(), 1);
+}
