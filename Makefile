@@ -12,6 +12,7 @@
 #   make robustness    only that harness; ROUNDS
 #   make faults  3 and 5 members under kills, partitions, power loss and more, checked for linearizability; SEED
 #   make rotation    upstream's `common` suite, and a part of `e2e` and of the faults that changes with the commit
+#   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server and on upstream's; SEQUENCES and SEED
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
@@ -28,7 +29,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 BEGAN := $(shell date +%s)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
-	robustness format monitoring runbooks installing deb image development-binary faults rotation
+	robustness format monitoring runbooks installing deb image development-binary faults rotation soak
 
 demo:
 	$(CARGO) build --profile quick --locked -p holdfast -p holdfast-tests --bin holdfast --bin demo
@@ -111,6 +112,12 @@ bench: peers
 faults: packages
 	$(CARGO) build --release --locked -p holdfast -p holdfast-tests --bin holdfast --bin faults
 	$(TARGET)/release/faults --holdfast $(TARGET)/release/holdfast --seed $(or $(SEED),1)
+
+soak:
+	tests/peers/build.sh etcd-3.6
+	$(CARGO) build --release --locked -p holdfast
+	HOLDFAST_BIN=$(TARGET)/release/holdfast HOLDFAST_SOAK_SECONDS=$(or $(SOAK_SECONDS),1800) \
+		HOLDFAST_SEED=$(or $(SEED),1) HOLDFAST_SOAK_RESTORES=50 $(CARGO) test --workspace --locked --test soak -- --nocapture
 
 rotation: packages development-binary
 	tests/peers/build.sh etcd-suites etcd-3.6 etcd-3.5

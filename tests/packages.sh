@@ -9,13 +9,14 @@
 #   systemd-analyze   verifies the units under systemd/
 #   ip                joins the machines of tests/tests/operator.rs and tests/runbooks.py
 #   openssl, pkill    used on the machines of tests/runbooks.py
+#   npm               fetches Azurite, the emulator of Azure's storage
 #   debootstrap       makes the clean Debian of tests/installing.sh
 #   buildah           makes the container image
 #   prometheus        runs the rules and the queries of tests/monitoring.sh
 #   nft, dnsmasq, faketime, xfs_io, mkfs.ext4   partitions, SRV records, clock jumps and power loss in `make faults`
 set -euo pipefail
 
-[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus nft dnsmasq faketime xfs_io mkfs.ext4
+[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus nft dnsmasq faketime xfs_io mkfs.ext4 npm
 missing=()
 for program in "$@"; do
   command -v "$program" >/dev/null && continue

@@ -6,7 +6,7 @@
 #   tests/peers/build.sh etcd-3.6     only the named ones (make demo)
 #
 # Names: etcd-3.5 etcd-3.6 etcd-3.7 (each builds etcd-X, etcdctl-X, etcdutl-X), bbolt, bolt-peer,
-# versitygw, minio, kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
+# versitygw, minio, azurite (from npm), kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
 # raft tests). Built only when named: etcd-suites (a folder: upstream's own test programs and their
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
 # make robustness), benchmark (upstream's load client), helm, kube-apiserver, kubectl (these two take many
@@ -27,7 +27,7 @@ declare -A version=(
   [etcd-3.5]=v3.5.35 [etcd-3.6]=v3.6.16 [etcd-3.7]=v3.7.3
   [bbolt]=v1.4.3 [versitygw]=v1.8.0 [kms-plugin-ref]=1 [raft-testdata]=v3.6.0 [raft-scripts]=1
   [bolt-peer]=1 [etcd-suites]=v3.6.16 [etcd-robustness]=v3.6.16
-  [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2
+  [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2 [azurite]=3.35.0
   # The proxy does not have every version of etcd's root module.
   [benchmark]=v3.6.14
   # MinIO's tags are not valid module versions; this is its last commit.
@@ -38,7 +38,7 @@ declare -A conda_package=(
   [minio]=minio-server=2025.01.20.14.49.07 [helm]=kubernetes-helm=4.2.0
   [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
 )
-order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts minio)
+order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts minio azurite)
 
 # Ignore the caller's Go workspace, use no C compiler, and download no other toolchain.
 export GOWORK=off CGO_ENABLED=0 GOTOOLCHAIN=local
@@ -177,6 +177,12 @@ fetch_raft_testdata() { # version
   put_in_place files raft-testdata
 }
 
+fetch_azurite() { # version
+  mkdir -p "$peers/.npm"
+  retry npm install --prefix "$peers/.npm" --ignore-scripts --no-audit --no-fund "azurite@$1"
+  ln -sf .npm/node_modules/.bin/azurite-blob "$peers/azurite"
+}
+
 # Fails if the program has to be built after all.
 fetch_from_conda() { # name
   local package=${conda_package[$1]:-} prefix=$peers/.conda/$1
@@ -210,6 +216,7 @@ build() {
     etcd-robustness) in_a_module build_robustness "$wanted" ;;
     etcd-*)         in_a_module build_etcd "${name#etcd-}" "$wanted" ;;
     benchmark)      in_a_module build_benchmark "$wanted" ;;
+    azurite)        fetch_azurite "$wanted" ;;
     bbolt)          build_installed "go.etcd.io/bbolt/cmd/bbolt@$wanted" ;;
     versitygw)      build_installed "github.com/versity/versitygw/cmd/versitygw@$wanted" ;;
     helm)           build_installed "helm.sh/helm/v3/cmd/helm@$wanted" ;;

@@ -9,7 +9,10 @@ pub fn command(args: &[&str]) -> Command {
     let mut command = Command::new(holdfast());
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if ["AWS_", "ETCD", "HOLDFAST_"].iter().any(|prefix| text.starts_with(prefix)) {
+        if ["AWS_", "AZURE_", "GOOGLE_", "REPLICA", "ETCD", "HOLDFAST_"]
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+        {
             command.env_remove(&name);
         }
     }

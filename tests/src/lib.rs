@@ -1,9 +1,11 @@
 //! Code that the whole-system tests, the demo and the benchmarks share.
 
 pub mod accounts;
+pub mod azure;
 pub mod contents;
 pub mod crowd;
 pub mod etcd;
+pub mod google;
 pub mod history;
 pub mod holdfast;
 pub mod kms;
@@ -13,4 +15,5 @@ pub mod pki;
 pub mod s3;
 pub mod seed;
 pub mod site;
+pub mod watch_proxy;
 pub mod workload;

@@ -71,8 +71,25 @@ impl Site {
     /// # Panics
     /// The folder for the configuration cannot be created.
     pub fn on_s3(s3: &S3, place: &str) -> Site {
-        let folder = TempDir::new().expect("a folder for a configuration");
-        Site::at(folder, format!("s3://{place}"), s3.environment().to_vec())
+        Site::in_store(&format!("s3://{place}"), s3.environment().to_vec())
+    }
+
+    /// A vault at any address, with the variables that its store needs.
+    ///
+    /// # Panics
+    /// The folder for the configuration cannot be created.
+    pub fn in_store(url: &str, environment: Vec<(&'static str, String)>) -> Site {
+        Site::at(TempDir::new().expect("a folder for a configuration"), url.to_owned(), environment)
+    }
+
+    /// Another machine with the same vault and the same configuration.
+    ///
+    /// # Panics
+    /// The agent is not configured.
+    pub fn neighbour(&self) -> Site {
+        let other = Site::in_store(&self.url, self.environment.clone());
+        std::fs::copy(self.path("agent.yaml"), other.path("agent.yaml")).expect("a configuration");
+        other
     }
 
     fn at(folder: TempDir, url: String, environment: Vec<(&'static str, String)>) -> Site {

@@ -11,6 +11,7 @@ mod pages;
 
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports};
 use holdfast_tests::holdfast::{command, succeed};
+use holdfast_tests::workload::until;
 use pages::{Flag, Sample, samples, shape, verbs};
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -153,6 +154,25 @@ async fn released_agent_state_vault_and_cluster_still_work() {
     let state: Value = serde_json::from_str(&state).unwrap();
     assert!(state["witness"]["number"].as_u64() >= after.last().copied(), "{state}");
     assert!(state["longestRestoreMs"].as_u64() >= Some(979), "the measurement stays: {state}");
+}
+
+#[tokio::test]
+async fn a_released_vault_and_state_go_on_with_a_revision_log() {
+    let old = ReleasedState::unpack().await;
+    let address = format!("127.0.0.1:{}", free_ports().client);
+    let config = old.config("agent.yaml", &address);
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(&config, text + "revisionLog:\n  recoveryPoint: 1s\n").unwrap();
+    let _agent =
+        Running(command(&["agent", "--config", &config]).stderr(Stdio::null()).spawn().unwrap());
+    let shows = |sample| page(&address, "/metrics").is_some_and(|page| page.contains(sample));
+    until("the log is written", || shows("\nholdfast_log_active 1")).await;
+    succeed(&["agent", "--once", "--config", &config]);
+    old.etcd.ctl(&["put", "/since/then", "1"]);
+    succeed(&["agent", "--once", "--config", &config]);
+    assert!(!shows("holdfast_log_snapshots_total 0"));
+    assert_eq!(succeed(&["get", "/since/then", "--snapshot", "latest", "--config", &config]), "1");
+    succeed(&["vault", "check", "--level", "3", "--config", &config]);
 }
 
 #[tokio::test]

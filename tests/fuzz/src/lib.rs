@@ -22,7 +22,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target { name: "bolt", run: bolt::run, seeds: seeds::bolt },
     Target { name: "envelope", run: vault::envelope, seeds: seeds::envelope },
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },
@@ -32,6 +32,7 @@ pub const TARGETS: [Target; 15] = [
     Target { name: "commit", run: vault::commit, seeds: seeds::commit },
     Target { name: "page", run: vault::page, seeds: seeds::page },
     Target { name: "ledger", run: vault::ledger, seeds: seeds::ledger },
+    Target { name: "log", run: vault::log, seeds: seeds::log },
     Target { name: "wal", run: member::wal, seeds: seeds::wal },
     Target { name: "snap", run: member::snap, seeds: seeds::snap },
     Target { name: "peer_stream", run: member::peer_stream, seeds: seeds::peer_stream },

@@ -357,3 +357,16 @@ pub fn peer_stream() -> Seeds {
     };
     vec![stream(StreamKind::Messages), stream(StreamKind::Appends)]
 }
+
+/// A log object with revisions 2 and 3.
+pub fn log() -> Seeds {
+    use holdfast_vault::proto::{LogObject, LogPosition};
+    let message = LogObject {
+        position: Some(LogPosition { through_revision: 3, ..LogPosition::default() }),
+        after_revision: 1,
+        time_deltas_ms: vec![1_000, 1],
+        record_count: 2,
+        ..LogObject::default()
+    };
+    vec![join(&[&message.encode_to_vec(), &[0, 2, 0, 0, 1, b'a', 1, 0, 1, 1, b'a']])]
+}

@@ -8,7 +8,7 @@ use holdfast_vault::chain::{Catalogue, State};
 use holdfast_vault::format::{
     Bound, ClusterId, Compression, Expected, FinishedObject, FrameBuffer, FrameClass, NewObject,
     ObjectContext, ObjectId, ObjectWriter, SeededEntropy, SegmentIndex, VaultId, check_entries,
-    decode_root, decode_wrap, live_of, open_body, open_commit, open_message, open_object,
+    decode_root, decode_wrap, live_of, open_body, open_commit, open_log, open_message, open_object,
     open_spill,
 };
 use holdfast_vault::keys::{DataSeed, IndexSeed, Keyring};
@@ -106,6 +106,24 @@ pub fn clear(data: &[u8]) {
         let _ = decode_root(bytes);
         let _ = decode_wrap(bytes);
     }
+}
+
+/// A log object. Pieces: its message, then frames as in a segment.
+pub fn log(data: &[u8]) {
+    let mut fixture = Fixture::new();
+    let mut pieces = Pieces(data);
+    let payload = pieces.next();
+    let frames = frames(&mut pieces, |_| FrameClass::Normal);
+    let Some((_, bytes)) = fixture.seal(ObjectKind::Log, None, payload, &frames) else { return };
+    let Ok(log) =
+        open_log(bytes.into(), &fixture.expected(ObjectKind::Log), (0, 0), &fixture.keyring)
+    else {
+        return;
+    };
+    let Ok(records) = log.records(&fixture.keyring) else { return };
+    let firsts =
+        records.iter().filter(|record| record.revision.1 == 0).map(|record| record.revision.0);
+    assert!(firsts.eq(log.times().map(|(revision, _)| revision)), "each revision is there once");
 }
 
 /// A segment. Pieces: the reference to it in a body, its index, then frames, each with a byte for

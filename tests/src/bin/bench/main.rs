@@ -17,6 +17,7 @@ mod figures;
 mod growth;
 mod idle;
 mod load;
+mod log;
 mod member;
 mod process;
 mod recovery;
@@ -41,6 +42,9 @@ struct Arguments {
     /// The holdfast binary
     #[arg(long, value_name = "FILE")]
     holdfast: PathBuf,
+    /// The binary whose whole rounds the revision log is compared with [default: the same]
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
     /// Approximate size of the store's database, in MB
     #[arg(long, value_name = "MB", default_value_t = 1000)]
     size_mb: u64,
@@ -87,6 +91,8 @@ enum Part {
     Cluster,
     /// Incremental backups of the bundled server, compared with whole streams.
     Changes,
+    /// The revision log: snapshots from it, and what it costs etcd
+    Log,
 }
 
 /// The working folder and the holdfast binary.
@@ -153,7 +159,19 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         let updates = updates(arguments).into_iter().max().unwrap_or(0);
         changes::compare(&setup, &plain, &spec, (updates, arguments.runs)).await?;
     }
-    let alone = |part: &Part| matches!(part, Part::Server | Part::Cluster | Part::Changes);
+    if wanted(Part::Log) {
+        let baseline = arguments.baseline.as_ref().unwrap_or(&arguments.holdfast).canonicalize()?;
+        let mut cluster = Cluster::boot(&setup, &plain, &spec).await?;
+        log::snapshots(&setup, &mut cluster, (!arguments.huge).then_some(baseline), arguments.runs)
+            .await?;
+        cluster.stop().await;
+        std::fs::remove_dir_all(cluster.etcd().data_dir())?;
+        if !arguments.huge {
+            log::puts(&setup, arguments.runs).await?;
+        }
+    }
+    let alone =
+        |part: &Part| matches!(part, Part::Server | Part::Cluster | Part::Changes | Part::Log);
     if !arguments.only.is_empty() && arguments.only.iter().all(alone) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }

@@ -58,6 +58,36 @@ impl Vault {
         Ok(vault)
     }
 
+    /// Starts the agent as a daemon with the revision log and without a schedule.
+    pub(crate) fn start_logging(&self) -> Result<tokio::process::Child> {
+        let config = std::fs::read_to_string(self.folder.join("agent.yaml"))?;
+        std::fs::write(
+            self.folder.join("daemon.yaml"),
+            config + "revisionLog:\nschedule:\n  rounds: '@yearly'\n",
+        )?;
+        let mut command = tokio::process::Command::new(&self.holdfast);
+        command.args(["agent", "--config", "daemon.yaml"]).current_dir(&self.folder);
+        Ok(command
+            .stderr(std::fs::File::create(self.folder.join("daemon.log"))?)
+            .kill_on_drop(true)
+            .spawn()?)
+    }
+
+    /// How many lines of that daemon's log contain `text`.
+    pub(crate) fn logged(&self, text: &str) -> usize {
+        std::fs::read_to_string(self.folder.join("daemon.log"))
+            .unwrap_or_default()
+            .matches(text)
+            .count()
+    }
+
+    /// Has that daemon run a round, and measures it.
+    pub(crate) fn round_of(&self, daemon: u32) -> Result<Beside> {
+        let mut command = Command::new(&self.holdfast);
+        command.args(["agent", "--config", "daemon.yaml", "--once"]).current_dir(&self.folder);
+        Ok(measure_beside(&mut command, &self.folder.join("agent.log"), daemon)?.1)
+    }
+
     /// Runs one backup.
     pub(crate) fn backup(&self) -> Result<Backup> {
         let before = self.stored()?;

@@ -1,0 +1,126 @@
+//! What the tests of the revision log share.
+
+use super::running::{Agent, QUICK, configure};
+use holdfast_api::client::Client;
+use holdfast_api::etcdserverpb::request_op::Request;
+use holdfast_api::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, TxnRequest,
+};
+use holdfast_api::txn::step;
+use holdfast_tests::contents::{self, Contents};
+use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::site::{Login, Site};
+use std::collections::BTreeMap;
+
+pub(crate) const ACTIVE: &str = "holdfast_log_active";
+pub(crate) const INCIDENTS: &str = "holdfast_log_incidents_total";
+pub(crate) const FROM_LOG: &str = "holdfast_log_snapshots_total";
+pub(crate) const STORED: &str = "holdfast_log_revision";
+
+/// Creates the vault with a first snapshot, and switches the log on.
+pub(crate) async fn prepare(site: &Site, etcd: &Etcd) {
+    write(&etcd.client(), [put("first", "1", 0)]).await;
+    site.configure_agent(etcd, Login::default());
+    configure(site, &format!("{QUICK}revisionLog:\n  recoveryPoint: 1s\n"), "");
+    site.init().await;
+    site.back_up().await;
+}
+
+/// Replaces a text in the agent's configuration.
+pub(crate) fn reconfigure(site: &Site, old: &str, new: &str) {
+    let text = std::fs::read_to_string(site.path("agent.yaml")).unwrap();
+    assert!(text.contains(old), "{text}");
+    std::fs::write(site.path("agent.yaml"), text.replace(old, new)).unwrap();
+}
+
+pub(crate) async fn active(site: &Site) -> Agent<'_> {
+    let mut agent = Agent::start(site, &[]);
+    agent.until(ACTIVE, |active| active == 1.0).await;
+    agent
+}
+
+impl Agent<'_> {
+    /// Waits until it has stored a revision.
+    pub(crate) async fn stored(&mut self, revision: i64) {
+        self.until(STORED, |stored| stored >= revision as f64).await;
+    }
+
+    pub(crate) async fn logged(&mut self, text: &str) {
+        self.wait(text, |agent| agent.log().contains(text)).await;
+    }
+}
+
+pub(crate) fn put(key: &str, value: &str, lease: i64) -> Request {
+    Request::RequestPut(PutRequest {
+        key: key.into(),
+        value: value.into(),
+        lease,
+        ..Default::default()
+    })
+}
+
+pub(crate) fn delete(key: &str) -> Request {
+    Request::RequestDeleteRange(DeleteRangeRequest { key: key.into(), ..Default::default() })
+}
+
+/// One transaction; gives its revision.
+pub(crate) async fn write(client: &Client, steps: impl IntoIterator<Item = Request>) -> i64 {
+    let request =
+        TxnRequest { success: steps.into_iter().map(step).collect(), ..Default::default() };
+    client.kv().txn(request).await.unwrap().into_inner().header.unwrap().revision
+}
+
+pub(crate) async fn grant(client: &Client, ttl: i64) -> i64 {
+    client.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 }).await.unwrap().into_inner().id
+}
+
+/// The keys of a cluster, and the granted time of each lease that they have.
+pub(crate) struct State {
+    pub(crate) contents: Contents,
+    pub(crate) leases: BTreeMap<i64, i64>,
+}
+
+impl State {
+    pub(crate) async fn of(etcd: &Etcd) -> State {
+        let (client, mut leases) = (etcd.client(), BTreeMap::new());
+        let contents = contents::read(&client).await.unwrap();
+        leases.extend(
+            contents.records.values().map(|record| (record.lease, 0)).filter(|(id, _)| *id != 0),
+        );
+        for (id, ttl) in &mut leases {
+            *ttl = client
+                .lease()
+                .lease_time_to_live(LeaseTimeToLiveRequest { id: *id, keys: false })
+                .await
+                .unwrap()
+                .into_inner()
+                .granted_ttl;
+        }
+        State { contents, leases }
+    }
+
+    /// Restores with these options, starts upstream's etcd on it, and compares.
+    pub(crate) async fn assert_restored(&self, site: &Site, options: &[&str]) {
+        let data_dir =
+            site.restore("restored", "3.6", &[&["--bump", "none"], options].concat()).await;
+        let mut etcd = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+        let found = State::of(&etcd).await;
+        assert_eq!(self.contents.differences(&found.contents), [""; 0], "{options:?}");
+        assert_eq!(
+            (found.contents.revision, &found.leases),
+            (self.contents.revision, &self.leases),
+            "{options:?}"
+        );
+        etcd.kill().await;
+        std::fs::remove_dir_all(data_dir).unwrap();
+    }
+
+    pub(crate) async fn assert_restored_by_revision(&self, site: &Site) {
+        self.assert_restored(site, &["--revision", &self.contents.revision.to_string()]).await;
+    }
+}
+
+/// The standard output of a command on the vault, whatever its exit code.
+pub(crate) async fn printed(site: &Site, line: &str) -> String {
+    site.run(&site.on_vault(&line.split(' ').collect::<Vec<_>>())).await.out
+}

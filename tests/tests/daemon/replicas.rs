@@ -1,0 +1,82 @@
+//! A store that is away: the log waits in the spool, and goes on to the replica.
+
+use super::logged::*;
+use super::running::{Agent, configure};
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::google::{Faults, Google};
+use holdfast_tests::site::Site;
+use holdfast_tests::workload::eventually;
+use serde_json::Value;
+
+async fn until_it_has(site: &Site, key: &str) {
+    eventually(async || {
+        site.run(&site.on_vault(&["get", key])).await.succeeded.then_some(()).ok_or(key)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_away() {
+    let (mut etcd, google, replica) =
+        (Etcd::start("3.6").await, Google::start(1).await, Site::on_disk());
+    let site = Site::in_store("gs://backups/prod", google.environment());
+    prepare(&site, &etcd).await;
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    let (agent, client) = (active(&site).await, etcd.client());
+    write(&client, [put("before", "", 0)]).await;
+    until_it_has(&replica, "before").await;
+
+    google.set(Faults { away: true, ..Faults::default() });
+    for key in ["while", "away"] {
+        write(&client, [put(key, "", 0)]).await;
+        until_it_has(&replica, key).await;
+    }
+    let state = State::of(&etcd).await;
+    drop(agent);
+    etcd.kill().await;
+    state.assert_restored(&replica, &[]).await;
+
+    google.set(Faults::default());
+    let status = site
+        .run(&["status", "-o", "json", "--config", site.path("agent.yaml").to_str().unwrap()])
+        .await;
+    let stores = &serde_json::from_str::<Value>(&status.out).unwrap()["stores"];
+    assert!(stores[0]["revision"].as_i64().unwrap() <= 3 && stores[1]["revision"] == 5, "{stores}");
+    let _agent = Agent::start(&site, &[]);
+    until_it_has(&site, "away").await;
+    state.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_full_spool_leaves_the_revisions_to_etcd() {
+    let (etcd, google) = (Etcd::start("3.6").await, Google::start(1).await);
+    let site = Site::in_store("gs://backups/prod", google.environment());
+    prepare(&site, &etcd).await;
+    reconfigure(&site, "recoveryPoint: 1s", "recoveryPoint: 1s\n  spoolLimit: 1MiB");
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    google.set(Faults { away: true, ..Faults::default() });
+    for _ in 0..14 {
+        write(&client, [put("/registry/secrets/not-compressed", &"x".repeat(1 << 20), 0)]).await;
+    }
+    agent.until("holdfast_log_spool_bytes", |bytes| bytes > 1e6).await;
+    agent.logged("the revision log waits in the spool").await;
+    assert!(agent.metric("holdfast_log_spool_bytes") < Some(6e6), "the limit and one object");
+    google.set(Faults::default());
+    agent.stored(16).await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn the_log_waits_while_the_disk_of_the_vault_is_not_mounted() {
+    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("mounted", "", 0)]).await).await;
+    std::fs::rename(site.path("vault"), site.path("disk")).unwrap();
+    std::fs::create_dir(site.path("vault")).unwrap();
+    write(&etcd.client(), [put("away", "", 0)]).await;
+    agent.logged("is its disk mounted?").await;
+    std::fs::rename(site.path("disk"), site.path("vault")).unwrap();
+    until_it_has(&site, "away").await;
+}
