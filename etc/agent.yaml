@@ -27,10 +27,11 @@ etcd:
   snapshotTimeout: 1h              # default; time limit for the whole snapshot stream
   stallTimeout: 1m                 # default; longest time without a new byte
   hashTimeout: 10m                 # default; time limit for HashKV, which reads the member's whole database
-  wholeReading: 1d                 # default; how often all of the database is read if the server can send only changes; 0s: always
+  wholeReading: 1d                 # default; how often all of the database is read although the changes are known; 0s: always
 
 vault:
-  url: s3://example-backups/production        # or file:///srv/vault; S3 credentials come from AWS_… variables
+  url: s3://example-backups/production        # or az://, gs://, file:///srv/vault; credentials come from variables
+  # replicas: [file:///mnt/second-site/vault] # up to 4 further stores that get a copy of everything
   # clusterId: 00112233445566778899aabbccddeeff   # only needed if the vault holds several clusters
   # A Kubernetes EncryptionConfiguration. The first provider encrypts (wraps) the vault's seeds; all providers can
   # open them.
@@ -51,6 +52,12 @@ schedule:
   jitter: 10m                      # default; each scheduled time is shifted by a part of it, which is fixed for this machine
   retryAfter: 30s                  # default; pause after a failed round; it doubles with each failure
   longestRetry: 15m                # default; longest pause
+
+# Stores every revision between snapshots, and makes the snapshots of them. Left out: only snapshots.
+revisionLog:
+  recoveryPoint: 5s                # default; time between two uploads, and so about what a disaster loses; 1s to 10m
+  window: 1d                       # default; how far back every revision can be restored; up to 35d
+  spoolLimit: 2GiB                 # default; what may wait in the state directory while the store is away
 
 # A snapshot is kept if any rule keeps it. Without this section, the hourly, daily, weekly and monthly counts below
 # apply, and the newest 24 are kept.

@@ -162,6 +162,7 @@ tests:
       - {series: 'holdfast_damaged_objects{job="holdfast", instance="damaged"}', values: 0x9 3x200}
       - {series: 'holdfast_broken_snapshots{job="holdfast", instance="broken"}', values: 0x9 3x230}
       - {series: 'holdfast_alarms{job="holdfast", instance="alarm"}', values: 0x9 1x200}
+      - {series: 'holdfast_outages{job="holdfast", instance="log"}', values: 0x9 1x200}
       - {series: 'holdfast_drill_passed{job="holdfast", instance="drill"}', values: 1x9 0x200}
       - {series: 'holdfast_drill_passed{job="holdfast", instance="once"}', values: 1x9 0x5 1x200}
     promql_expr_test:
@@ -176,6 +177,7 @@ tests:
           - {labels: '{alertname="HoldfastRecoveryKeyNeeded", severity="warning", instance="chain"}', value: 1}
           - {labels: '{alertname="HoldfastBackupDamaged", severity="critical", instance="damaged"}', value: 1}
           - {labels: '{alertname="HoldfastAlarm", severity="warning", instance="alarm"}', value: 1}
+          - {labels: '{alertname="HoldfastLogOrReplicaFails", severity="warning", instance="log"}', value: 1}
           - {labels: '{alertname="HoldfastDrillFailed", severity="warning", instance="drill"}', value: 1}
       - expr: sum by (alertname) (ALERTS{alertstate="firing", instance="broken"})
         eval_time: 200m

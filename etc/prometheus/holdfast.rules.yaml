@@ -171,6 +171,16 @@ groups:
             `holdfast vault check --level 1` names them. If the store keeps deleted versions, bring the objects back.
             Otherwise silence this alert until retention has removed those backups.
 
+      - alert: HoldfastLogOrReplicaFails
+        expr: holdfast_outages > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: New revisions do not reach every store ({{ $labels.instance }})
+          description: >-
+            The agent {{ $labels.instance }} cannot record the revision log, or cannot store or copy it. A disaster now
+            would lose more than seconds. `curl http://{{ $labels.instance }}/healthz` gives the error.
+
       - alert: HoldfastAlarm
         expr: last_over_time(holdfast_alarms[15m]) > 0
         for: 5m

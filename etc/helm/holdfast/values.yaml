@@ -10,6 +10,8 @@ config:
   vault:
     url: ""                                  # required: s3://bucket/prefix
     encryptionConfig: /etc/holdfast/keys/encryption.yaml
+  revisionLog:
+    recoveryPoint: 5s
   listen: 127.0.0.1:9979
 
 # A Secret with the key `encryption.yaml`. Keep a copy of it off the cluster: the Secret is lost with the cluster that it
