@@ -106,17 +106,18 @@ async fn progress(version: &str) -> Vec<String> {
         create(9, false),
     ];
     let (_etcd, _channel, mut answers) = watch_stream(version, requests).await;
-    let mut received = Vec::new();
-    loop {
-        let answer = answers.message().await.unwrap().unwrap();
-        let is_last = answer.watch_id == 9;
+    let (mut received, mut has_last, mut has_progress) = (Vec::new(), false, false);
+    // Upstream sends progress responses and other responses in any order.
+    while !(has_last && has_progress) {
+        let answer =
+            tokio::time::timeout(std::time::Duration::from_secs(60), answers.message()).await;
+        let answer = answer.unwrap().unwrap().unwrap();
+        has_last |= answer.watch_id == 9;
+        has_progress |= !answer.created && !answer.canceled;
         received.push(comparable(&answer));
-        if is_last {
-            // Upstream sends progress responses and other responses in any order.
-            received.sort();
-            return received;
-        }
     }
+    received.sort();
+    received
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
