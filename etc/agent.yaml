@@ -31,7 +31,7 @@ etcd:
 
 vault:
   url: s3://example-backups/production        # or az://, gs://, file:///srv/vault; credentials come from variables
-  # replicas: [file:///mnt/second-site/vault] # up to 4 further stores that get a copy of everything
+  # replicas: [az://backups/production]       # up to 4 further stores that get a copy of everything
   # clusterId: 00112233445566778899aabbccddeeff   # only needed if the vault holds several clusters
   # A Kubernetes EncryptionConfiguration. The first provider encrypts (wraps) the vault's seeds; all providers can
   # open them.

@@ -28,6 +28,8 @@ enum ReplicaError {
     Copy(#[from] CopyError),
     #[error("{0} is damaged in the vault and cannot be copied; run `holdfast vault check`")]
     Unavailable(String),
+    #[error("there is no vault; {0}")]
+    NoVault(String),
 }
 
 struct Replica<'a> {
@@ -95,8 +97,11 @@ impl Replica<'_> {
     async fn copy(&self, vault: &mut Option<Vault>) -> Result<(), ReplicaError> {
         let config = &self.context.config.vault;
         let places = VaultPlace::configured(config, &self.context.connect)?.replicas(config)?;
-        // A folder is never created: its disk may not be mounted.
-        let store = places[self.index].store(false)?;
+        let place = &places[self.index];
+        if place.is_unused_folder() {
+            return Err(ReplicaError::NoVault(place.first_copy_advice()));
+        }
+        let store = place.store(false)?;
         let vault = match vault {
             Some(vault) => vault,
             None => vault.insert(self.context.open_vault().await?),

@@ -10,7 +10,7 @@ use crate::state::AgentState;
 use holdfast_policies::document;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::format::ClusterId;
+use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::keys::{
     EncryptionConfig, KeyService, KmsConfig, ProviderConfig, Providers, Recipient, RecoveryKey,
@@ -213,6 +213,17 @@ impl VaultPlace {
     pub fn replicas(&self, config: &VaultConfig) -> Result<Vec<VaultPlace>, StoreError> {
         let place = |(store_number, address)| VaultPlace { address, store_number, ..self.clone() };
         Ok((1..).zip(config.replica_addresses()?).map(place).collect())
+    }
+
+    /// Whether it is a directory without a vault. The agent begins no replica there, because it may
+    /// be the mount point of a missing disk.
+    pub fn is_unused_folder(&self) -> bool {
+        matches!(&self.address, Address::Local(path) if !path.join(ROOT_NAME).exists())
+    }
+
+    /// What to do about a replica that has no vault.
+    pub fn first_copy_advice(&self) -> String {
+        format!("mount its disk, or make the first copy: holdfast vault copy --to {}", self.address)
     }
 
     /// Opens its store. `create`: makes a missing folder.

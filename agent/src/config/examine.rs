@@ -9,10 +9,10 @@ use crate::survey;
 use crate::vaults::{ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
-use holdfast_vault::VaultError;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, parse_encryption_config};
 use holdfast_vault::store::doctor::{self, Verdict};
 use holdfast_vault::vault::Vault;
+use holdfast_vault::{Store, VaultError};
 use serde::Serialize;
 use std::path::Path;
 
@@ -263,19 +263,20 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
         }
         Err(error) => return vec![Finding::fail("vault.url", error, "correct the address")],
     };
-    let report = doctor::examine(&store, token, jiff::Timestamp::now().as_millisecond()).await;
-    let wrong = report.outcomes.iter().filter(|outcome| outcome.verdict != Verdict::Pass);
-    let mut findings: Vec<Finding> = wrong
-        .map(|outcome| Finding {
-            check: format!("vault.url, {}", outcome.check),
-            verdict: outcome.verdict,
-            detail: outcome.detail.clone(),
-            advice: outcome.advice.to_owned(),
-        })
-        .collect();
-    if findings.is_empty() {
-        let detail = format!("{}: objects can be written, read and deleted", report.address);
-        findings.push(Finding::pass("vault.url", detail));
+    let mut findings = try_store("vault.url", &store, token).await;
+    for replica in place.replicas(&config.vault).unwrap_or_default() {
+        let field = "vault.replicas";
+        match replica.store(false) {
+            _ if replica.is_unused_folder() => findings.push(Finding::warn(
+                field,
+                format!("{} has no vault", replica.address),
+                &replica.first_copy_advice(),
+            )),
+            Ok(store) => findings.extend(try_store(field, &store, token).await),
+            Err(error) => {
+                findings.push(Finding::fail(field, error, "correct the address or its variables"));
+            }
+        }
     }
     let options = match place.options() {
         Ok(options) => options,
@@ -297,5 +298,23 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
             "compare the keys with those that the vault was created with",
         ),
     });
+    findings
+}
+
+async fn try_store(field: &str, store: &Store, token: &str) -> Vec<Finding> {
+    let report = doctor::examine(store, token, jiff::Timestamp::now().as_millisecond()).await;
+    let wrong = report.outcomes.iter().filter(|outcome| outcome.verdict != Verdict::Pass);
+    let mut findings: Vec<Finding> = wrong
+        .map(|outcome| Finding {
+            check: format!("{field}, {}", outcome.check),
+            verdict: outcome.verdict,
+            detail: outcome.detail.clone(),
+            advice: outcome.advice.to_owned(),
+        })
+        .collect();
+    if findings.is_empty() {
+        let detail = format!("{}: objects can be written, read and deleted", report.address);
+        findings.push(Finding::pass(field, detail));
+    }
     findings
 }

@@ -10,8 +10,8 @@ use crate::metrics::{gauge, seconds};
 use crate::revision_log::Role;
 use crate::round::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::state::{RecordVerdict, SnapshotMark};
+use holdfast_policies::schedule::Schedule;
 use holdfast_vault::clock::{Clock, SystemClock};
-use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
 
@@ -101,14 +101,12 @@ impl Worker {
         let (rounds, now) = (self.context.config.rounds(&self.context.machine), Timestamp::now());
         let vault = self.opened().await?;
         vault.refresh().await?;
-        let is_fresh = |entry: &&CatalogueEntry| {
-            let taken =
-                Timestamp::from_millisecond(entry.taken_ms).ok().filter(|taken| *taken <= now);
-            taken
-                .and_then(|taken| rounds.next_after(rounds.next_after(taken)?))
-                .is_some_and(|second| now < second)
-        };
-        let entry = vault.chain().catalogue().latest().filter(is_fresh).cloned();
+        let entry = vault
+            .chain()
+            .catalogue()
+            .latest()
+            .filter(|entry| keeps_schedule(entry.taken_ms, &rounds, now))
+            .cloned();
         self.context.metrics.store_reachable.set(1);
         Ok(entry.map(|entry| RoundReport { entry, ..RoundReport::default() }))
     }
@@ -204,6 +202,14 @@ impl Worker {
     }
 }
 
+/// Whether at most one of this agent's rounds was due since a snapshot.
+fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
+    let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
+    taken
+        .and_then(|taken| rounds.next_after(rounds.next_after(taken)?))
+        .is_some_and(|second| now < second)
+}
+
 /// Runs a round. If etcd gives no snapshot, the one that waits in the spool is stored instead.
 pub(super) async fn run_or_store_waiting(
     round: &Round<'_>,
@@ -219,5 +225,23 @@ pub(super) async fn run_or_store_waiting(
             round.run_with(vault, waiting).await
         }
         (done, _) => done,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ScheduleConfig;
+
+    #[test]
+    fn a_missed_round_and_a_snapshot_from_the_future_do_not_keep_the_schedule() {
+        let hourly = ScheduleConfig::default();
+        let (rounds, now) = (
+            hourly.rounds.schedule(&hourly.time_zone),
+            "2026-12-25T12:00:00Z".parse::<Timestamp>().unwrap(),
+        );
+        let kept = [-1, 1, 59, 61]
+            .map(|minutes| keeps_schedule(now.as_millisecond() - minutes * 60_000, &rounds, now));
+        assert_eq!(kept, [false, true, true, false]);
     }
 }

@@ -20,14 +20,6 @@ impl Log<'_> {
             metrics.spool_bytes.set(gauge(self.spool.bytes()));
             let (place, waiting) = self.spool.oldest().await;
             let name = self.access.names().log(place.0, place.1);
-            // What is written below an empty mount point is hidden when the disk is back.
-            if store
-                .local_file(&self.access.names().commits())
-                .is_some_and(|folder| !folder.is_dir())
-            {
-                outage.failed("the vault's directory has no commits; is its disk mounted?").await;
-                continue;
-            }
             let give_up = |reason: &str| {
                 let text = format!("{name} of the revision log is lost: {reason}");
                 self.report(Incident::until(waiting.end.map_or(0, |end| end.0), text));

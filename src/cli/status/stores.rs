@@ -5,7 +5,7 @@ use crate::cli::describe;
 use holdfast_agent::vaults;
 use holdfast_restore::readiness::StorePoint;
 use holdfast_vault::log::{RecoveryPoint, recovery_point};
-use holdfast_vault::{Vault, VaultOptions};
+use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::time::Duration;
 
 /// A replica that is away must not hold up the answer.
@@ -39,6 +39,13 @@ async fn of_replica(
     replica: &vaults::VaultPlace,
 ) -> anyhow::Result<Option<RecoveryPoint>> {
     let options = VaultOptions { cluster: Some(vault.access().cluster()), ..replica.options()? };
-    let copy = Vault::open(replica.store(false)?, options).await?;
+    let no_vault = || anyhow::anyhow!("there is no vault; {}", replica.first_copy_advice());
+    if replica.is_unused_folder() {
+        return Err(no_vault());
+    }
+    let copy = match Vault::open(replica.store(false)?, options).await {
+        Err(VaultError::NoVault { .. }) => return Err(no_vault()),
+        opened => opened?,
+    };
     Ok(recovery_point(copy.chain()).await?)
 }

@@ -76,7 +76,39 @@ async fn the_log_waits_while_the_disk_of_the_vault_is_not_mounted() {
     std::fs::rename(site.path("vault"), site.path("disk")).unwrap();
     std::fs::create_dir(site.path("vault")).unwrap();
     write(&etcd.client(), [put("away", "", 0)]).await;
-    agent.logged("is its disk mounted?").await;
+    agent.logged("is it mounted?").await;
     std::fs::rename(site.path("disk"), site.path("vault")).unwrap();
     until_it_has(&site, "away").await;
+}
+
+#[tokio::test]
+async fn a_single_round_fills_a_new_bucket_but_no_empty_directory() {
+    let (etcd, google, folder) =
+        (Etcd::start("3.6").await, Google::start(1).await, Site::on_disk());
+    let site = Site::in_store("gs://backups/prod", google.environment());
+    prepare(&site, &etcd).await;
+    std::fs::create_dir(folder.path("vault")).unwrap();
+    configure(&site, "", &format!("  replicas: [gs://backups/copy, {}]\n", folder.url()));
+    let (advice, round) =
+        (format!("holdfast vault copy --to {}", folder.url()), site.back_up().await);
+    assert!((round.out + &round.err).contains(&advice));
+    let checked = site
+        .run(&[
+            "config",
+            "check",
+            "--connect",
+            "-o",
+            "json",
+            site.path("agent.yaml").to_str().unwrap(),
+        ])
+        .await
+        .out;
+    assert!(
+        checked.contains(&advice) && checked.contains("gs://backups/copy: objects can be"),
+        "{checked}"
+    );
+    assert_eq!(
+        Site::in_store("gs://backups/copy", google.environment()).snapshots().await.len(),
+        2
+    );
 }

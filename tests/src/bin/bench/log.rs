@@ -38,7 +38,9 @@ pub(crate) async fn snapshots(
         .transpose()?;
     let (mut daemon, agent) = start(&vault, "Starting a job").await?;
     let first = vault.round_of(agent)?.peak_anonymous;
-    daemon.kill().await?;
+    // A killed one may not have saved the time of its round, and would read everything again.
+    holdfast_tests::etcd::run(std::process::Command::new("kill").arg(agent.to_string()));
+    daemon.wait().await?;
     whole.as_ref().map(Vault::backup).transpose()?;
     let (_daemon, agent) = start(&vault, "role=Active").await?;
     let cold = vault.round_of(agent)?;
