@@ -172,7 +172,7 @@ async fn a_released_vault_and_state_go_on_with_a_revision_log() {
     succeed(&["agent", "--once", "--config", &config]);
     assert!(!shows("holdfast_log_snapshots_total 0"));
     assert_eq!(succeed(&["get", "/since/then", "--snapshot", "latest", "--config", &config]), "1");
-    succeed(&["vault", "check", "--level", "3", "--config", &config]);
+    succeed(&["drill", "--config", &config]);
 }
 
 #[tokio::test]
