@@ -55,8 +55,9 @@ pub(crate) async fn snapshots(
         agents.push(round.processor);
         peak = peak.max(round.peak_anonymous);
         if let Some(whole) = &whole {
-            let (backup, member, _) = whole.backup_beside(etcd)?;
-            theirs.push(backup.run.processor + member.processor);
+            // The baseline's log is not read: other versions word it differently.
+            let before = processor_time_of(etcd)?;
+            theirs.push(whole.backup()?.run.processor + processor_time_of(etcd)? - before);
         }
     }
     if vault.logged("whole=false") != runs + 1 {
