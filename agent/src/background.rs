@@ -2,6 +2,7 @@
 
 use crate::jobs::JobContext;
 use crate::metrics::gauge;
+use crate::run::STACK_BYTES;
 use crate::{replicas, revision_log};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -41,15 +42,19 @@ impl Background {
         context: &JobContext,
         work: impl AsyncFnOnce(&JobContext, &Shutdown) + Send + 'static,
     ) {
-        let (context, shutdown, runtime) =
+        let (own, shutdown, runtime) =
             (context.clone(), Shutdown(self.0.subscribe()), Handle::current());
-        std::thread::spawn(move || {
-            let run = std::panic::AssertUnwindSafe(|| runtime.block_on(work(&context, &shutdown)));
+        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
+        let started = thread.spawn(move || {
+            let run = std::panic::AssertUnwindSafe(|| runtime.block_on(work(&own, &shutdown)));
             if std::panic::catch_unwind(run).is_err() {
                 let text = "it panicked; restart the agent, and please report this with the log";
-                set_outage(&context, name, Some(text.to_owned()));
+                set_outage(&own, name, Some(text.to_owned()));
             }
         });
+        if let Err(error) = started {
+            set_outage(context, name, Some(format!("cannot start its thread: {error}")));
+        }
     }
 
     pub(crate) async fn stop(self) {

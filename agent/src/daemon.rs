@@ -15,6 +15,7 @@ use crate::hooks::HookNotifier;
 use crate::http::{Form, Pages};
 use crate::jobs::{JobContext, JobResult, Shared, Worker};
 use crate::metrics::{Metrics, seconds};
+use crate::run::STACK_BYTES;
 use crate::socket::{self, Answer, Listener, PendingRequest, Request};
 use crate::state::Lock;
 use crate::status::{Plan, StatusWriter};
@@ -351,7 +352,8 @@ fn start(job: Job, mut worker: Worker) -> Running {
             None => Ended::Abandoned((job == Job::Drill).then(|| Box::new(worker))),
         });
     };
-    let thread = std::thread::Builder::new().name(job.to_string()).spawn(work);
+    let thread =
+        std::thread::Builder::new().name(job.to_string()).stack_size(STACK_BYTES).spawn(work);
     if let Err(error) = thread {
         // `report` was dropped with the closure, so the loop treats this as a job that panicked.
         tracing::error!(%job, %error, "Cannot start a thread for the job.");
