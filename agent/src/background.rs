@@ -23,6 +23,7 @@ pub(crate) struct Shutdown(watch::Receiver<()>);
 impl Background {
     pub(crate) fn start(context: &JobContext) -> Background {
         let background = Background(watch::Sender::new(()));
+        context.metrics.log.outages.set(0);
         if let Some(config) = context.config.revision_log {
             background.spawn("revision log", context, async move |context, shutdown| {
                 revision_log::run(context, config, shutdown).await;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
-/// Only an agent with a revision log gives the gauges a value.
+/// Only an agent with a revision log gives the log's gauges a value.
 #[derive(Debug, Clone, Default)]
 pub struct LogMetrics {
     /// 1: this agent writes the log.
