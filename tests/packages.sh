@@ -7,7 +7,7 @@
 #
 #   restic            compared with in `make bench`
 #   systemd-analyze   verifies the units under systemd/
-#   ip                joins the machines of tests/tests/operator.rs and tests/runbooks.py
+#   ip                joins the machines of tests/system/operator.rs and tests/runbooks.py
 #   openssl, pkill    used on the machines of tests/runbooks.py
 #   npm               fetches Azurite, the emulator of Azure's storage
 #   debootstrap       makes the clean Debian of tests/installing.sh

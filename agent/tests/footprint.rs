@@ -1,14 +1,10 @@
 //! Tests that the memory for a first backup is limited, whatever the database's size.
 
-#![allow(clippy::unwrap_used, reason = "a failing helper fails its test")]
-
-mod support;
-
+use crate::support::{Etcd, Site, parts};
 use holdfast_agent::run::{Outcome, once};
 use holdfast_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{Etcd, Site, parts};
 use tokio::sync::mpsc;
 
 const VALUE_BYTES: usize = 4_000;

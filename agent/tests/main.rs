@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that fails panics")]
 
 mod daemon;
+mod footprint;
 mod hooks;
 mod memory;
 mod relief;

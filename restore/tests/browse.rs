@@ -1,8 +1,6 @@
 //! Compares `get`, `list` and `diff` with a model, using random histories, compactions and
 //! snapshots.
 
-#![allow(clippy::unwrap_used, reason = "a test that fails panics")]
-
 use holdfast_core::record::KeyValue;
 use holdfast_restore::browse::diff::{Change, diff};
 use holdfast_restore::browse::{KeyEntry, Listing, Values, get, list};

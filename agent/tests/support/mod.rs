@@ -1,5 +1,4 @@
 //! What the agent's tests share: upstream's etcd, a fake member, a local vault, configurations.
-#![allow(dead_code, reason = "each suite uses a part")]
 
 pub mod fake;
 mod sealed;

@@ -1,16 +1,13 @@
 //! Damaged files: opening, checking, scanning, seeking and copying always end and never panic.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod tree;
 
 use std::cell::Cell;
 
+use crate::tree::{self, Item, Tree};
 use holdfast_bolt::fault::MemoryDisk;
 use holdfast_bolt::{
     BuildOptions, CompactError, Damage, Db, FaultKind, Freelist, PageSource, ReadError, Report,
     check, compact,
 };
-use tree::{Item, Tree};
 
 /// A small file with every kind of page: branches on two levels, overflow pages, inline and nested
 /// buckets, a stored freelist.

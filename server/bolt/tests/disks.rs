@@ -1,14 +1,11 @@
 //! Every failing disk call fails a build, and after a crash the file is complete or doesn't open.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod tree;
-
+use crate::tree::{self, Tree};
 use holdfast_bolt::fault::{CrashDisk, FaultDisk, MemoryDisk};
 use holdfast_bolt::{
     BuildError, BuildOptions, Builder, Db, Disk, DiskError, FileDisk, FilePages, Freelist,
     MapError, MappedFile, ReadTx, Store, StoreError, StoreOptions, check, sync_directory,
 };
-use tree::Tree;
 
 fn sample() -> Tree {
     Tree::default()

@@ -1,13 +1,11 @@
 //! Compares the builder and the reader with a model of nested BTreeMaps.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod tree;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::io;
 use std::ops::Bound;
 
+use crate::tree::{self, Item, Tree};
 use holdfast_bolt::fault::MemoryDisk;
 use holdfast_bolt::{
     BuildError, BuildOptions, Builder, Damage, Db, EntryError, Freelist, PageSource, ReadError,
@@ -15,7 +13,6 @@ use holdfast_bolt::{
 };
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use tree::{Item, Tree};
 
 /// A source that returns owned bytes and records its reads.
 struct OwnedSource {

@@ -1,13 +1,10 @@
 //! Compares a store with a model of nested BTreeMaps, over many transactions, with readers held
 //! across them, and after reopening the file.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod change;
-mod tree;
 
 use std::ops::Bound;
 
-use change::{Change, apply, changes, model};
+use crate::change::{Change, apply, changes, model};
+use crate::tree::{self, Tree};
 use holdfast_bolt::fault::{MemoryDisk, SharedDisk};
 use holdfast_bolt::{
     Db, EntryError, Freelist, PageSource, ReadTx, Report, Store, StoreDisk, StoreError,
@@ -15,7 +12,6 @@ use holdfast_bolt::{
 };
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use tree::Tree;
 
 fn seeded(cases: u32) -> ProptestConfig {
     let rng_seed = RngSeed::Fixed(0x0073_746f_7265);

@@ -1,18 +1,15 @@
 //! Damaged files: a store reports the damaged page when it opens the file or when a transaction
 //! reads the page. It never panics, loops or overwrites undamaged pages.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod tree;
 
 use std::ops::Bound;
 
+use crate::tree::{self, Tree};
 use holdfast_bolt::fault::{MemoryDisk, SharedDisk};
 use holdfast_bolt::layout::{FLAG_BRANCH, PageHeader};
 use holdfast_bolt::{
     BuildOptions, Damage, Disk, EntryError, Freelist, PageSource, ReadError, Report, Store,
     StoreError, StoreOptions, WriteBucket, check,
 };
-use tree::Tree;
 
 fn file(freelist: Freelist) -> Vec<u8> {
     let root = Tree::default()

@@ -1,18 +1,14 @@
 //! Crashes and failures at every call of a history: acknowledged transactions survive, and no
 //! transaction is applied in part.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod change;
-mod tree;
-
-use change::{Change, apply, few_changes, model};
+use crate::change::{Change, apply, few_changes, model};
+use crate::tree::{self, Tree};
 use holdfast_bolt::fault::{CrashDisk, FaultDisk, MemoryDisk, SharedDisk};
 use holdfast_bolt::{
     BuildOptions, Db, Disk, DiskError, Freelist, Store, StoreError, StoreOptions, check, compact,
 };
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
-use tree::Tree;
 
 const FREELISTS: [Freelist; 2] = [Freelist::NotStored, Freelist::Stored];
 

@@ -1,20 +1,15 @@
 //! Go's bbolt and etcd read, check and change files of our store, and our store changes theirs.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod change;
-mod member;
-mod peers;
-mod tree;
 
 use std::ops::Bound;
 use std::path::Path;
 
-use change::{apply, changes, model};
+use crate::change::{apply, changes, model};
+use crate::member::Member;
+use crate::peers;
+use crate::tree::{self, Tree};
 use holdfast_bolt::{Freelist, MappedFile, Report, Store, StoreOptions, check};
-use member::Member;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
-use tree::Tree;
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")

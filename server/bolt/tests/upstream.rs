@@ -1,21 +1,17 @@
 //! Go's bbolt and etcd accept files of our builder, and we read theirs.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod member;
-mod peers;
-mod tree;
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
 
+use crate::member::Member;
+use crate::peers;
+use crate::tree::{self, Tree};
 use holdfast_bolt::{
     BuildOptions, Db, FileDisk, Freelist, MapError, MappedFile, Meta, PageSource, check, compact,
 };
-use member::Member;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
-use tree::Tree;
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")

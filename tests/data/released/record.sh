@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Saves what a released binary reads, writes and prints, for tests/tests/released.rs:
+# Saves what a released binary reads, writes and prints, for tests/system/released.rs:
 #
 #   record.sh BINARY FOLDER
 #

@@ -1,5 +1,4 @@
 //! Changes of a store, and the same changes of the model.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
 use std::ops::Bound;
 

@@ -1,5 +1,4 @@
 //! A running etcd of one member, killed when dropped.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! The model of a database: nested BTreeMaps, their generators, and how they are built and read.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
 use std::collections::BTreeMap;
 

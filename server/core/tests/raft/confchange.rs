@@ -4,8 +4,8 @@ use holdfast_core::raft::membership::{ChangeError, Members};
 use holdfast_core::raft::progress::InflightLimits;
 use holdfast_core::raftpb::ConfChangeKind;
 
-use crate::datadriven::{self, Directive};
-use crate::upstream_format;
+use crate::raft::datadriven::{self, Directive};
+use crate::raft::upstream_format;
 
 #[test]
 fn upstreams_confchange_files_are_reproduced() {

@@ -8,7 +8,7 @@ mod environment;
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use crate::datadriven;
+use crate::raft::datadriven;
 use environment::Environment;
 
 const V2: &str = "changes several members at once (V2), which etcd never proposes";

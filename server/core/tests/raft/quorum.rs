@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use holdfast_core::raft::quorum::{Majority, Tally, Voters};
 
-use crate::datadriven::{self, Directive};
+use crate::raft::datadriven::{self, Directive};
 
 #[test]
 fn upstreams_quorum_files_are_reproduced() {

@@ -7,7 +7,7 @@ mod scripts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::peers::{Etcd, Ports, base64, open};
+use crate::upstream::peers::{Etcd, Ports, base64, open};
 use holdfast_api::authpb;
 use holdfast_api::etcdserverpb::{AlarmRequest, DeleteRangeRequest};
 use holdfast_core::alarm::{AlarmRefusal, Alarms};

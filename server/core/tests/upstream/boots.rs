@@ -1,7 +1,7 @@
 //! Tests that etcd 3.5, 3.6 and 3.7 start on data directories that we rebuild from databases of
 //! each of these versions.
 
-use crate::peers::{Etcd, Ports, VERSIONS, fill, kubernetes, open, restore};
+use crate::upstream::peers::{Etcd, Ports, VERSIONS, fill, kubernetes, open, restore};
 use holdfast_bolt::{Db, MappedFile};
 use holdfast_core::buckets::{AUTH, AUTH_ROLES, AUTH_USERS, LEASE};
 use holdfast_core::check::check_member;

@@ -13,7 +13,7 @@ use holdfast_core::v2store;
 use holdfast_core::versions::EtcdVersion;
 use holdfast_core::wal::{SnapshotRecord, WalOptions};
 
-use crate::peers::{Etcd, Ports, VERSIONS, fill};
+use crate::upstream::peers::{Etcd, Ports, VERSIONS, fill};
 
 fn flags(version: &str, ports: &[Ports]) -> Flags {
     let names = ["n", "o", "p"];

@@ -1,7 +1,7 @@
 //! Tests that HashKV computed from a snapshot equals etcd's answer, at several revisions and
 //! compactions.
 
-use crate::peers::{Etcd, Ports, VERSIONS, base64, fill, open};
+use crate::upstream::peers::{Etcd, Ports, VERSIONS, base64, fill, open};
 use holdfast_bolt::{Store, StoreOptions};
 use holdfast_core::backend::{Backend, BoltBase};
 use holdfast_core::compaction::{LivenessBuilder, TombstoneRule};

@@ -1,8 +1,8 @@
 //! Runs the same random history on our store and on etcd 3.6 and compares all answers and errors,
 //! HashKV at old revisions and after compactions, and the events of a watch.
 
-use crate::json;
-use crate::peers::{Etcd, Ports};
+use crate::upstream::json;
+use crate::upstream::peers::{Etcd, Ports};
 use holdfast_api::etcdserverpb::compare::TargetUnion;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::{

@@ -1,7 +1,7 @@
 //! Converts key-value requests and answers to the JSON of upstream's gateway: 64-bit numbers as
 //! strings, bytes in base64, and answers without zero values.
 
-use crate::peers::base64;
+use crate::upstream::peers::base64;
 use holdfast_api::etcdserverpb::compare::TargetUnion;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::response_op::Response;

@@ -11,7 +11,7 @@ use holdfast_core::raftpb::{EntryKind, HardState};
 use holdfast_core::wal::{self, LogContents, LogEntry, LogStart, Wal, WalOptions};
 use prost::Message;
 
-use crate::peers::{Etcd, Ports, VERSIONS, fill};
+use crate::upstream::peers::{Etcd, Ports, VERSIONS, fill};
 
 /// The number of puts to append. With such small segments they fill several.
 const PUTS: u64 = 60;

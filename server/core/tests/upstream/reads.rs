@@ -1,7 +1,7 @@
 //! Tests that data directories of etcd 3.5, 3.6 and 3.7 can be read and have no faults, and that
 //! damage in them is found.
 
-use crate::peers::{Etcd, Ports, VERSIONS, fill, open};
+use crate::upstream::peers::{Etcd, Ports, VERSIONS, fill, open};
 use holdfast_core::check::check_member;
 use holdfast_core::database::DatabaseFacts;
 use holdfast_core::datadir::{db_path, snap_dir, wal_dir};

@@ -11,8 +11,8 @@ use holdfast_core::raft::{
 use holdfast_core::raftpb::{ConfChange, ConfChangeKind, EntryKind};
 
 use super::V2;
-use crate::datadriven::Directive;
-use crate::upstream_format;
+use crate::raft::datadriven::Directive;
+use crate::raft::upstream_format;
 
 const ELECTION_TICKS: u32 = 3;
 const NONE: usize = 5;

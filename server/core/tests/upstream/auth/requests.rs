@@ -1,6 +1,6 @@
 //! Builds requests in two forms: for upstream's JSON gateway, and as a log entry.
 
-use crate::peers::base64;
+use crate::upstream::peers::base64;
 use holdfast_api::authpb::{Permission, UserAddOptions};
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::*;

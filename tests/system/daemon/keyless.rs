@@ -1,0 +1,136 @@
+//! An agent starts while the key service is unreachable. With a recovery key, backups continue;
+//! without one, the stream waits in the spool.
+
+use super::running::{Agent, QUICK, cluster, configure};
+use holdfast_tests::contents;
+use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::kms::KeyPlugin;
+use holdfast_tests::objects::{Object, object};
+use holdfast_tests::site::{Provider, Site};
+
+const DONE: &str = "holdfast_jobs_completed_total{job=\"round\"}";
+const AWAITING: &str = "holdfast_jobs_failed_total{job=\"round\",kind=\"keys\"}";
+const SERVICE: &str = "holdfast_key_service_reachable";
+
+async fn vault_of(plugin: &KeyPlugin) -> (Etcd, Site) {
+    let (etcd, site) = cluster(30).await;
+    let key = "/registry/secrets/team/password".to_owned();
+    let secret = Object { key, value: b"in-a-kubernetes-secret".to_vec() };
+    contents::put(&etcd.client(), [secret].into_iter(), 1).await.unwrap();
+    site.write_keys(&[Provider::Kms("hsm", plugin.endpoint())]);
+    (etcd, site)
+}
+
+/// The word with this prefix in the output.
+fn word(output: &str, mark: &str) -> String {
+    let found = output.split_whitespace().find(|word| word.starts_with(mark));
+    found.unwrap_or_else(|| panic!("no {mark} in\n{output}")).to_owned()
+}
+
+#[tokio::test]
+async fn backups_continue_without_key_service_with_a_recovery_key() {
+    let mut plugin = KeyPlugin::start();
+    let (etcd, site) = vault_of(&plugin).await;
+    let keys = site.keys().display().to_string();
+    let made = ["vault", "init", site.url(), "--keys", &keys, "--recovery"];
+    let made = site.succeed(&made).await.out;
+    let (recovery_key, public) = (word(&made, "HFKEY-"), word(&made, "HFPUB-"));
+    std::fs::write(site.path("paper"), recovery_key.to_lowercase()).unwrap();
+    configure(&site, QUICK, &format!("  recoveryRecipient: {public}\n"));
+    site.back_up().await;
+    contents::put(&etcd.client(), (100..120).map(|index| object(31, index, 1)), 1).await.unwrap();
+    let expected = contents::read(&etcd.client()).await.unwrap();
+
+    plugin.kill();
+    std::fs::remove_dir_all(site.path("state")).unwrap();
+    let mut agent = Agent::start(&site, &[]);
+    agent.until(DONE, |done| done >= 1.0).await;
+    assert_eq!(agent.metric(SERVICE), Some(0.0));
+    assert_eq!(agent.metric("holdfast_recovery_only_seeds"), Some(2.0));
+    assert_eq!(agent.metric("holdfast_alarms"), Some(1.0));
+    let (status, reason) = agent.page("/healthz").unwrap();
+    assert!(status != 200 && reason.contains("key service is away"), "{status} {reason}");
+
+    // The printed recovery key alone restores the newest snapshot, from the relief chain, without a
+    // key service.
+    let relief = std::fs::read_dir(site.path("vault/relief")).unwrap().next().unwrap().unwrap();
+    let relief = std::fs::read_dir(relief.path()).unwrap().next().unwrap().unwrap();
+    let relief = relief.file_name().into_string().unwrap();
+    let recovery_key_file = site.path("paper").display().to_string();
+    let data_dir = site.path("restored").display().to_string();
+    let restore = ["restore", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
+    let place = ["--name", "default", "--data-dir", &data_dir, "--peer-url"];
+    let rest = ["http://127.0.0.1:2380", "--bump", "none", "--cluster", &relief];
+    site.succeed(&[&restore[..], &place, &rest].concat()).await;
+    let options = Options::new("3.6").with_data_dir(&site.path("restored"));
+    let restored = Etcd::start_with(options).await;
+    let found = contents::read(&restored.client()).await.unwrap();
+    assert_eq!(expected.differences(&found), Vec::<String>::new());
+    let list = ["snapshots", "--from", site.url(), "--recovery-key-file", &recovery_key_file];
+    let output = site.succeed(&list).await;
+    assert!(output.err.contains(&relief), "the relief chain is mentioned: {}", output.err);
+
+    // The key service returns: the missing wrapped keys are added, the alarm ends, and the service
+    // alone opens the relief chain.
+    plugin.restart();
+    agent.until("holdfast_recovery_only_seeds", |seeds| seeds == 0.0).await;
+    agent.until("holdfast_alarms", |alarms| alarms == 0.0).await;
+    assert_eq!(agent.metric(SERVICE), Some(1.0));
+    assert_eq!(agent.page("/healthz").unwrap().0, 200);
+    drop(agent);
+    site.succeed(&site.on_vault(&["vault", "check", "--level", "2", "--cluster", &relief])).await;
+    let recovery_key = recovery_key.trim_start_matches("HFKEY-").replace('-', "");
+    site.record_output(&made.replace(&recovery_key, ""));
+    site.assert_not_printed(&[b"in-a-kubernetes-secret"]);
+}
+
+#[tokio::test]
+async fn without_recovery_key_the_stream_waits_in_the_spool() {
+    let mut plugin = KeyPlugin::start();
+    let (mut etcd, site) = vault_of(&plugin).await;
+    site.init().await;
+    configure(&site, QUICK, "");
+    let expected = contents::read(&etcd.client()).await.unwrap();
+    plugin.kill();
+    let config = site.path("agent.yaml").display().to_string();
+    // With --once the process ends, and its spool with it.
+    let once = site.refuse(&["agent", "--once", "--config", &config]).await;
+    for words in ["nothing was stored or kept in the spool", "again", "recovery-key", "kek-1"] {
+        assert!(once.contains(words), "{words}: {once}");
+    }
+    let mut agent = Agent::start(&site, &[]);
+    agent.until(AWAITING, |failed| failed >= 2.0).await;
+    assert_eq!(agent.metric(SERVICE), Some(0.0));
+    assert!(agent.metric("holdfast_spool_waiting_timestamp_seconds").unwrap() > 1e9);
+    let (status, reason) = agent.page("/healthz").unwrap();
+    assert_ne!(status, 200);
+    for words in ["waits in the spool in", "is lost if the agent stops", "kek-1"] {
+        assert!(reason.contains(words), "{words}: {reason}");
+    }
+    assert!(!site.path("vault/relief").exists(), "without a recovery key there is no relief chain");
+    let asked = agent.log().matches("Received the whole stream.").count();
+    assert_eq!(asked, 1, "etcd was read once\n{}", agent.tail());
+
+    // The cluster is lost, then the key service returns: the waiting stream is stored.
+    etcd.kill().await;
+    plugin.restart();
+    agent.until(DONE, |done| done >= 1.0).await;
+    agent.until("holdfast_spool_waiting_timestamp_seconds", |taken| taken == 0.0).await;
+    assert_eq!(agent.metric("holdfast_alarms"), Some(0.0));
+    drop(agent);
+    let data_dir = site.restore("restored", "3.6", &["--bump", "none"]).await;
+    let restored = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let found = contents::read(&restored.client()).await.unwrap();
+    assert_eq!(expected.differences(&found), Vec::<String>::new());
+}
+
+/// Everybody can read the key in the example file, so it protects nothing.
+#[tokio::test]
+async fn vault_init_refuses_the_example_key() {
+    let site = Site::on_disk();
+    let example = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("etc/encryption.yaml");
+    let example = example.display().to_string();
+    let message = site.refuse(&["vault", "init", site.url(), "--keys", &example]).await;
+    assert!(message.contains("example file") && message.contains("/dev/urandom"), "{message}");
+    assert!(!site.path("vault").exists(), "no vault was created");
+}

@@ -1,0 +1,27 @@
+//! Tests of the holdfast binary as a process, beside servers and stores. They belong to the
+//! binary's package, so Cargo builds it before they run.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+mod bundled;
+mod changes;
+mod checks;
+mod client;
+mod cluster;
+mod contested;
+mod daemon;
+mod growth;
+mod harness;
+mod keys;
+mod kube;
+mod lifetimes;
+mod logs;
+mod matrix;
+mod operator;
+mod reading;
+mod released;
+mod restores;
+mod s3;
+mod soak;
+mod units;
+mod verdicts;
