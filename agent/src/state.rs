@@ -397,10 +397,10 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn files_get_the_directorys_owner() {
         let directory = tempfile::tempdir().unwrap();
-        // Only root can change the owner; other users test with their own files.
-        let _ = chown(directory.path(), Some(12_345), Some(23_456));
+        chown(directory.path(), Some(12_345), Some(23_456)).unwrap();
         let owner = |path: &Path| {
             let file = std::fs::metadata(path).unwrap();
             (file.uid(), file.gid())

@@ -3,6 +3,7 @@
 use crate::support::{Etcd, Site, parts};
 use holdfast_agent::run::{Outcome, once};
 use holdfast_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
+use holdfast_peers::any_etcd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -44,7 +45,11 @@ async fn fill(etcd: &Etcd) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_backup_takes_less_memory_than_its_store_has_bytes() {
-    let (site, etcd) = (Site::new().await, Etcd::start("3.6").await);
+    // The memory of other tests must not count.
+    if holdfast_peers::passed_in_child(&[]) {
+        return;
+    }
+    let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     fill(&etcd).await;
     let before = anonymous_bytes();
     static DONE: AtomicBool = AtomicBool::new(false);

@@ -8,6 +8,7 @@ use holdfast_agent::state::AgentState;
 use holdfast_agent::survey::survey;
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
 use holdfast_api::etcdserverpb::{AlarmRequest, AlarmType};
+use holdfast_peers::{any_etcd, program};
 use holdfast_vault::snapshot::ReadOptions;
 use tokio::sync::mpsc;
 
@@ -97,12 +98,12 @@ async fn corrupt_alarms_of_every_version_are_found_in_a_status() {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_cluster_is_refused() {
     let site = Site::new().await;
-    let one = Etcd::start("3.6").await;
+    let one = Etcd::start(any_etcd()).await;
     for number in 0..40 {
         one.put(&format!("one/{number}"), b"1").await;
     }
     round(&site, &one).await;
-    let other = Etcd::start("3.6").await;
+    let other = Etcd::start(any_etcd()).await;
     for number in 0..60 {
         other.put(&format!("other/{number}"), b"2").await;
     }
@@ -128,7 +129,7 @@ async fn both(site: &Site, etcd: &Etcd) -> [Result<Outcome, AgentError>; 2] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_agents_at_the_same_time_lose_nothing() {
-    let (site, etcd) = (Site::new().await, Etcd::start("3.6").await);
+    let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     for number in 0..50 {
         etcd.put(&format!("k/{number}"), &[b'x'; 500]).await;
     }
@@ -145,7 +146,7 @@ async fn two_agents_at_the_same_time_lose_nothing() {
 /// older stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_agents_during_writes_begin_no_new_lineage() {
-    let (site, etcd) = (Site::new().await, Etcd::start("3.6").await);
+    let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     for number in 0..50 {
         etcd.put(&format!("k/{number}"), &[b'x'; 500]).await;
     }
@@ -182,7 +183,7 @@ async fn two_agents_during_writes_begin_no_new_lineage() {
 /// again. Without that, every later snapshot would use the damaged segment.
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_found_by_a_check_is_repaired_by_the_next_round() {
-    let (site, etcd) = (Site::new().await, Etcd::start("3.6").await);
+    let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     for number in 0..50 {
         etcd.put(&format!("k/{number}"), &[b'x'; 500]).await;
     }
@@ -227,12 +228,12 @@ async fn damage_found_by_a_check_is_repaired_by_the_next_round() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_daemon_runs_a_drill_of_its_snapshot() {
-    let (site, etcd) = (Site::new().await, Etcd::start("3.6").await);
+    let (site, etcd) = (Site::new().await, Etcd::start(any_etcd()).await);
     for number in 0..50 {
         etcd.put(&format!("k/{number}"), &[b'x'; 500]).await;
     }
     std::fs::create_dir(site.path("drills")).unwrap();
-    let server = crate::support::peer("etcd-3.6");
+    let server = program("etcd", any_etcd());
     let more = format!(
         "drill: {{schedule: '@daily', serverBinary: {}, directory: drills}}\n",
         server.display()

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::buckets::{LEASE, MEMBERS};
+use holdfast_peers::{any_etcd, program};
 use holdfast_restore::check::{SnapshotCheck, check_snapshot, faults_line};
 use holdfast_restore::drill::{DrillReport, DrillRequest, Level, Recorded, drill};
 use holdfast_restore::fetch::candidate;
@@ -13,7 +14,7 @@ use holdfast_vault::proto::{self, ObjectKind, SeedKind};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use holdfast_vault::vault::Vault;
 
-use crate::peers::{Running, free_ports, peer};
+use crate::peers::{Running, free_ports};
 use crate::sources::{FileSource, SECRET, reopen, store, vault};
 
 /// A vault with one sound snapshot of a filled store.
@@ -28,7 +29,7 @@ impl Fixture {
     async fn new() -> Fixture {
         let root = tempfile::tempdir().unwrap();
         let data_dir = root.path().join("source");
-        let running = Running::start("3.6", &data_dir, free_ports()).await;
+        let running = Running::start(any_etcd(), &data_dir, free_ports()).await;
         running.fill().await;
         let hash = running.hash().await;
         running.enable_auth().await;
@@ -87,7 +88,7 @@ async fn sound_snapshot_passes_a_drill_on_every_etcd_version() {
     let check = checked(&reader, fixture.root.path()).await;
     assert!(check.findings.is_sound() && check.hash_equal == Some(true), "{check:?}");
     for version in ["3.5", "3.6", "3.7"] {
-        let server = peer(&format!("etcd-{version}"));
+        let server = program("etcd", version);
         let request = fixture.request(fixture.number, &server);
         let report = drill(&mut fixture.vault, &request).await.unwrap();
         assert!(report.passed(), "{report}");
@@ -106,7 +107,7 @@ async fn sound_snapshot_passes_a_drill_on_every_etcd_version() {
 async fn drill_report_names_the_keys_but_no_secret() {
     let fixture = Fixture::new().await;
     let mut vault = reopen(&fixture.root.path().join("vault")).await.unwrap();
-    let report = fixture.drill(&mut vault, fixture.number, &peer("etcd-3.6")).await;
+    let report = fixture.drill(&mut vault, fixture.number, &program("etcd", any_etcd())).await;
     assert!(report.passed(), "{report}");
     let reports = vault.chain().state().objects().values();
     let mut reports = reports.filter(|extant| extant.object.kind() == ObjectKind::Report);
@@ -133,7 +134,7 @@ async fn drill_report_names_the_keys_but_no_secret() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_object_fails_at_l1_and_missing_object_at_l0() {
     let mut fixture = Fixture::new().await;
-    let server = peer("etcd-3.6");
+    let server = program("etcd", any_etcd());
     let segments = fixture.objects("seg");
     let whole = fs::read(&segments[0]).unwrap();
     let number = fixture.number;
@@ -165,7 +166,7 @@ async fn damaged_object_fails_at_l1_and_missing_object_at_l0() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_data_key_fails_at_l2() {
     let fixture = Fixture::new().await;
-    let server = peer("etcd-3.6");
+    let server = program("etcd", any_etcd());
     let seeds = fixture.objects("keys");
     let mut refused = 0;
     for wrap in &seeds {
@@ -195,7 +196,7 @@ async fn missing_data_key_fails_at_l2() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_data_and_broken_servers_fail_at_l3_l5_and_l6() {
     let fixture = Fixture::new().await;
-    let server = peer("etcd-3.6");
+    let server = program("etcd", any_etcd());
     let level = |report: &DrillReport| report.failure.as_ref().map(|failure| failure.level);
 
     let mut damaged = fixture.source.clone();

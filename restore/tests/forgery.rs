@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use hkdf::Hkdf;
+use holdfast_peers::{any_etcd, program};
 use holdfast_restore::drill::{DrillRequest, Level, drill};
 use holdfast_restore::plan::BumpChoice;
 use holdfast_restore::select::Selector;
@@ -18,7 +19,7 @@ use holdfast_vault::store::{Store, StoreOptions};
 use holdfast_vault::vault::Vault;
 use sha2::{Digest, Sha256};
 
-use crate::peers::{free_ports, peer};
+use crate::peers::free_ports;
 use crate::restores::restored;
 use crate::sources::{FileSource, store};
 
@@ -213,7 +214,7 @@ async fn invalid_zstd_frame_fails_drill_and_restore_without_leftovers() {
     let object = segment.file_name().unwrap().to_str().unwrap();
     let sandboxes = root.path().join("sandboxes");
     fs::create_dir(&sandboxes).unwrap();
-    let request = DrillRequest::new(number, peer("etcd-3.6"), &sandboxes);
+    let request = DrillRequest::new(number, program("etcd", any_etcd()), &sandboxes);
     let report = drill(&mut vault, &request).await.unwrap();
     let failure = report.failure.clone().expect("the frame does not decompress");
     assert_eq!(failure.level, Level::L2, "{report}");

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use holdfast_api::client::{ClientConfig, Tls};
 use holdfast_api::etcdserverpb::MemberAddRequest;
+use holdfast_peers::{any_etcd, each_etcd, program};
 use holdfast_restore::grow::{
     GrowDeadlines, GrowError, GrowEvent, GrowRequest, LocalProcesses, NewMember, Stage, grow, plan,
 };
 use holdfast_restore::server::Server;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-use crate::peers::{GRACE, Running, free_ports, peer, spec};
+use crate::peers::{GRACE, Running, free_ports, spec};
 
 /// A temporary CA and one certificate for all members and clients.
 struct Certificates {
@@ -110,7 +111,7 @@ impl Cluster {
             });
         }
         let starter = LocalProcesses {
-            program: peer(&format!("etcd-{version}")).into(),
+            program: program("etcd", version).into(),
             folder: root.path().to_owned(),
             extra,
             ports,
@@ -144,7 +145,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_grows_to_three_members_over_tls() {
-    for version in ["3.6", "3.7"] {
+    for version in each_etcd(&["3.6", "3.7"]) {
         let mut cluster = Cluster::of_one(version, true).await;
         let events = cluster.grow().await;
         let order: Vec<String> = events.iter().map(GrowEvent::to_string).collect();
@@ -160,10 +161,10 @@ async fn cluster_grows_to_three_members_over_tls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_advertising_another_members_url_is_still_reached() {
     let folder = tempfile::tempdir().unwrap();
-    let other = Running::start("3.6", &folder.path().join("other"), free_ports()).await;
+    let other = Running::start(any_etcd(), &folder.path().join("other"), free_ports()).await;
     let url = other.server.spec().client_url();
     let advertised = format!("--advertise-client-urls={url}");
-    let mut cluster = Cluster::with_flags("3.6", false, &[advertised]).await;
+    let mut cluster = Cluster::with_flags(any_etcd(), false, &[advertised]).await;
     cluster.grow().await;
     assert!(other.all(0).await.0.is_empty(), "the other cluster is not changed");
     cluster.stop().await;
@@ -190,7 +191,7 @@ async fn interrupted_growth_continues() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn start_error_names_the_member_and_growth_can_be_repeated() {
-    let mut cluster = Cluster::of_one("3.6", false).await;
+    let mut cluster = Cluster::of_one(any_etcd(), false).await;
     cluster.starter.extra.push("--no-such-flag".to_owned());
     let mut report_event = |_: GrowEvent| {};
     let error = grow(&cluster.request, &mut cluster.starter, &mut report_event).await.unwrap_err();

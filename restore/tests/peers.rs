@@ -8,9 +8,8 @@ use holdfast_api::authpb::Permission;
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::*;
+use holdfast_peers::{any_etcd, peer, program};
 use holdfast_restore::server::{Ports, Server, ServerSpec};
-
-pub(crate) use holdfast_peers::peer;
 
 pub(crate) const GRACE: Duration = Duration::from_secs(60);
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -34,7 +33,7 @@ pub(crate) struct Running {
 /// The settings for a member on `data_dir`.
 pub(crate) fn spec(version: &str, data_dir: &Path, ports: Ports) -> ServerSpec {
     ServerSpec {
-        program: peer(&format!("etcd-{version}")).into(),
+        program: program("etcd", version).into(),
         data_dir: data_dir.to_owned(),
         name: "m1".to_owned(),
         listens: ports.into(),
@@ -229,6 +228,6 @@ impl Running {
             args.extend(["--user", user]);
         }
         args.extend(["snapshot", "save", to.to_str().unwrap()]);
-        run("etcdctl-3.6", &args);
+        holdfast_peers::run(Command::new(program("etcdctl", any_etcd())).args(args));
     }
 }

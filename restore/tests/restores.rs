@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use holdfast_core::versions::EtcdVersion;
+use holdfast_peers::any_etcd;
 use holdfast_restore::fetch::{export, high_water, select_in};
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
 use holdfast_restore::restore::{RestoreError, RestoreReport, restore};
@@ -14,7 +15,7 @@ use holdfast_restore::swap::{DurableOps, Place, SwapError, undo};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
-use crate::peers::{Running, free_ports, peer, run};
+use crate::peers::{Running, free_ports, run};
 use crate::sources::{FileSource, canonical, store, vault};
 
 const NOW: i64 = 1_800_000_000_000;
@@ -127,7 +128,7 @@ async fn older_revision_is_restored_and_undone() {
     let root = tempfile::tempdir().unwrap();
     let source_dir = root.path().join("etcd");
     let ports = free_ports();
-    let source = Running::start("3.6", &source_dir, ports).await;
+    let source = Running::start(any_etcd(), &source_dir, ports).await;
     source.fill().await;
     source.grant(0x77, 100_000).await;
     let middle = source.put(b"short-lived", b"x", 0x77).await;
@@ -149,14 +150,14 @@ async fn older_revision_is_restored_and_undone() {
     let report = restored(&mut vault, selector, &source_dir, ports, to).await.unwrap();
     assert_eq!((report.revision, report.created_leases), (middle, 1));
     assert!(report.counts.trimmed > 0);
-    let running = Running::start("3.6", &source_dir, ports).await;
+    let running = Running::start(any_etcd(), &source_dir, ports).await;
     assert_eq!(running.all(0).await, (then, middle));
     assert!(running.leases().await.contains(&(0x77, 3600)));
     running.stop().await;
 
     let undone = undo(&Place::inspect(&source_dir).unwrap(), &mut DurableOps, NOW).unwrap();
     assert!(undone.put_back && undone.restored_now_at.join("member/snap/db").is_file());
-    let running = Running::start("3.6", &source_dir, ports).await;
+    let running = Running::start(any_etcd(), &source_dir, ports).await;
     assert_eq!(running.all(0).await, (keys, revision), "the source's directory is back");
     running.stop().await;
 }
@@ -165,7 +166,7 @@ async fn older_revision_is_restored_and_undone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcdutl_restores_an_export() {
     let root = tempfile::tempdir().unwrap();
-    let source = Running::start("3.6", &root.path().join("source"), free_ports()).await;
+    let source = Running::start(any_etcd(), &root.path().join("source"), free_ports()).await;
     source.fill().await;
     let (keys, revision) = source.all(0).await;
     let hash = source.hash().await;
@@ -218,5 +219,4 @@ async fn etcdutl_restores_an_export() {
         assert_eq!(running.hash().await.2, hash.2);
         running.stop().await;
     }
-    let _ = peer("bbolt");
 }

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_api::client::{Client, ClientConfig};
-use holdfast_peers::holdfast;
+use holdfast_peers::{BUNDLED, any_etcd, holdfast, program, with_upstream};
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::server::ServerProgram;
 
-use crate::peers::{Running, free_ports, peer};
+use crate::peers::{Running, free_ports};
 use crate::sources::{FileSource, store, vault};
 
 /// The listening addresses of a process: `tcp` and an address, or a unix socket's path as bound.
@@ -75,7 +75,7 @@ async fn drill_server_listens_only_on_sockets_in_its_sandbox() {
     assert!(seen.iter().any(|one| one.starts_with("tcp ") && one.ends_with(&port)), "{seen:?}");
 
     let root = tempfile::tempdir().unwrap();
-    let running = Running::start("3.6", &root.path().join("m"), free_ports()).await;
+    let running = Running::start(any_etcd(), &root.path().join("m"), free_ports()).await;
     running.fill().await;
     let hash = running.hash().await;
     let file = root.path().join("snap.db");
@@ -91,7 +91,9 @@ async fn drill_server_listens_only_on_sockets_in_its_sandbox() {
     let mut vault = vault(&root.path().join("vault")).await;
     let number = store(&mut vault, &FileSource::open(&file, Some(hash))).await;
     // The last path is too long for a socket address.
-    let etcd = |version: &str| ServerProgram::from(peer(&format!("etcd-{version}")));
+    let etcd = |version: &str| {
+        ServerProgram::from(program("etcd", if with_upstream() { version } else { BUNDLED }))
+    };
     for (folder, server) in [
         ("3.5", etcd("3.5")),
         ("3.6", etcd("3.6")),

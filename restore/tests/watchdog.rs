@@ -1,27 +1,28 @@
 //! A server ends with the process that started it.
 
+use holdfast_peers::any_etcd;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::peers::{Running, free_ports};
 
-/// Not a test: the process that the test below kills.
-#[tokio::test]
-#[ignore = "started by the test below"]
+/// The process that the test kills.
 async fn killed_process() {
     let root = tempfile::tempdir().unwrap();
-    let running = Running::start("3.6", &root.path().join("data"), free_ports()).await;
+    let running = Running::start(any_etcd(), &root.path().join("data"), free_ports()).await;
     println!("server {}", running.server.id());
     std::future::pending::<()>().await;
 }
 
-#[test]
-fn server_ends_when_its_parent_process_is_killed() {
+#[tokio::test]
+async fn server_ends_when_its_parent_process_is_killed() {
+    if holdfast_peers::is_child() {
+        return killed_process().await;
+    }
     // The killed process cannot remove its temporary directory, so it is created here.
     let root = tempfile::tempdir().unwrap();
-    let mut owner = Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "watchdog::killed_process", "--nocapture"])
+    let mut owner = holdfast_peers::this_test(&[])
         .env("TMPDIR", root.path())
         .stdout(Stdio::piped())
         .spawn()

@@ -1,7 +1,7 @@
 //! Azurite, Microsoft's emulator of Azure Blob Storage, on a loopback port.
 
-use crate::peers::peer;
 use crate::workload::eventually;
+use holdfast_peers::peer;
 use object_store::ClientOptions;
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
 use object_store::client::{HttpConnector, HttpRequestBody, ReqwestConnector};

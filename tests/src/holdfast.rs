@@ -1,7 +1,7 @@
 //! Runs the holdfast binary as a process, without environment variables of the caller that would
 //! change its behaviour.
 
-use crate::peers::holdfast;
+use holdfast_peers::holdfast;
 use std::process::{Command, Output};
 
 /// Prepares a run of the binary. The caller can add arguments and environment variables.

@@ -1,7 +1,7 @@
 //! A key service for tests: a real Kubernetes KMS v2 plugin on a unix socket. Files in its folder
 //! control it; tests/peers/kmsplugin/main.go lists them.
 
-use crate::peers::peer;
+use holdfast_peers::peer;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};

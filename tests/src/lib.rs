@@ -10,7 +10,6 @@ pub mod history;
 pub mod holdfast;
 pub mod kms;
 pub mod objects;
-pub mod peers;
 pub mod pki;
 pub mod s3;
 pub mod seed;

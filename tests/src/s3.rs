@@ -1,7 +1,7 @@
 //! S3 servers for tests: versitygw or MinIO on loopback, with a temporary folder and test
 //! credentials.
 
-use crate::peers::peer;
+use holdfast_peers::peer;
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer};
 use object_store::client::{HttpConnector, HttpRequest, ReqwestConnector};

@@ -6,7 +6,6 @@
 use crate::contents;
 use crate::etcd::{Etcd, Options, run};
 use crate::objects::object;
-use crate::peers::peer;
 use holdfast_api::authpb::{Permission, UserAddOptions, permission};
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
@@ -15,6 +14,7 @@ use holdfast_api::etcdserverpb::{
     AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest, DeleteRangeRequest,
     LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, request_op,
 };
+use holdfast_peers::peer;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -16,6 +16,7 @@ mod wire;
 use crate::checks::{self, State};
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::{PutRequest, StatusRequest};
+use holdfast_peers::each_etcd;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::objects::object;
 use holdfast_tests::site::{Login, Site};
@@ -116,7 +117,7 @@ async fn bundled_server_is_backed_up_and_runs_on_the_restore() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_uses_the_bundled_server_by_default() {
-    for version in ["3.5", "3.7", BUNDLED] {
+    for version in each_etcd(&["3.5", "3.7", BUNDLED]) {
         let (source, _) = start_with_data(version).await;
         let site = Site::on_disk();
         site.configure_agent(&source, Login { user: Some(seed::ROOT), ..Login::default() });

@@ -5,11 +5,11 @@ use futures::StreamExt;
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use holdfast_bolt::{Db, MappedFile};
+use holdfast_peers::{peer, with_upstream};
 use holdfast_tests::accounts::Accounts;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::{Etcd, Options, run};
 use holdfast_tests::objects::object;
-use holdfast_tests::peers::peer;
 use holdfast_tests::seed;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -172,9 +172,13 @@ pub(crate) fn compaction_marks(database: &Path) -> [Option<Vec<u8>>; 2] {
         .map(|name| meta.get(name).unwrap().map(Vec::from))
 }
 
-/// Runs upstream's `bbolt check` on a copy of the file.
+/// Runs upstream's `bbolt check` on a copy of the file, or our own check in a run without it.
 pub(crate) fn assert_valid_for_bbolt(file: &Path) {
     let (_folder, copy) = copied(file);
+    if !with_upstream() {
+        let report = holdfast_bolt::check(&Db::open(MappedFile::open(&copy).unwrap()).unwrap());
+        return assert!(report.as_ref().unwrap().is_ok(), "{}: {report:?}", file.display());
+    }
     let output = run(Command::new(peer("bbolt")).arg("check").arg(&copy));
     assert_eq!(output.trim(), "OK", "{}", file.display());
 }

@@ -6,8 +6,8 @@ use holdfast_api::etcdserverpb::{
     AlarmRequest, AuthRoleAddRequest, AuthRoleDeleteRequest, HashKvRequest, MoveLeaderRequest,
     PutRequest, RangeRequest, SnapshotRequest, WatchCreateRequest, WatchRequest, watch_request,
 };
+use holdfast_peers::{VERSIONS, any_etcd, each_etcd};
 use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options, free_ports};
-use holdfast_tests::peers::VERSIONS;
 use holdfast_tests::pki::{Pair, Pki};
 use holdfast_tests::seed;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ async fn client_works_with_every_etcd_version() {
 
 #[tokio::test]
 async fn watch_delivers_past_and_new_events() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let client = etcd.client();
     put(&client, "w", "1").await.unwrap();
     let create = WatchCreateRequest {
@@ -73,7 +73,7 @@ async fn watch_delivers_past_and_new_events() {
 
 #[tokio::test]
 async fn client_skips_an_endpoint_that_is_down() {
-    let mut cluster = Cluster::start(Options::new("3.6"), 3).await;
+    let mut cluster = Cluster::start(Options::new(any_etcd()), 3).await;
     let client = cluster.client();
     // Stops a follower, so that no election is needed.
     let (first, second) =
@@ -97,7 +97,7 @@ async fn client_skips_an_endpoint_that_is_down() {
 #[tokio::test]
 async fn lost_token_is_renewed_automatically() {
     let pki = Arc::new(Pki::new());
-    for version in VERSIONS {
+    for version in each_etcd(&VERSIONS) {
         check_token_renewal(Options::new(version)).await;
         // With TLS, Go's server sends the error after the headers instead of in them.
         check_token_renewal(Options::new(version).with_tls(&pki)).await;
@@ -137,7 +137,7 @@ async fn check_token_renewal(options: Options) {
 
 #[tokio::test]
 async fn missing_rights_and_wrong_passwords_give_clear_errors() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     // With authentication off, credentials are ignored.
     put(&etcd.client_as("nobody", "nothing"), "open", "1").await.unwrap();
     seed::authentication(&etcd.client()).await.unwrap();
@@ -165,7 +165,7 @@ async fn refused(config: ClientConfig) -> String {
 
 #[tokio::test]
 async fn tls_errors_name_the_cause_and_the_setting() {
-    for version in ["3.6", BUNDLED] {
+    for version in each_etcd(&["3.6", BUNDLED]) {
         let (pki, stranger) = (Arc::new(Pki::new()), Pki::new());
         let etcd = Etcd::start_with(Options::new(version).with_tls(&pki)).await;
         let client = Client::connect(etcd.client_config()).await.unwrap();
@@ -212,7 +212,7 @@ async fn tls_errors_name_the_cause_and_the_setting() {
     }
     let metrics = free_ports().client;
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
-    let _etcd = Etcd::start_with(Options::new("3.6").with_flags(&[&flag])).await;
+    let _etcd = Etcd::start_with(Options::new(any_etcd()).with_flags(&[&flag])).await;
     let message = refused(ClientConfig::new([format!("127.0.0.1:{metrics}")])).await;
     assert!(message.contains("not a client URL of etcd") && message.contains("2379"), "{message}");
     let none = refused(ClientConfig::new(["https://127.0.0.1:1"])).await;
@@ -227,7 +227,7 @@ async fn tls_errors_name_the_cause_and_the_setting() {
 #[tokio::test]
 async fn login_without_quorum_needs_a_certificate() {
     let pki = Arc::new(Pki::new());
-    let mut cluster = Cluster::start(Options::new("3.6").with_tls(&pki), 3).await;
+    let mut cluster = Cluster::start(Options::new(any_etcd()).with_tls(&pki), 3).await;
     seed::authentication(&cluster.client()).await.unwrap();
     cluster.members[1].kill().await;
     cluster.members[2].kill().await;
@@ -252,7 +252,7 @@ async fn login_without_quorum_needs_a_certificate() {
 /// client with a certificate has no token to renew, so it must send the request again.
 #[tokio::test]
 async fn requests_succeed_while_roles_change() {
-    for version in ["3.6", BUNDLED] {
+    for version in each_etcd(&["3.6", BUNDLED]) {
         let pki = Arc::new(Pki::new());
         let etcd = Etcd::start_with(Options::new(version).with_tls(&pki)).await;
         seed::authentication(&etcd.client()).await.unwrap();

@@ -7,6 +7,7 @@ mod peer_port;
 mod quorum;
 
 use holdfast_api::etcdserverpb::{PutRequest, RangeRequest};
+use holdfast_peers::signal;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
 use holdfast_tests::workload::eventually;
 
@@ -23,10 +24,4 @@ async fn put(member: &Etcd, key: &str, lease: i64) {
 async fn exists(member: &Etcd, key: &str) -> bool {
     let request = RangeRequest { key: key.into(), ..Default::default() };
     eventually(async || member.client().kv().range(request.clone()).await).await.get_ref().count > 0
-}
-
-fn signal(name: &str, process: u32) {
-    holdfast_tests::etcd::run(
-        std::process::Command::new("kill").args([name, &process.to_string()]),
-    );
 }

@@ -2,6 +2,7 @@
 //! and reports which member is corrupt, and the next snapshot contains the result. A member whose
 //! database cannot be read is skipped.
 
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::objects::{Object, object};
@@ -74,7 +75,7 @@ async fn contested_results(site: &Site, number: u64) -> Vec<String> {
 
 #[tokio::test]
 async fn majority_of_members_identifies_the_corrupt_one() {
-    let mut cluster = Cluster::start(Options::new("3.6"), 3).await;
+    let mut cluster = Cluster::start(Options::new(any_etcd()), 3).await;
     contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();
     // More records, so that the vault recognizes the cluster.
     let others = (0..50).map(|index| object(31, index, 1));
@@ -106,7 +107,7 @@ async fn majority_of_members_identifies_the_corrupt_one() {
     let found = contested_results(&site, last["number"].as_u64().unwrap()).await;
     assert!(found.len() == 1 && found[0].contains(&verdict), "{found:?}");
     let data_dir = site.restore("restored", "3.6", &["--bump", "none"]).await;
-    let restored = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     let found = restored.ctl(&["get", "/registry/pods/a", "--print-value-only"]);
     assert_eq!(found.trim().as_bytes(), VALUE);
 }
@@ -114,7 +115,7 @@ async fn majority_of_members_identifies_the_corrupt_one() {
 /// Two URLs of the corrupt member count as one vote, so there is no majority.
 #[tokio::test]
 async fn member_with_two_urls_has_one_vote() {
-    let mut cluster = Cluster::start(Options::new("3.6"), 3).await;
+    let mut cluster = Cluster::start(Options::new(any_etcd()), 3).await;
     contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();
     contents::put(&cluster.client(), (0..50).map(|at| object(32, at, 1)), 1).await.unwrap();
     let at = cluster.members.iter().position(|member| !is_leader(member)).unwrap();
@@ -134,7 +135,7 @@ async fn member_with_two_urls_has_one_vote() {
 /// The damaged member still returns a normal status.
 #[tokio::test]
 async fn member_with_a_damaged_page_is_skipped_in_the_same_round() {
-    let cluster = Cluster::start(Options::new("3.6"), 3).await;
+    let cluster = Cluster::start(Options::new(any_etcd()), 3).await;
     contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();
     contents::put(&cluster.client(), (0..200).map(|at| object(33, at, 1)), 4).await.unwrap();
     let at = cluster.members.iter().position(|member| !is_leader(member)).unwrap();

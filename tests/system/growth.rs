@@ -2,11 +2,11 @@
 //! does the operator's part: it runs the printed commands, and once interrupts `holdfast grow`.
 
 use holdfast_api::client::Client;
+use holdfast_peers::{VERSIONS, any_etcd, each_etcd, program};
 use holdfast_restore::server::{Ports, Server, ServerSpec};
 use holdfast_tests::contents::Contents;
 use holdfast_tests::etcd::{Etcd, Options, client_config, free_ports, tls_flags};
 use holdfast_tests::objects::object;
-use holdfast_tests::peers::{VERSIONS, peer};
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::{contents, seed};
@@ -50,7 +50,7 @@ fn start_printed_command(line: &str, version: &str, data_dir: &Path, pki: &Pki) 
     let words: Vec<&str> = line.split_whitespace().collect();
     assert_eq!(words[0], "etcd", "{line}");
     let at = words.iter().position(|word| *word == "--data-dir").expect("a data directory");
-    let mut command = Command::new(peer(&format!("etcd-{version}")));
+    let mut command = Command::new(program("etcd", version));
     command.args(&words[1..=at]).arg(data_dir).args(&words[at + 2..]).args(flags(pki));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.kill_on_drop(true).spawn().unwrap()
@@ -148,7 +148,7 @@ async fn restored(version: &str, pki: &Arc<Pki>) -> (Site, Server, Contents) {
     let peer_url = format!("https://127.0.0.1:{}", ports.peer);
     let data_dir = site.restore("first", version, &["--peer-url", &peer_url]).await;
     let spec = ServerSpec {
-        program: peer(&format!("etcd-{version}")).into(),
+        program: program("etcd", version).into(),
         data_dir,
         name: "default".to_owned(),
         listens: ports.into(),
@@ -249,7 +249,9 @@ async fn lose_minority(
 
 #[tokio::test]
 async fn restored_member_grows_to_three_over_tls() {
-    let versions = VERSIONS.map(|version| check_growth(version, &["second", "third"], None));
+    let versions = each_etcd(&VERSIONS)
+        .into_iter()
+        .map(|version| check_growth(version, &["second", "third"], None));
     futures::future::join_all(versions).await;
 }
 
@@ -258,5 +260,5 @@ async fn restored_member_grows_to_three_over_tls() {
 #[tokio::test]
 async fn interrupted_growth_to_five_members_continues() {
     let names = ["second", "third", "fourth", "fifth"];
-    check_growth("3.6", &names, Some("third")).await;
+    check_growth(any_etcd(), &names, Some("third")).await;
 }

@@ -1,10 +1,10 @@
 //! Tests of the test code itself: the shared modules work with every version of etcd.
 
 use holdfast_bolt::{Db, MappedFile};
+use holdfast_peers::{VERSIONS, any_etcd, each_etcd};
 use holdfast_tests::accounts::Accounts;
 use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::kms::KeyPlugin;
-use holdfast_tests::peers::VERSIONS;
 use holdfast_tests::pki::Pki;
 use holdfast_tests::s3::{KINDS, S3};
 use holdfast_tests::{contents, seed};
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 #[tokio::test]
 async fn hard_cases_are_reproducible_and_survive_a_kill() {
-    for version in VERSIONS {
+    for version in each_etcd(&VERSIONS) {
         let (mut one, two) = tokio::join!(Etcd::start(version), Etcd::start(version));
         let mut ends = Vec::new();
         for etcd in [&one, &two] {
@@ -52,7 +52,7 @@ async fn hard_cases_are_reproducible_and_survive_a_kill() {
 
 #[tokio::test]
 async fn content_differences_are_found() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let client = etcd.client();
     contents::put(&client, (0..5).map(|n| holdfast_tests::objects::object(1, n, 1)), 1)
         .await
@@ -68,7 +68,7 @@ async fn content_differences_are_found() {
 
 #[tokio::test]
 async fn half_compacted_store_has_an_unfinished_compaction() {
-    for version in VERSIONS {
+    for version in each_etcd(&VERSIONS) {
         let mut etcd = seed::half_compacted(version).await.unwrap();
         let file = MappedFile::open(&etcd.database()).unwrap();
         let db = Db::open(file).unwrap();
@@ -102,7 +102,7 @@ async fn upstream_restore_with_raised_revision_starts() {
 #[tokio::test]
 async fn three_members_over_tls_have_equal_data() {
     let pki = Arc::new(Pki::new());
-    let cluster = Cluster::start(Options::new("3.6").with_tls(&pki), 3).await;
+    let cluster = Cluster::start(Options::new(any_etcd()).with_tls(&pki), 3).await;
     let client = cluster.client();
     let end = seed::records(&client).await.unwrap();
     let hashes = contents::hashes(&client, end).await.unwrap();

@@ -2,6 +2,7 @@
 //! real KMS v2 plugin that fails and rotates its key. Each error names the missing key id, and no
 //! output contains a secret.
 
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::kms::KeyPlugin;
@@ -19,7 +20,7 @@ const WRONG: u8 = 0x44;
 
 /// A small cluster with a secret, and a vault with its backup.
 async fn vault_of(providers: &[Provider]) -> (Etcd, Site) {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let secret = Object {
         key: "/registry/secrets/team/password".to_owned(),
         value: SECRET_VALUE.as_bytes().to_vec(),
@@ -72,7 +73,7 @@ async fn assert_commands_fail(site: &Site, key_id: &str, why: &str) {
 async fn assert_restores(site: &Site, name: &str, expected: &Contents) {
     site.succeed(&site.on_vault(&["vault", "check", "--level", "2"])).await;
     let data_dir = site.restore(name, "3.6", &["--bump", "none"]).await;
-    let etcd = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     let found = contents::read(&etcd.client()).await.unwrap();
     assert_eq!(expected.differences(&found), Vec::<String>::new());
     assert_eq!(expected.revision, found.revision);

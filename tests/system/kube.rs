@@ -5,8 +5,8 @@
 //! Run it with `make check-kube`; it is not part of CI. It takes minutes, and the first build of
 //! upstream's programs takes longer.
 
+use holdfast_peers::peer;
 use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options, free_ports};
-use holdfast_tests::peers::peer;
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
 use serde_json::{Value, json};
@@ -114,8 +114,7 @@ impl ApiServer {
 
     /// Sends SIGTERM and waits until it ends, so that it can remove its own entry in etcd.
     fn stop(mut self) {
-        let id = self.process.id().to_string();
-        holdfast_tests::etcd::run(Command::new("kill").args(["-TERM", &id]));
+        holdfast_peers::signal("TERM", self.process.id());
         self.process.wait().unwrap();
     }
 
@@ -193,6 +192,7 @@ async fn serve(pki: &Arc<Pki>, data_dir: Option<&Path>) -> Etcd {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
 async fn kubernetes_api_server_finds_all_objects_after_a_restore() {
     // Both servers need the same port, because it is in the endpoints of the service `kubernetes`.
     let port = free_ports().client;
@@ -226,6 +226,7 @@ async fn kubernetes_api_server_finds_all_objects_after_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
 async fn objects_outlast_a_killed_leader_and_a_replaced_member() {
     let (pki, port) = (Arc::new(Pki::new()), free_ports().client);
     let mut cluster =

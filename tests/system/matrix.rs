@@ -3,9 +3,9 @@
 
 use crate::checks::{self, State};
 use futures::future::join_all;
+use holdfast_peers::{VERSIONS, peer};
 use holdfast_tests::etcd::{Etcd, Options, run};
 use holdfast_tests::objects::object;
-use holdfast_tests::peers::{VERSIONS, peer};
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::{contents, seed};
 use std::path::Path;

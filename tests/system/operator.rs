@@ -9,7 +9,7 @@ mod documents;
 mod machines;
 
 use documents::{block, commands, in_tables};
-use holdfast_tests::peers::{holdfast, peer};
+use holdfast_peers::{holdfast, peer};
 use holdfast_tests::pki::Pki;
 use machines::Machine;
 use std::fs;
@@ -58,13 +58,13 @@ impl Site {
         Site { folder: TempDir::new().unwrap(), pki: Pki::new() }
     }
 
-    fn machine(&self, place: Option<(&Machine, u8)>) -> Result<Machine, String> {
+    fn machine(&self, place: Option<(&Machine, u8)>) -> Machine {
         let programs = [
             ("holdfast", holdfast()),
             ("etcd", peer("etcd-3.6")),
             ("versitygw", peer("versitygw")),
         ];
-        let mut machine = Machine::create(place, &programs)?;
+        let mut machine = Machine::create(place, &programs);
         for (name, value) in [
             // A wide terminal, so that messages are not wrapped.
             ("COLUMNS", "1000"),
@@ -94,7 +94,7 @@ impl Site {
             copy(&pair.cert, &format!("{name}.crt"));
             copy(&pair.key, &format!("{name}.key"));
         }
-        Ok(machine)
+        machine
     }
 
     /// Installs the sample configuration. Only the vault's address and the key are changed.
@@ -187,19 +187,14 @@ fn run_readme_commands(node: &mut Machine, readme: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn documented_commands_back_up_restore_and_grow_a_cluster() {
     let site = Site::new();
-    let mut store = match site.machine(None) {
-        Ok(machine) => machine,
-        Err(why) => {
-            println!("SKIPPED: mount and network namespaces are not possible here: {why}");
-            return;
-        }
-    };
+    let mut store = site.machine(None);
     store.succeed("mkdir -p /srv/s3/objects/backups /srv/s3/metadata");
     store.start("versitygw", VERSITYGW);
     store.wait("exec 3<>/dev/tcp/10.0.0.9/7070");
-    let mut node = site.machine(Some((&store, 1))).unwrap();
+    let mut node = site.machine(Some((&store, 1)));
     let readme = document("README.md");
     node.start("etcd", KUBEADM);
     node.wait(HEALTHY);
@@ -233,8 +228,8 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
     node.wait(HEALTHY);
     assert_eq!(node.succeed(COUNT), before);
 
-    let mut others = [("cp2", 2), ("cp3", 3)]
-        .map(|(name, number)| (name, site.machine(Some((&store, number))).unwrap()));
+    let mut others =
+        [("cp2", 2), ("cp3", 3)].map(|(name, number)| (name, site.machine(Some((&store, number)))));
     let growing = night.iter().find(|line| line.contains("holdfast grow")).unwrap();
     grow(&node, &mut others, growing);
     let members = node.succeed("holdfast ctl member list");
@@ -251,12 +246,12 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
 }
 
 /// A node with the sample configuration, and a vault on its own disk.
-fn configured_node(site: &Site) -> Option<Machine> {
-    let node = site.machine(None).map_err(|why| println!("SKIPPED: no namespaces: {why}")).ok()?;
+fn configured_node(site: &Site) -> Machine {
+    let node = site.machine(None);
     site.configure(&node);
     node.succeed("ip addr add 10.0.0.1/24 dev br0");
     node.succeed("sed -i 's|url: s3:.*|url: file:///srv/vault|' /etc/holdfast/agent.yaml");
-    Some(node)
+    node
 }
 
 fn refused(node: &Machine, line: &str) -> String {
@@ -267,9 +262,10 @@ fn refused(node: &Machine, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn flags_variables_and_configuration_have_their_precedence() {
     let site = Site::new();
-    let Some(node) = configured_node(&site) else { return };
+    let node = configured_node(&site);
     node.succeed("holdfast vault init");
     for line in ["holdfast snapshots", "holdfast vault prune --plan", "holdfast vault keys"] {
         node.succeed(line);
@@ -306,9 +302,10 @@ fn flags_variables_and_configuration_have_their_precedence() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn config_check_names_what_fails() {
     let site = Site::new();
-    let Some(mut node) = configured_node(&site) else { return };
+    let mut node = configured_node(&site);
     node.succeed("holdfast config check");
     let printed = refused(&node, "holdfast config check --connect");
     for words in ["https://127.0.0.1:2379", "listen-client-urls", "holdfast vault init"] {

@@ -3,8 +3,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_peers::{any_etcd, program};
 use holdfast_tests::etcd::{Etcd, Options};
-use holdfast_tests::peers::peer;
 use holdfast_tests::site::{Login, Provider, Site};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ fn kubernetes(folder: &Path) -> PathBuf {
     let (file, data_dir) = (folder.join("k8s.db"), folder.join("data"));
     let plain = zstd::decode_all(std::fs::File::open(packed).unwrap()).unwrap();
     std::fs::write(&file, plain).unwrap();
-    let mut etcdutl = Command::new(peer("etcdutl-3.6"));
+    let mut etcdutl = Command::new(program("etcdutl", any_etcd()));
     etcdutl.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&data_dir);
     holdfast_peers::run(&mut etcdutl);
     data_dir
@@ -50,7 +50,7 @@ async fn newest(site: &Site) -> String {
 async fn get_ls_and_diff_match_etcdctl_on_real_data() {
     let folder = TempDir::new().unwrap();
     let data_dir = kubernetes(folder.path());
-    let etcd = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     let site = Site::on_disk();
     site.configure_agent(&etcd, Login::default());
     site.init().await;
@@ -98,7 +98,7 @@ async fn get_ls_and_diff_match_etcdctl_on_real_data() {
 
 #[tokio::test]
 async fn reading_commands_return_documented_exit_codes() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let site = Site::on_disk();
     site.configure_agent(&etcd, Login::default());
     site.init().await;

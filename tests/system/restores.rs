@@ -2,10 +2,10 @@
 //! printed start command, a WAL directory on another disk, and a pipe.
 
 use holdfast_api::client::Client;
+use holdfast_peers::{any_etcd, holdfast, program};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options, client_config, free_ports, run};
 use holdfast_tests::objects::object;
-use holdfast_tests::peers::{holdfast, peer};
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
 use std::path::Path;
@@ -35,7 +35,7 @@ async fn backed_up(etcd: &Etcd, login: Login<'_>) -> Site {
 fn run_printed_command(line: &str, folder: &Path) -> Child {
     let programs = folder.join("programs");
     std::fs::create_dir_all(&programs).unwrap();
-    std::os::unix::fs::symlink(peer("etcd-3.6"), programs.join("etcd")).unwrap();
+    std::os::unix::fs::symlink(program("etcd", any_etcd()), programs.join("etcd")).unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let mut command = Command::new("sh");
     command.args(["-c", &format!("exec {line}")]).env("PATH", path).stdin(Stdio::null());
@@ -60,7 +60,7 @@ async fn answers(client: &Client, folder: &Path) -> i64 {
 
 #[tokio::test]
 async fn time_copied_from_the_snapshot_list_selects_that_snapshot() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let site = backed_up(&etcd, Login::default()).await;
     for number in 2..4 {
         // Snapshots of the same second have the same time in the list.
@@ -104,7 +104,7 @@ async fn time_copied_from_the_snapshot_list_selects_that_snapshot() {
 #[tokio::test]
 async fn printed_start_command_works_over_tls() {
     let pki = Arc::new(Pki::new());
-    let etcd = Etcd::start_with(Options::new("3.6").with_tls(&pki)).await;
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_tls(&pki)).await;
     let site = backed_up(&etcd, Login { pki: Some(&*pki), ..Login::default() }).await;
     let before = contents::read(&etcd.client()).await.unwrap();
     drop(etcd);
@@ -153,7 +153,7 @@ async fn separate_wal_directory_is_restored_with_its_member() {
     let log = disk.path().join("wal");
     let wal_dir = format!("--wal-dir={}", log.display());
     let data = disk.path().join("data");
-    let mut options = Options::new("3.6");
+    let mut options = Options::new(any_etcd());
     options.extra.push(wal_dir);
     options.data_dir = Some(data.clone());
     let mut etcd = Etcd::start_with(options).await;
@@ -183,7 +183,7 @@ async fn separate_wal_directory_is_restored_with_its_member() {
 
 #[tokio::test]
 async fn export_to_a_pipe_equals_the_exported_file() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let site = backed_up(&etcd, Login::default()).await;
     let file = site.export("file.db").await;
     let piped = site.path("piped.db");
@@ -195,7 +195,7 @@ async fn export_to_a_pipe_equals_the_exported_file() {
         assert!(std::fs::read(&piped).unwrap() == std::fs::read(&file).unwrap(), "{to}");
         assert!(!site.path("state/-").exists());
     }
-    let mut status = std::process::Command::new(peer("etcdutl-3.6"));
+    let mut status = std::process::Command::new(program("etcdutl", any_etcd()));
     let output = run(status.args(["snapshot", "status", "-w", "json"]).arg(&piped));
     assert!(output.contains("totalKey"), "{output}");
     let folder = site.path("state").display().to_string();

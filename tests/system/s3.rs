@@ -3,10 +3,10 @@
 mod addresses;
 
 use futures::TryStreamExt;
+use holdfast_peers::{any_etcd, program};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::objects::{Object, object};
-use holdfast_tests::peers::peer;
 use holdfast_tests::s3::{KINDS, Kind, S3};
 use holdfast_tests::site::{Login, Provider, Site, assert_encrypted};
 use object_store::path::Path;
@@ -28,7 +28,7 @@ async fn backup_drill_prune_and_restore_work_on_minio() {
 /// Two backups, a check, a drill, a prune and a restore.
 async fn backup_drill_prune_and_restore(kind: Kind) {
     let s3 = S3::start(kind, &["backups"]).await;
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let client = etcd.client();
     let secret = Object {
         key: "/registry/secrets/team/password".to_owned(),
@@ -53,7 +53,7 @@ async fn backup_drill_prune_and_restore(kind: Kind) {
     assert!(checked.out.contains("2 sound snapshots"), "{}", checked.out);
     assert!(!checked.out.contains("DAMAGED"), "{}", checked.out);
 
-    let server = peer("etcd-3.6").display().to_string();
+    let server = program("etcd", any_etcd()).display().to_string();
     let drill = site.on_vault(&["drill", "--server", &server, "-o", "json"]);
     let report: Value = serde_json::from_str(&site.succeed(&drill).await.out).unwrap();
     assert!(report.is_object(), "{report}");
@@ -72,7 +72,7 @@ async fn backup_drill_prune_and_restore(kind: Kind) {
     let fingerprint = line.expect("a fingerprint is printed").trim();
     let more = ["--bump", "none", "--fingerprint", fingerprint];
     let data_dir = site.restore("restored", "3.6", &more).await;
-    let restored = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     let (old, new) =
         (contents::read(&client).await.unwrap(), contents::read(&restored.client()).await.unwrap());
     assert_eq!(old.differences(&new), Vec::<String>::new());
@@ -95,7 +95,7 @@ async fn store_errors_contain_no_secrets() {
 
 async fn denied_then_away(kind: Kind) {
     let mut s3 = S3::start(kind, &["backups"]).await;
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     contents::put(&etcd.client(), std::iter::once(object(42, 1, 1)), 1).await.unwrap();
     let site = Site::on_s3(&s3, "backups/production");
     site.configure_agent(&etcd, Login::default());
@@ -180,7 +180,7 @@ async fn store_doctor_names_a_replaced_commit_in_a_versioned_bucket() {
     for kind in KINDS {
         let s3 = S3::start(kind, &["backups"]).await;
         s3.keep_versions("backups").await;
-        let etcd = Etcd::start("3.6").await;
+        let etcd = Etcd::start(any_etcd()).await;
         contents::put(&etcd.client(), std::iter::once(object(43, 1, 1)), 1).await.unwrap();
         let site = Site::on_s3(&s3, "backups/versioned");
         site.configure_agent(&etcd, Login::default());

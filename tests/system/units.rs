@@ -4,8 +4,8 @@
 //! systemd only reads copies of them. Nothing is installed or started.
 
 use holdfast_policies::duration;
+use holdfast_tests::holdfast;
 use holdfast_tests::pki::Pki;
-use holdfast_tests::{holdfast, peers};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -83,6 +83,7 @@ fn complaints(verb: &[&str], files: &[PathBuf]) -> String {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_every_unit() {
     let units = units();
     assert!(units.iter().any(|unit| unit.name == "holdfast-agent.service"));
@@ -94,6 +95,7 @@ fn systemd_accepts_every_unit() {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_rejects_invalid_units() {
     for (good, bad) in [
         ("WatchdogSec=60s", "WatchdogSec=soon"),
@@ -111,6 +113,7 @@ fn systemd_rejects_invalid_units() {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn services_are_sandboxed_and_write_no_core_dumps() {
     let services = services();
     for unit in &services {
@@ -185,6 +188,7 @@ fn own_user() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_agent_with_its_own_user() {
     let settings = own_user();
     assert!(settings.len() >= 3 && settings[0].starts_with("User="), "{settings:?}");
@@ -203,6 +207,7 @@ fn systemd_accepts_the_agent_with_its_own_user() {
 /// systemd copies the files of `LoadCredential=` only once, so the agent would continue with an old
 /// certificate. With the capability in the unit, another user can read the current one.
 #[test]
+#[ignore = "needs root"]
 fn agent_user_can_read_renewed_certificates() {
     let capability = own_user()
         .into_iter()
@@ -213,10 +218,7 @@ fn agent_user_can_read_renewed_certificates() {
     }
     let pki = Pki::new();
     let folder = pki.ca().parent().unwrap().to_owned();
-    if fs::metadata(&folder).unwrap().uid() != 0 {
-        println!("SKIPPED: only root may give a process a capability");
-        return;
-    }
+    assert_eq!(fs::metadata(&folder).unwrap().uid(), 0, "only root may give a capability");
     let client = pki.client("agent");
     let text = "etcd:\n  endpoints: https://127.0.0.1:2379\n  caFile: ca.crt\n  certFile: agent.crt\n  \
          keyFile: agent.key\nvault:\n  url: file:///nowhere\n  sealing: none\nstateDirectory: /tmp\n";
@@ -228,7 +230,7 @@ fn agent_user_can_read_renewed_certificates() {
     let check = |more: &[String]| {
         let mut command = Command::new("setpriv");
         command.args(["--reuid=1", "--regid=1", "--clear-groups"]).args(more);
-        command.arg(peers::holdfast()).args(["config", "check"]).arg(&config);
+        command.arg(holdfast_peers::holdfast()).args(["config", "check"]).arg(&config);
         command.output().unwrap()
     };
     let flags = ["inh", "ambient"].map(|set| format!("--{set}-caps=+{capability}"));

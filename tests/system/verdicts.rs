@@ -1,9 +1,9 @@
 //! `vault prune` uses the results of drills, which are stored in the vault.
 
+use holdfast_peers::{any_etcd, program};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::objects::object;
-use holdfast_tests::peers::peer;
 use holdfast_tests::site::{Login, Site};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ fn segments(folder: &Path) -> BTreeSet<PathBuf> {
 /// one.
 #[tokio::test]
 async fn prune_keeps_a_good_snapshot_instead_of_a_broken_one() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let site = Site::on_disk();
     site.configure_agent(&etcd, Login::default());
     site.init().await;
@@ -47,7 +47,7 @@ async fn prune_keeps_a_good_snapshot_instead_of_a_broken_one() {
     let planned = site.succeed(&plan).await.out;
     assert!(planned.contains("forget") && !planned.contains("Broken, so not counted"), "{planned}");
 
-    let server = peer("etcd-3.6").display().to_string();
+    let server = program("etcd", any_etcd()).display().to_string();
     let drill = site.on_vault(&["drill", "--server", &server]);
     let drilled = site.run(&drill).await;
     assert!(!drilled.succeeded && drilled.out.contains("FAILED"), "{}", drilled.out);

@@ -120,9 +120,9 @@ fn names_are_meaningful() {
 
 #[test]
 fn no_unfinished_code() {
-    // A test may be ignored if another test starts it as a separate process.
+    // A test may be ignored only for something that `make test` does not have.
     let found = lines_that(&sources(), |_, line| {
-        UNFINISHED.iter().any(|word| line.contains(word)) && !line.contains("\"started by ")
+        UNFINISHED.iter().any(|word| line.contains(word)) && !line.contains("ignore = \"needs ")
     });
     none("there is no unfinished code", &found);
 }

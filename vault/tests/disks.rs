@@ -20,34 +20,16 @@ const MOUNTED: &str = "HOLDFAST_TEST_DISK";
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// The disk of the test `name`. `None`: this process has no disk. It has run the test in
-    /// another process that has one, if this system allows mounting.
-    fn of(name: &str, mib: u64) -> Option<SmallDisk> {
-        if let Some(folder) = std::env::var_os(MOUNTED) {
-            return Some(SmallDisk(folder.into()));
-        }
-        let namespaces = ["--user", "--map-root-user", "--mount"];
-        let tried = Command::new("unshare").args(namespaces).arg("true").status();
-        if !tried.is_ok_and(|status| status.success()) {
-            println!("SKIPPED: this system gives us no mount namespace");
-            return None;
-        }
+    /// The disk of this test. `None`: the test has passed in another process, which had the disk.
+    fn new(mib: u64) -> Option<SmallDisk> {
         let folder = tempfile::tempdir().unwrap();
+        let place = format!("{MOUNTED}={}", folder.path().display());
         let order =
             format!("mount -t tmpfs -o size={mib}m none \"${MOUNTED}\" && exec \"$0\" \"$@\"");
-        let mut inner = Command::new("unshare");
-        inner.args(namespaces).args(["sh", "-c", &order]);
-        inner.arg(std::env::current_exe().unwrap()).args([
-            &format!("disks::{name}"),
-            "--exact",
-            "--nocapture",
-        ]);
-        let done = inner.env(MOUNTED, folder.path()).output().unwrap();
-        let output =
-            [done.stdout, done.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-        let passed = done.status.success() && output[0].contains("1 passed");
-        assert!(passed, "{}", output.concat());
-        None
+        let wrapper =
+            [&place, "unshare", "--user", "--map-root-user", "--mount", "sh", "-c", &order];
+        let mounted = || SmallDisk(std::env::var_os(MOUNTED).unwrap().into());
+        (!holdfast_peers::passed_in_child(&wrapper)).then(mounted)
     }
 
     fn mount_read_only(&self) {
@@ -89,8 +71,9 @@ async fn round(vault: &mut Vault, etcd: &mut Etcd) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
 async fn a_prune_on_a_full_disk_frees_space() {
-    let Some(disk) = SmallDisk::of("a_prune_on_a_full_disk_frees_space", 6) else { return };
+    let Some(disk) = SmallDisk::new(6) else { return };
     let mut vault = Vault::init(disk.store(), options(1)).await.unwrap();
     let mut etcd = Etcd::new();
     for _ in 0..4 {
@@ -116,9 +99,9 @@ async fn a_prune_on_a_full_disk_frees_space() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
 async fn a_vault_on_a_read_only_disk_can_be_read_and_checked() {
-    let name = "a_vault_on_a_read_only_disk_can_be_read_and_checked";
-    let Some(disk) = SmallDisk::of(name, 16) else { return };
+    let Some(disk) = SmallDisk::new(16) else { return };
     let mut vault = Vault::init(disk.store(), options(1)).await.unwrap();
     let mut etcd = Etcd::new();
     round(&mut vault, &mut etcd).await;

@@ -1,4 +1,4 @@
-//! What the agent's tests share: upstream's etcd, a fake member, a local vault, configurations.
+//! What the agent's tests share: an etcd, a fake member, a local vault, configurations.
 
 pub mod fake;
 mod sealed;
@@ -7,6 +7,7 @@ use holdfast_agent::config::Config;
 use holdfast_agent::run::Parts;
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use holdfast_peers::program;
 use holdfast_restore::server::{Ports, Server, ServerSpec};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{KmsConfig, Providers, Sealing, parse_encryption_config};
@@ -19,8 +20,6 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-pub use holdfast_peers::peer;
 
 /// An EncryptionConfiguration with one local key.
 pub const KEYS: &str = "apiVersion: apiserver.config.k8s.io/v1
@@ -83,7 +82,7 @@ pub fn parts() -> Parts {
     Parts::new(Arc::new(|kms: &KmsConfig| panic!("no plugin is configured: {kms:?}")))
 }
 
-/// An upstream member on loopback; killed when dropped.
+/// A member on loopback; killed when dropped.
 pub struct Etcd {
     server: Server,
     _folder: TempDir,
@@ -95,7 +94,7 @@ impl Etcd {
         let folder = tempfile::tempdir().unwrap();
         let ports = Ports::from(holdfast_peers::free_ports());
         let spec = ServerSpec {
-            program: peer(&format!("etcd-{version}")).into(),
+            program: program("etcd", version).into(),
             data_dir: folder.path().join("data"),
             name: "one".to_owned(),
             listens: ports.into(),

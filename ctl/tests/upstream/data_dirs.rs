@@ -188,6 +188,7 @@ fn a_member_is_restored_into_any_empty_directory() {
 
 /// If root changes a member's files by hand, the member's own user must still be able to use them.
 #[test]
+#[ignore = "needs root"]
 fn rewritten_files_keep_their_owner() {
     let member = Member::start("3.6");
     let endpoint = format!("--endpoints={}", member.endpoint());
@@ -198,8 +199,7 @@ fn rewritten_files_keep_their_owner() {
     };
     let backups = tempfile::tempdir().unwrap();
     let (target, link) = (backups.path().join("s.db"), backups.path().join("latest.db"));
-    let is_root = backups.path().metadata().unwrap().uid() == 0;
-    let owner = if is_root { (12_345, 12_345) } else { owner_of(backups.path()) };
+    let owner = (12_345, 12_345);
     let give = |path: &Path| chown(path, Some(owner.0), Some(owner.1)).unwrap();
     give(backups.path());
     save(&target).good();

@@ -87,7 +87,7 @@ impl Member {
 
     /// Stops it with SIGTERM. Returns its folder.
     pub(crate) fn stop(mut self) -> tempfile::TempDir {
-        let _ = Command::new("kill").arg(self.process.id().to_string()).status();
+        holdfast_peers::signal("TERM", self.process.id());
         let deadline = Instant::now() + TIMEOUT;
         while self.process.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "it does not end:\n{}", self.log());

@@ -14,11 +14,13 @@ mod process;
 mod rpcs;
 mod tls;
 
-/// Runs the server with the arguments from the environment.
+/// In the process that [`process::ours`] starts, this is the server.
 #[test]
-#[ignore = "started by process.rs"]
-fn started_as_a_server() {
-    let Ok(arguments) = std::env::var(process::ARGUMENTS) else { return };
+fn server_process_gets_its_arguments() {
+    let Ok(arguments) = std::env::var(process::ARGUMENTS) else {
+        let printed = holdfast_peers::run(&mut process::ours(&["--version"]));
+        return assert!(printed.contains("etcd Version: 3.6"), "{printed}");
+    };
     let arguments: Vec<String> = arguments.split('\u{1f}').map(str::to_owned).collect();
     let environment: Vec<(String, String)> = std::env::vars().collect();
     let code = holdfast_server::run::run(&arguments, &environment, Box::new(fake::FakeBoot));

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub fn ours(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     let all = [&["etcd"], arguments].concat().join("\u{1f}");
-    command.args(["--exact", "started_as_a_server", "--ignored", "--nocapture"]);
+    command.args(["--exact", "server_process_gets_its_arguments", "--nocapture"]);
     command.env(ARGUMENTS, all);
     command
 }
@@ -121,8 +121,7 @@ impl Server {
 
     /// Sends a signal and waits until the server ends.
     pub fn signal(&mut self, name: &str) -> ExitStatus {
-        let id = self.child.id().to_string();
-        holdfast_peers::run(Command::new("kill").args([&format!("-{name}"), &id]));
+        holdfast_peers::signal(name, self.child.id());
         let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {

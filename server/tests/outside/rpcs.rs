@@ -6,7 +6,7 @@ use holdfast_api::etcdserverpb::watch_client::WatchClient;
 use holdfast_api::etcdserverpb::{PutRequest, RangeRequest, WatchRequest};
 use holdfast_api::health::HealthCheckRequest;
 use holdfast_api::health::health_client::HealthClient;
-use holdfast_peers::{peer, run};
+use holdfast_peers::{VERSIONS, program, run};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tonic::transport::{Channel, Endpoint};
@@ -197,11 +197,10 @@ async fn health_service_reports_the_members_state() {
 #[test]
 fn etcdctl_of_all_versions_can_put() {
     let server = Server::ours();
-    for version in holdfast_peers::VERSIONS {
+    for version in VERSIONS {
         let endpoint = format!("--endpoints=127.0.0.1:{}", server.port);
         let said =
-            run(Command::new(peer(&format!("etcdctl-{version}")))
-                .args([&endpoint, "put", "a", "b"]));
+            run(Command::new(program("etcdctl", version)).args([&endpoint, "put", "a", "b"]));
         assert_eq!(said, "OK\n");
     }
 }

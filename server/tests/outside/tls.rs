@@ -2,7 +2,7 @@
 //! files, generated certificates.
 
 use crate::process::{Server, ask, ours, outcome, write};
-use holdfast_peers::{free_ports, peer};
+use holdfast_peers::{any_etcd, free_ports, program};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
@@ -93,7 +93,7 @@ impl Authority {
     }
 
     fn puts(&self, server: &Server, certificate: Option<&str>, patience: &str) -> bool {
-        let mut command = Command::new(peer("etcdctl-3.6"));
+        let mut command = Command::new(program("etcdctl", any_etcd()));
         command.arg(format!("--endpoints=https://127.0.0.1:{}", server.port)).args([
             "--cacert",
             &self.file("ca.pem"),
@@ -154,7 +154,9 @@ fn one_port_serves_with_and_without_tls() {
     assert!(authority.can_put(&server, None));
     assert_eq!(server.ask("GET", "/version", "").status, 200);
     let endpoint = format!("--endpoints=http://127.0.0.1:{port}");
-    holdfast_peers::run(Command::new(peer("etcdctl-3.6")).args([&endpoint, "put", "a", "b"]));
+    holdfast_peers::run(
+        Command::new(program("etcdctl", any_etcd())).args([&endpoint, "put", "a", "b"]),
+    );
     for line in ["serving client traffic securely", "serving client traffic insecurely"] {
         assert!(server.log().contains(line), "{}", server.log());
     }
@@ -183,7 +185,9 @@ fn auto_tls_generates_certificates() {
     let endpoint = format!("--endpoints=https://127.0.0.1:{}", server.port);
     let certificate = server.folder().join("data/fixtures/client/cert.pem");
     let trusting = ["--cacert", certificate.to_str().unwrap(), "put", "a", "b"];
-    let said = holdfast_peers::run(Command::new(peer("etcdctl-3.6")).arg(&endpoint).args(trusting));
+    let said = holdfast_peers::run(
+        Command::new(program("etcdctl", any_etcd())).arg(&endpoint).args(trusting),
+    );
     assert_eq!(said, "OK\n");
     let key = server.folder().join("data/fixtures/client/key.pem");
     assert_eq!(std::fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);

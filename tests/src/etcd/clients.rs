@@ -1,11 +1,10 @@
-//! Clients of a member: Holdfast's own, and upstream's etcdctl.
+//! Clients of a member: Holdfast's own, and etcdctl.
 
 use super::{BUNDLED, Etcd, GRACE};
-use crate::peers::peer;
 use crate::pki::Pki;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Tls};
 use holdfast_api::etcdserverpb::{RangeRequest, SnapshotRequest};
-use holdfast_peers::run;
+use holdfast_peers::{any_etcd, program, run};
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +26,8 @@ impl Etcd {
         lazy(self.client_config().with_credentials(user, password))
     }
 
-    /// Runs upstream's etcdctl of the same version and returns its standard output.
+    /// Runs etcdctl of the same version, or [`any_etcd`]'s beside the bundled server, and
+    /// returns its standard output.
     ///
     /// # Panics
     /// It fails; with its output.
@@ -52,8 +52,8 @@ impl Etcd {
     }
 
     fn etcdctl(&self) -> Command {
-        let tools = if self.version == BUNDLED { "3.6" } else { &self.version };
-        let mut command = Command::new(peer(&format!("etcdctl-{tools}")));
+        let tools = if self.version == BUNDLED { any_etcd() } else { &self.version };
+        let mut command = Command::new(program("etcdctl", tools));
         command.arg("--endpoints").arg(self.endpoint());
         if let Some(pki) = &self.pki {
             let pair = pki.client("root");

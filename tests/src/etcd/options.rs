@@ -1,13 +1,10 @@
 //! Options for starting a member: version, TLS, data directory, flags.
 
-use crate::peers::{holdfast, peer};
 use crate::pki::Pki;
+use holdfast_peers::{BUNDLED, holdfast, peer};
 use holdfast_restore::server::ServerProgram;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// A version that stands for the bundled server. Upstream's tools of 3.6 are used with it.
-pub const BUNDLED: &str = "bundled";
 
 /// Options for starting a member.
 #[derive(Clone)]

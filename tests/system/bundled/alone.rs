@@ -1,5 +1,6 @@
 //! A member of a cluster of three starts without the other two.
 
+use holdfast_peers::{any_etcd, program};
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports, run};
 use holdfast_tests::{contents, holdfast, objects::object, peers::peer};
 use std::process::{Command, Stdio};
@@ -21,11 +22,11 @@ impl Drop for Running {
 async fn single_member_of_three_logs_how_to_continue_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (snapshot, data_dir) = (folder.path().join("s.db"), folder.path().join("three"));
-    let source = Etcd::start("3.6").await;
+    let source = Etcd::start(any_etcd()).await;
     contents::put(&source.client(), (0..5).map(|at| object(3, at, 1)), 1).await.unwrap();
     let records = contents::read(&source.client()).await.unwrap().records;
     source.save_snapshot(&source.client(), &snapshot).await.unwrap();
-    let mut restore = Command::new(peer("etcdutl-3.6"));
+    let mut restore = Command::new(program("etcdutl", any_etcd()));
     restore.args(["snapshot", "restore"]).arg(&snapshot).arg("--data-dir").arg(&data_dir);
     let [m2, m3] = holdfast_peers::free_ports().map(|port| format!("http://127.0.0.1:{port}"));
     let members = &format!("m1=http://127.0.0.1:1,m2={m2},m3={m3}");

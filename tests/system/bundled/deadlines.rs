@@ -10,6 +10,7 @@ use holdfast_api::etcdserverpb::request_op::Request as Step;
 use holdfast_api::health::HealthCheckRequest;
 use holdfast_api::txn::step;
 use holdfast_api::{v3electionpb, v3lockpb};
+use holdfast_peers::each_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
 use holdfast_tests::workload::eventually;
@@ -208,7 +209,7 @@ async fn run_behind_slow_write(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposed_writes_are_applied_after_a_timeout() {
-    for version in [BUNDLED, "3.6"] {
+    for version in each_etcd(&[BUNDLED, "3.6"]) {
         let options = Options::new(version).with_flags(&["--max-txn-ops", "100000"]);
         let etcd = Etcd::start_with(options).await;
         for from in (0..RECORDS).step_by(1_000) {

@@ -1,6 +1,7 @@
 //! `holdfast join`, and founders that find each other through another etcd.
 
 use super::{options, put};
+use holdfast_peers::each_etcd;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports, tls_flags};
 use holdfast_tests::holdfast;
 use holdfast_tests::pki::Pki;
@@ -35,7 +36,7 @@ fn words(line: &str) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_moves_old_data_aside_and_resumes_with_its_own() {
-    for version in [BUNDLED, "3.6"] {
+    for version in each_etcd(&[BUNDLED, "3.6"]) {
         let pki = Arc::new(Pki::new());
         let first = Etcd::start_with(Options::new(version).with_tls(&pki)).await;
         put(&first, "key", 0).await;

@@ -31,13 +31,13 @@ async fn paused_leader_delays_nobody_and_catches_up_by_snapshot() {
     let load = Workload::start(cluster.members.iter().map(Etcd::client), 4);
     cluster.elect(0).await;
     load.advance(100).await;
-    signal("-STOP", cluster.members[0].process());
+    signal("STOP", cluster.members[0].process());
     until("the others give it up", || {
         cluster.members[1..].iter().all(|it| it.log().contains("no answer within"))
     })
     .await;
     load.advance(1_000).await;
-    signal("-CONT", cluster.members[0].process());
+    signal("CONT", cluster.members[0].process());
     until("it gets a snapshot", || cluster.members[0].log().contains("applied snapshot")).await;
     load.finish().await;
     cluster.members[0].kill().await;

@@ -1,6 +1,7 @@
 //! Vaults in Azure and Google, and the revision log in a real S3 server.
 
 use super::logged::*;
+use holdfast_peers::any_etcd;
 use holdfast_tests::azure::{self, Azurite};
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::Google;
@@ -8,7 +9,7 @@ use holdfast_tests::s3::{KINDS, S3};
 use holdfast_tests::site::Site;
 
 async fn holds_a_vault(site: &Site) {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     site.succeed(&["store", "doctor", site.url()]).await;
     // More than one part of an upload.
     for key in 0..10 {

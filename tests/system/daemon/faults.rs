@@ -2,13 +2,14 @@
 
 use super::logged::*;
 use super::running::configure;
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::{Fault, Faults, Google};
 use holdfast_tests::site::Site;
 
 async fn nothing_is_lost(fault: Fault) {
-    let (etcd, google) = (Etcd::start("3.6").await, Google::start(1).await);
+    let (etcd, google) = (Etcd::start(any_etcd()).await, Google::start(1).await);
     let site = Site::in_store("gs://backups/prod", google.environment());
     prepare(&site, &etcd).await;
     configure(&site, "prune:\n  enabled: false\n", "");
@@ -66,7 +67,7 @@ async fn the_store_lies() {
 
 #[tokio::test]
 async fn the_log_goes_on_when_its_spool_cannot_be_written() {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let mut agent = active(&site).await;
     agent.stored(write(&etcd.client(), [put("spooled", "", 0)]).await).await;

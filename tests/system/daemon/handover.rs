@@ -2,13 +2,14 @@
 
 use super::logged::*;
 use super::running::Agent;
+use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::site::Site;
 use holdfast_tests::workload::eventually;
 
 #[tokio::test]
 async fn another_agent_takes_over_from_a_paused_stopped_or_killed_one() {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let (other, client) = (site.neighbour(), etcd.client());
     let (mut first, mut second) = (active(&site).await, Agent::start(&other, &[]));
@@ -37,7 +38,7 @@ async fn another_agent_takes_over_from_a_paused_stopped_or_killed_one() {
 
 #[tokio::test]
 async fn the_log_outlasts_its_member_and_snapshots_the_quorum() {
-    let (mut cluster, site) = (Cluster::start(Options::new("3.6"), 3).await, Site::on_disk());
+    let (mut cluster, site) = (Cluster::start(Options::new(any_etcd()), 3).await, Site::on_disk());
     prepare(&site, &cluster.members[0]).await;
     let all: Vec<String> = cluster.members.iter().map(Etcd::endpoint).collect();
     reconfigure(&site, &all[0], &all.join("\", \""));
@@ -58,7 +59,7 @@ async fn the_log_outlasts_its_member_and_snapshots_the_quorum() {
 
 #[tokio::test]
 async fn clock_jumps_of_a_day_lose_nothing() {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let find = ["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"];
     let (library, clock) = (
@@ -105,7 +106,7 @@ async fn clock_jumps_of_a_day_lose_nothing() {
 #[tokio::test]
 async fn the_log_goes_on_in_a_restored_cluster_but_not_in_a_foreign_one() {
     let (etcd, foreign, site) =
-        (Etcd::start("3.6").await, Etcd::start("3.6").await, Site::on_disk());
+        (Etcd::start(any_etcd()).await, Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     active(&site).await.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
 
@@ -117,7 +118,7 @@ async fn the_log_goes_on_in_a_restored_cluster_but_not_in_a_foreign_one() {
     drop(agent);
 
     let data_dir = site.restore("new", "3.6", &["--bump", "1000"]).await;
-    let restored = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     reconfigure(&site, &foreign.endpoint(), &restored.endpoint());
     let mut agent = active(&site).await;
     agent.stored(write(&restored.client(), [put("restored", "", 0)]).await).await;

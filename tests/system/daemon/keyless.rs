@@ -2,6 +2,7 @@
 //! without one, the stream waits in the spool.
 
 use super::running::{Agent, QUICK, cluster, configure};
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::kms::KeyPlugin;
@@ -62,7 +63,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     let place = ["--name", "default", "--data-dir", &data_dir, "--peer-url"];
     let rest = ["http://127.0.0.1:2380", "--bump", "none", "--cluster", &relief];
     site.succeed(&[&restore[..], &place, &rest].concat()).await;
-    let options = Options::new("3.6").with_data_dir(&site.path("restored"));
+    let options = Options::new(any_etcd()).with_data_dir(&site.path("restored"));
     let restored = Etcd::start_with(options).await;
     let found = contents::read(&restored.client()).await.unwrap();
     assert_eq!(expected.differences(&found), Vec::<String>::new());
@@ -119,7 +120,7 @@ async fn without_recovery_key_the_stream_waits_in_the_spool() {
     assert_eq!(agent.metric("holdfast_alarms"), Some(0.0));
     drop(agent);
     let data_dir = site.restore("restored", "3.6", &["--bump", "none"]).await;
-    let restored = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+    let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     let found = contents::read(&restored.client()).await.unwrap();
     assert_eq!(expected.differences(&found), Vec::<String>::new());
 }

@@ -7,6 +7,7 @@ use holdfast_api::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, TxnRequest,
 };
 use holdfast_api::txn::step;
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::site::{Login, Site};
@@ -103,7 +104,7 @@ impl State {
     pub(crate) async fn assert_restored(&self, site: &Site, options: &[&str]) {
         let data_dir =
             site.restore("restored", "3.6", &[&["--bump", "none"], options].concat()).await;
-        let mut etcd = Etcd::start_with(Options::new("3.6").with_data_dir(&data_dir)).await;
+        let mut etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
         let found = State::of(&etcd).await;
         assert_eq!(self.contents.differences(&found.contents), [""; 0], "{options:?}");
         assert_eq!(

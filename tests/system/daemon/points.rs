@@ -1,6 +1,7 @@
 //! Every revision between snapshots can be restored and looked at, and snapshots come from the log.
 
 use super::logged::*;
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::site::{Site, assert_encrypted};
@@ -69,7 +70,7 @@ async fn snapshots_come_from_the_log_of_the_bundled_server() {
 
 #[tokio::test]
 async fn a_deleted_key_is_found_and_brought_back() {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let (mut agent, client) = (active(&site).await, etcd.client());
     write(&client, [put("key", "old", 0), put("brief", "", 0)]).await;
@@ -115,7 +116,7 @@ async fn a_deleted_key_is_found_and_brought_back() {
 
 #[tokio::test]
 async fn a_compaction_that_overtakes_the_log_is_an_alarm_and_a_snapshot() {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let client = etcd.client();
     active(&site).await.stored(write(&client, [put("logged", "", 0)]).await).await;
@@ -136,7 +137,7 @@ async fn a_compaction_that_overtakes_the_log_is_an_alarm_and_a_snapshot() {
 
 #[tokio::test]
 async fn a_rollback_after_the_snapshot_begins_a_lineage() {
-    let (mut etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     etcd.stop().await;
     holdfast_tests::etcd::run(

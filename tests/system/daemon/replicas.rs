@@ -2,6 +2,7 @@
 
 use super::logged::*;
 use super::running::{Agent, configure};
+use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::{Faults, Google};
 use holdfast_tests::site::Site;
@@ -18,7 +19,7 @@ async fn until_it_has(site: &Site, key: &str) {
 #[tokio::test]
 async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_away() {
     let (mut etcd, google, replica) =
-        (Etcd::start("3.6").await, Google::start(1).await, Site::on_disk());
+        (Etcd::start(any_etcd()).await, Google::start(1).await, Site::on_disk());
     let site = Site::in_store("gs://backups/prod", google.environment());
     prepare(&site, &etcd).await;
     site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
@@ -50,7 +51,7 @@ async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_aw
 
 #[tokio::test]
 async fn a_full_spool_leaves_the_revisions_to_etcd() {
-    let (etcd, google) = (Etcd::start("3.6").await, Google::start(1).await);
+    let (etcd, google) = (Etcd::start(any_etcd()).await, Google::start(1).await);
     let site = Site::in_store("gs://backups/prod", google.environment());
     prepare(&site, &etcd).await;
     reconfigure(&site, "recoveryPoint: 1s", "recoveryPoint: 1s\n  spoolLimit: 1MiB");
@@ -69,7 +70,7 @@ async fn a_full_spool_leaves_the_revisions_to_etcd() {
 
 #[tokio::test]
 async fn the_log_waits_while_the_disk_of_the_vault_is_not_mounted() {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let mut agent = active(&site).await;
     agent.stored(write(&etcd.client(), [put("mounted", "", 0)]).await).await;
@@ -84,7 +85,7 @@ async fn the_log_waits_while_the_disk_of_the_vault_is_not_mounted() {
 #[tokio::test]
 async fn a_single_round_fills_a_new_bucket_but_no_empty_directory() {
     let (etcd, google, folder) =
-        (Etcd::start("3.6").await, Google::start(1).await, Site::on_disk());
+        (Etcd::start(any_etcd()).await, Google::start(1).await, Site::on_disk());
     let site = Site::in_store("gs://backups/prod", google.environment());
     prepare(&site, &etcd).await;
     std::fs::create_dir(folder.path("vault")).unwrap();

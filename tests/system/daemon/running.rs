@@ -1,5 +1,6 @@
 //! A running agent, with its log and its HTTP pages.
 
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, free_ports};
 use holdfast_tests::objects::object;
@@ -27,7 +28,7 @@ pub(crate) struct Agent<'a> {
 
 /// A cluster with some objects, and a site for it whose vault does not exist yet.
 pub(crate) async fn cluster(objects: u64) -> (Etcd, Site) {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     let objects = (0..objects).map(|index| object(31, index, 1));
     contents::put(&etcd.client(), objects, 4).await.unwrap();
     let site = Site::on_disk();
@@ -111,9 +112,7 @@ impl<'a> Agent<'a> {
 
     /// Sends a signal.
     pub(crate) fn signal(&self, name: &str) {
-        let id = self.id().to_string();
-        let sent = std::process::Command::new("kill").args(["-s", name, &id]).status().unwrap();
-        assert!(sent.success());
+        holdfast_peers::signal(name, self.id());
     }
 
     /// Waits until it ends.

@@ -1,6 +1,7 @@
 //! The agent with TLS, authentication and a key service together, and with renewed certificates.
 
 use super::running::{Agent, QUICK, configure};
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::kms::KeyPlugin;
@@ -14,7 +15,7 @@ const DONE: &str = "holdfast_jobs_completed_total{job=\"round\"}";
 
 async fn secured() -> (Etcd, Arc<Pki>) {
     let pki = Arc::new(Pki::new());
-    let etcd = Etcd::start_with(Options::new("3.6").with_tls(&pki)).await;
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_tls(&pki)).await;
     contents::put(&etcd.client(), (0..30).map(|index| object(31, index, 1)), 1).await.unwrap();
     seed::authentication(&etcd.client()).await.unwrap();
     (etcd, pki)

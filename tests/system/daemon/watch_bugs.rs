@@ -2,13 +2,14 @@
 
 use super::logged::*;
 use holdfast_api::mvccpb::Event;
+use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::Site;
 use holdfast_tests::{contents, watch_proxy};
 
 /// The events are: 3 puts a; 4 puts b, deletes a, puts c; 5 puts d; 6 puts e.
 async fn is_detected(bug: fn(&mut Vec<Event>), alarm: &str) -> Site {
-    let (etcd, site) = (Etcd::start("3.6").await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let client = etcd.client();
     write(&client, [put("a", "", 0)]).await;

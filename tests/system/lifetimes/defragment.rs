@@ -4,6 +4,7 @@
 use crate::checks::{self, State};
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::{DefragmentRequest, SnapshotRequest, StatusRequest};
+use holdfast_peers::{any_etcd, program};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
 use holdfast_tests::holdfast;
@@ -73,7 +74,7 @@ async fn full_database_accepts_writes_after_compaction_and_defragmentation() {
     before.assert_same(&State::read(&etcd.client()).await.unwrap(), "killed afterwards");
     etcd.stop().await;
     checks::assert_valid_for_bbolt(&etcd.database());
-    etcd.boot_as("3.6").await;
+    etcd.boot_as(any_etcd()).await;
     before.assert_same(&State::read(&etcd.client()).await.unwrap(), "with etcd 3.6");
 }
 
@@ -114,7 +115,7 @@ async fn defragmentation_runs_beside_writers_and_streams() {
     let folder = tempfile::TempDir::new().unwrap();
     let file = folder.path().join("streamed.db");
     std::fs::write(&file, &streamed).unwrap();
-    let utl = holdfast_tests::peers::peer("etcdutl-3.6");
+    let utl = program("etcdutl", any_etcd());
     let mut status = std::process::Command::new(utl);
     let status = holdfast_tests::etcd::run(status.args(["snapshot", "status"]).arg(&file));
     assert!(status.contains(&format!(", {old}, ")), "{status}");

@@ -94,6 +94,7 @@ fn large(at: u64) -> Object {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn full_disk_stops_the_member_without_data_loss() {
     // There is space for two WAL segments, but not for a third; the rest is for the database.
     let disk = SmallDisk::new(280);
@@ -143,6 +144,7 @@ fn segments(etcd: &Etcd) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn member_continues_without_space_for_a_wal_segment() {
     // One segment is reserved, and there is no space for a second one beside the database.
     let disk = SmallDisk::new(150);
@@ -194,6 +196,7 @@ async fn member_continues_without_space_for_a_wal_segment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn defragmentation_without_disk_space_changes_nothing() {
     let disk = SmallDisk::new(176);
     let options = Options::new(BUNDLED).with_data_dir(&disk.path().join("data"));
@@ -226,6 +229,7 @@ fn free_bytes(path: &Path) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn read_only_disk_is_refused_with_a_clear_error() {
     let mut disk = SmallDisk::new(176);
     let options = Options::new(BUNDLED).with_data_dir(&disk.path().join("data"));

@@ -15,6 +15,7 @@ use holdfast_api::etcdserverpb::{
     LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
 use holdfast_api::mvccpb::KeyValue;
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
 use holdfast_tests::objects::Random;
@@ -235,7 +236,7 @@ async fn killed_member_keeps_all_acknowledged_writes() {
             let state = State::read(&client).await.unwrap();
             etcd.kill().await;
             checks::assert_valid_for_bbolt(&etcd.database());
-            etcd.boot_as("3.6").await;
+            etcd.boot_as(any_etcd()).await;
             let theirs = State::read(&etcd.client()).await.unwrap();
             state.assert_same(&theirs, &format!("{what}, with etcd 3.6"));
             // Upstream runs until the next kill; then the bundled server continues.

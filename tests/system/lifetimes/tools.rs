@@ -1,9 +1,9 @@
 //! Long-running commands of `holdfast ctl`, with the bundled server and with upstream: `check`, and
 //! `elect` together with upstream's etcdctl.
 
+use holdfast_peers::{each_etcd, peer};
 use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::holdfast;
-use holdfast_tests::peers::peer;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -39,8 +39,7 @@ impl Running {
 
     /// Sends SIGINT, like Ctrl-C, and returns its exit code.
     async fn interrupt(&mut self) -> Option<i32> {
-        let id = self.process.id().to_string();
-        assert!(Command::new("kill").args(["-INT", &id]).status().unwrap().success());
+        holdfast_peers::signal("INT", self.process.id());
         self.end().await
     }
 
@@ -98,7 +97,7 @@ fn non_utf8_arguments_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn check_datascale_measures_and_cleans_up() {
-    for version in SERVERS {
+    for version in each_etcd(&SERVERS) {
         let etcd = Etcd::start(version).await;
         etcd.ctl(&["put", "other", "stays"]);
         let words = ["check", "datascale", "--load", "s", "--auto-compact", "--auto-defrag"];
@@ -124,7 +123,7 @@ async fn check_datascale_measures_and_cleans_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_check_perf_cleans_up() {
     let prefix = "/etcdctl-check-perf/";
-    for version in SERVERS {
+    for version in each_etcd(&SERVERS) {
         let etcd = Etcd::start(version).await;
         let mut check = Running::start(ours(), &etcd, &["check", "perf", "--load", "s"]);
         until("keys come", || keys(&etcd, prefix) > 20).await;

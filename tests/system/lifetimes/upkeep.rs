@@ -4,6 +4,7 @@
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, PutRequest};
 use holdfast_bolt::{Db, MappedFile};
+use holdfast_peers::{any_etcd, each_etcd};
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports};
 use holdfast_tests::objects::object;
 use holdfast_tests::{contents, holdfast, seed};
@@ -26,7 +27,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corruption_checks_match_upstream() {
-    for version in ["3.6", BUNDLED] {
+    for version in each_etcd(&["3.6", BUNDLED]) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let outputs = format!("--log-outputs={}", path.display());
@@ -163,7 +164,7 @@ async fn records_after(etcd: &Etcd, before: usize) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_follows_its_batch_and_pause_flags() {
     for (version, prefix) in
-        [("3.6", "compaction"), (BUNDLED, "compaction"), (BUNDLED, "experimental-compaction")]
+        [(any_etcd(), "compaction"), (BUNDLED, "compaction"), (BUNDLED, "experimental-compaction")]
     {
         let batch = format!("--{prefix}-batch-limit=20");
         let flags = [batch.as_str(), &format!("--{prefix}-sleep-interval=1h")];
@@ -198,7 +199,7 @@ fn count(folder: &Path, suffix: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_snapshot_files_are_removed_at_start_and_periodically() {
-    for version in ["3.6", BUNDLED] {
+    for version in each_etcd(&["3.6", BUNDLED]) {
         let flags = ["--snapshot-count=10", "--max-snapshots=2"];
         let mut etcd = Etcd::start_with(Options::new(version).with_flags(&flags)).await;
         let folder = etcd.data_dir().join("member/snap");
@@ -260,8 +261,7 @@ async fn option_before_the_server_command_is_accepted() {
         let environment = proc_file(server.0.id(), "environ");
         let mut set = environment.split(|byte| *byte == 0);
         assert!(set.any(|one| one == b"MIMALLOC_PURGE_DELAY=0"), "{format}");
-        let id = server.0.id().to_string();
-        holdfast_tests::etcd::run(std::process::Command::new("kill").args(["-TERM", &id]));
+        holdfast_peers::signal("TERM", server.0.id());
         server.0.wait().unwrap();
         // The server's log lines have upstream's format in any case.
         assert!(lines().lines().count() > 10);
@@ -292,7 +292,7 @@ fn free_ports_of_a_member() -> [String; 2] {
 fn link_named_etcd_runs_the_server() {
     let folder = tempfile::tempdir().unwrap();
     let link = folder.path().join("etcd");
-    std::os::unix::fs::symlink(holdfast_tests::peers::holdfast(), &link).unwrap();
+    std::os::unix::fs::symlink(holdfast_peers::holdfast(), &link).unwrap();
     for delay in [None, Some("5")] {
         let mut command = std::process::Command::new(&link);
         command.arg("--version").envs(delay.map(|delay| ("MIMALLOC_PURGE_DELAY", delay)));

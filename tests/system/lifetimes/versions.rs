@@ -1,8 +1,8 @@
 //! Runs upstream's etcdctl of three versions against the bundled server and against upstream, and
 //! compares the output of the usual commands.
 
+use holdfast_peers::peer;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
-use holdfast_tests::peers::peer;
 use std::io::Write;
 use std::process::{Command, Stdio};
 

@@ -44,12 +44,9 @@ impl Machine {
     /// Creates a machine with these programs in /usr/local/bin. It is the hub of a new network with
     /// the address 10.0.0.9, or has the address 10.0.0.NUMBER in the network of a hub.
     ///
-    /// # Errors
-    /// The reason why this system does not allow namespaces.
-    pub(crate) fn create(
-        place: Option<(&Machine, u8)>,
-        programs: &[(&str, PathBuf)],
-    ) -> Result<Machine, String> {
+    /// # Panics
+    /// This system does not allow namespaces.
+    pub(crate) fn create(place: Option<(&Machine, u8)>, programs: &[(&str, PathBuf)]) -> Machine {
         let layer = TempDir::new().unwrap();
         let mut command = Command::new("unshare");
         command.arg("--net");
@@ -59,19 +56,19 @@ impl Machine {
             command.arg(name).arg(file);
         }
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut holder = command.spawn().map_err(|error| format!("{command:?}: {error}"))?;
+        let mut holder = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let mut ready = String::new();
         let out = holder.stdout.take().unwrap();
         BufReader::new(out).read_line(&mut ready).unwrap();
         if ready != "ready\n" {
             let printed = holder.wait_with_output().unwrap();
-            return Err(String::from_utf8_lossy(&printed.stderr).trim().to_owned());
+            panic!("no namespaces: {}", String::from_utf8_lossy(&printed.stderr));
         }
         let machine =
             Machine { holder, running: Vec::new(), environment: Vec::new(), _layer: layer };
         let Some((hub, number)) = place else {
             machine.succeed(HUB);
-            return Ok(machine);
+            return machine;
         };
         machine.succeed(&format!(
             "ip link set lo up && ip link add eth0 type veth peer name to{number} netns {} && \
@@ -79,7 +76,7 @@ impl Machine {
             hub.holder.id()
         ));
         hub.succeed(&format!("ip link set to{number} master br0 up"));
-        Ok(machine)
+        machine
     }
 
     /// Sets an environment variable for all later commands.
@@ -129,8 +126,7 @@ impl Machine {
     /// Stops the last started program with SIGTERM, like a service manager.
     pub(crate) fn stop(&mut self) {
         let mut child = self.running.pop().expect("a program is running");
-        let id = child.id().to_string();
-        assert!(Command::new("kill").arg(id).status().unwrap().success());
+        holdfast_peers::signal("TERM", child.id());
         child.wait().unwrap();
     }
 

@@ -2,6 +2,7 @@
 //! this one, and every printed address must open the vault.
 
 use super::{Etcd, Login, Site, object};
+use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::holdfast;
 use std::path::Path;
@@ -82,7 +83,7 @@ fn printed_vault_addresses_work_in_every_command() {
 
 #[tokio::test]
 async fn address_in_a_configuration_is_relative_to_its_file() {
-    let etcd = Etcd::start("3.6").await;
+    let etcd = Etcd::start(any_etcd()).await;
     contents::put(&etcd.client(), std::iter::once(object(44, 1, 1)), 1).await.unwrap();
     let site = Site::on_disk();
     site.configure_agent(&etcd, Login::default());

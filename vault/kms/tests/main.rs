@@ -6,7 +6,7 @@
 use holdfast_kms::Plugin;
 use holdfast_vault::keys::{Encrypted, KeyService, KmsConfig, ServiceError};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -15,18 +15,6 @@ use tempfile::TempDir;
 const PATIENT: Duration = Duration::from_secs(30);
 /// For calls that are expected to time out.
 const SHORT: Duration = Duration::from_millis(400);
-
-/// The plugin that `make peers` builds.
-fn program() -> PathBuf {
-    let folder = std::env::var_os("HOLDFAST_PEERS").map(PathBuf::from).unwrap_or_else(|| {
-        let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
-        let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".cache");
-        cache.unwrap_or_else(home).join("holdfast/peers")
-    });
-    let path = folder.join("kms-plugin-ref");
-    assert!(path.is_file(), "{} is missing: run `make peers`", path.display());
-    path
-}
 
 /// A running plugin, which is killed on drop.
 struct Running {
@@ -69,7 +57,7 @@ impl Drop for Running {
 }
 
 fn spawn(socket: &str, folder: &Path) -> Child {
-    Command::new(program())
+    Command::new(holdfast_peers::peer("kms-plugin-ref"))
         .args(["-socket", socket, "-dir"])
         .arg(folder)
         .stdin(Stdio::null())

@@ -45,7 +45,7 @@ impl Directive {
 
 /// The names and contents of the files in one of upstream's folders.
 pub(crate) fn files(folder: &str) -> Vec<(String, String)> {
-    let folder: PathBuf = holdfast_peers::peer_folder("raft-testdata").join(folder);
+    let folder: PathBuf = holdfast_peers::peer("raft-testdata").join(folder);
     let mut found: Vec<(String, String)> = fs::read_dir(&folder)
         .unwrap()
         .map(|entry| entry.unwrap())

@@ -133,8 +133,7 @@ impl Etcd {
 
     /// Stops etcd and waits until it has exited.
     pub(crate) fn stop(mut self) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").arg(&pid).status().unwrap().success());
+        holdfast_peers::signal("TERM", self.child.id());
         let end = Instant::now() + DEADLINE;
         while self.child.try_wait().unwrap().is_none() {
             assert!(Instant::now() < end, "etcd {} does not end", self.version);

@@ -2,7 +2,7 @@
 
 use crate::figures::Result;
 use crate::member::Member;
-use holdfast_tests::peers::peer;
+use holdfast_peers::peer;
 use std::process::Command;
 
 /// The key for range requests.

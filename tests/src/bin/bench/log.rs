@@ -39,7 +39,7 @@ pub(crate) async fn snapshots(
     let (mut daemon, agent) = start(&vault, "Starting a job").await?;
     let first = vault.round_of(agent)?.peak_anonymous;
     // A killed one may not have saved the time of its round, and would read everything again.
-    holdfast_tests::etcd::run(std::process::Command::new("kill").arg(agent.to_string()));
+    holdfast_peers::signal("TERM", agent);
     daemon.wait().await?;
     whole.as_ref().map(Vault::backup).transpose()?;
     let (_daemon, agent) = start(&vault, "role=Active").await?;

@@ -8,11 +8,11 @@ use crate::cluster::{FLAGS, MEMBER};
 use crate::figures::Result;
 use crate::process::processor_time_of;
 use holdfast_api::client::{Client, ClientConfig};
+use holdfast_peers::peer;
 use holdfast_restore::server::{Server, ServerProgram, ServerSpec};
 use holdfast_tests::contents;
 use holdfast_tests::crowd;
 use holdfast_tests::etcd::free_ports;
-use holdfast_tests::peers::peer;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
