@@ -175,7 +175,8 @@ class NoSpace(Emergency):
 
     def end(self, site):
         super().end(site)
-        site.first.succeed(f"({CLIENT}; holdfast ctl put after the-alarm; test -z \"$(holdfast ctl alarm list)\")")
+        site.first.succeed(f"(set -e; {CLIENT}; holdfast ctl put after the-alarm; "
+                           'alarms=$(holdfast ctl alarm list); test -z "$alarms")')
 
 
 class ExpiredCertificates(Emergency):

@@ -292,6 +292,8 @@ def main():
         for side in ["ours"] if options.ours_only else sides:
             print(f"{suite}, {side}: {run.count(side, suite)}")
     print(f"{time.monotonic() - began:.0f} s")
+    if not any(run.leaves("ours", *name, "PASS") for name in names):
+        sys.exit("conformance: no test passed on ours, so the agreement shows nothing")
     sys.exit(1 if differences else 0)
 
 

@@ -71,7 +71,7 @@ class Site:
             else:
                 node.put("/root/kubelet.py", (HERE / "kubelet.py").read_bytes(), 0o755)
                 node.succeed("setsid python3 /root/kubelet.py < /dev/null > /root/kubelet.log 2>&1 &")
-        self.first.succeed(f"({CLIENT}; until holdfast ctl endpoint health; do sleep 0.2; done; {SEED})")
+        self.first.succeed(f"(set -e; {CLIENT}; until holdfast ctl endpoint health; do sleep 0.2; done; {SEED})")
 
     def install_certificates(self, node):
         for file in ("ca.crt", "ca.key", "server.crt", "server.key", "peer.crt", "peer.key",
@@ -112,7 +112,7 @@ class Site:
     def back_up(self, *init):
         """Makes the vault and a first snapshot; what `vault init` printed."""
         load = "set -a; . /etc/holdfast/agent.env; set +a"
-        return self.first.succeed(f"({load}; holdfast vault init --name prod {' '.join(init)}; holdfast agent --once)")
+        return self.first.succeed(f"(set -e; {load}; holdfast vault init --name prod {' '.join(init)}; holdfast agent --once)")
 
     def stop_etcd(self, *names):
         """Ends etcd without its manager, as a machine that is gone."""

@@ -72,7 +72,7 @@ class Machine:
             ["nsenter", "-t", self.id, "--net", "--mount", "--pid", "chroot", f"{self.layer}/root"]
             + ["bash", "--noprofile", "--norc"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
-        self.succeed("cd /root; trap 'echo \"FAILED: $BASH_COMMAND\"; failed=1' ERR")
+        self.succeed("cd /root; set -o pipefail; trap 'echo \"FAILED: $BASH_COMMAND\"; failed=1' ERR")
         try:
             self.connect(hub)
         except Refused:

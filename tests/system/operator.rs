@@ -214,7 +214,9 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
     // The disaster: the database is damaged, and etcd cannot start.
     node.stop();
     node.succeed("head -c 1000000 /dev/urandom > /var/lib/etcd/member/snap/db");
-    assert!(!node.run(&format!("timeout 20 {KUBEADM}")).status.success(), "etcd must not start");
+    let status = node.run(&format!("timeout 20 {KUBEADM}")).status;
+    // 124: it ran until the timeout.
+    assert!(!matches!(status.code(), Some(0 | 124)), "etcd must not start: {status}");
 
     let night = block(&readme, "## Restore");
     let mut restored = String::new();

@@ -167,7 +167,7 @@ async fn a_released_vault_and_state_go_on_with_a_revision_log() {
     succeed(&["agent", "--once", "--config", &config]);
     old.etcd.ctl(&["put", "/since/then", "1"]);
     succeed(&["agent", "--once", "--config", &config]);
-    assert!(!shows("holdfast_log_snapshots_total 0"));
+    assert!(shows("\nholdfast_log_snapshots_total ") && !shows("holdfast_log_snapshots_total 0"));
     assert_eq!(succeed(&["get", "/since/then", "--snapshot", "latest", "--config", &config]), "1");
     succeed(&["drill", "--config", &config]);
 }

@@ -66,7 +66,9 @@ async fn malformed_requests_are_refused_with_a_reason() {
         let _ = stream.write_all(&strange).await;
         let mut said = String::new();
         let _ = stream.read_to_string(&mut said).await;
-        assert!(said.is_empty() || said.starts_with("{\"refused\":"), "{said}");
+        // Closing a socket with unread data may lose the answer.
+        let was_reset = strange.len() >= 64 << 10 && said.is_empty();
+        assert!(was_reset || said.starts_with("{\"refused\":"), "{said}");
     }
     assert_eq!(ask(folder.path(), &Request::Drilled).await.unwrap(), Answer::Noted);
 }

@@ -115,7 +115,8 @@ mod tests {
             ),
         ];
         for text in shown {
-            assert!(!text.contains("hunter2"), "{text}");
+            // Debug prints bytes as numbers.
+            assert!(!text.contains("hunter2") && !text.contains("104, 117, 110"), "{text}");
             assert!(text.contains("root"), "{text}");
         }
     }

@@ -34,7 +34,11 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     let (etcd, site) = vault_of(&plugin).await;
     let keys = site.keys().display().to_string();
     let made = ["vault", "init", site.url(), "--keys", &keys, "--recovery"];
-    let made = site.succeed(&made).await.out;
+    // This output is the only place for the recovery key, so it is not recorded.
+    let made = site.command(&made).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    site.record_output(&String::from_utf8_lossy(&made.stderr));
+    let made = String::from_utf8(made.stdout).unwrap();
     let (recovery_key, public) = (word(&made, "HFKEY-"), word(&made, "HFPUB-"));
     std::fs::write(site.path("paper"), recovery_key.to_lowercase()).unwrap();
     configure(&site, QUICK, &format!("  recoveryRecipient: {public}\n"));
@@ -80,8 +84,10 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     assert_eq!(agent.page("/healthz").unwrap().0, 200);
     drop(agent);
     site.succeed(&site.on_vault(&["vault", "check", "--level", "2", "--cluster", &relief])).await;
-    let recovery_key = recovery_key.trim_start_matches("HFKEY-").replace('-', "");
-    site.record_output(&made.replace(&recovery_key, ""));
+    let dashed = recovery_key.trim_start_matches("HFKEY-");
+    for form in [dashed.to_owned(), dashed.replace('-', "")] {
+        site.assert_not_printed(&[form.as_bytes(), form.to_lowercase().as_bytes()]);
+    }
     site.assert_not_printed(&[b"in-a-kubernetes-secret"]);
 }
 

@@ -49,8 +49,10 @@ async fn renewed_certificates_are_read_again() {
     let pair = pki.client("root");
     let good = (std::fs::read(&pair.cert).unwrap(), std::fs::read(&pair.key).unwrap());
     // A certificate of another authority. Like an expired one, the members refuse it.
-    let other = Pki::new().client("root");
-    std::fs::write(&pair.cert, std::fs::read(other.cert).unwrap_or(b"gone".to_vec())).unwrap();
+    let authority = Pki::new();
+    let other = authority.client("root");
+    std::fs::copy(&other.cert, &pair.cert).unwrap();
+    std::fs::copy(&other.key, &pair.key).unwrap();
     let mut agent = Agent::start(&site, &[]);
     agent.until("holdfast_failures_in_a_row", |failed| failed >= 2.0).await;
     let page = agent.page("/healthz").unwrap().1;

@@ -82,7 +82,15 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         let disk = file.try_clone().unwrap();
         let mut scratch = Scratch::new(file, &mut SeededEntropy::new(1)).unwrap();
-        let plain = |n: u8| vec![n; 1000 * usize::from(n) + 40];
+        // Compression leaves random bytes as they are, so only encryption can hide them.
+        let plain = |n: u8| {
+            let mut bytes = vec![0; 1000 * usize::from(n) + 40];
+            SeededEntropy::new(100 + u64::from(n)).fill(&mut bytes);
+            bytes
+        };
+        let sample = &plain(3)[1000..1040];
+        let has_sample = |bytes: &[u8]| bytes.windows(sample.len()).any(|part| part == sample);
+        assert!(has_sample(&zstd::bulk::compress(&plain(3), 1).unwrap()));
         let pieces: Vec<FrameEntry> = (0..9).map(|n| scratch.put(&plain(n)).unwrap()).collect();
         let mut buffer = FrameBuffer::new();
         for n in [8, 0, 3, 3] {
@@ -92,7 +100,7 @@ mod tests {
         let length = usize::try_from(disk.metadata().unwrap().len()).unwrap();
         let mut bytes = vec![0; length];
         disk.read_exact_at(&mut bytes, 0).unwrap();
-        assert!(!bytes.windows(40).any(|window| window == [3; 40]));
+        assert!(!has_sample(&bytes));
         disk.write_all_at(&[1; 4], pieces[2].offset).unwrap();
         assert!(scratch.get(&pieces[2], &mut buffer).is_err());
     }

@@ -56,7 +56,9 @@ pub struct Scripted {
 
 /// An error in S3's format.
 pub fn refusal(status: u16, code: &str) -> Option<(u16, String)> {
-    let text = format!("<Error><Code>{code}</Code><Message>A description.</Message></Error>");
+    let text = format!(
+        "<Error><Code>{code}</Code><Message>A description.</Message><AWSAccessKeyId>hidden</AWSAccessKeyId></Error>"
+    );
     Some((status, text))
 }
 

@@ -270,7 +270,8 @@ mod tests {
         let config =
             ClientConfig::new(["cp1:2379"]).with_tls(tls).with_credentials("root", "hunter2");
         let shown = format!("{config:?}");
-        assert!(!shown.contains("hunter2"), "{shown}");
+        // Debug prints bytes as numbers.
+        assert!(!shown.contains("hunter2") && !shown.contains("104, 117, 110"), "{shown}");
         assert!(shown.contains("root"), "{shown}");
     }
 }

@@ -58,7 +58,9 @@ fn all_providers_parse_from_yaml_and_json() {
     assert!(matches!(&config.providers[3], ProviderConfig::Kms(found) if *found == kms));
     assert!(matches!(&config.providers[4], ProviderConfig::Identity));
     assert_eq!(parse_encryption_config(&json).unwrap().providers.len(), 2);
-    assert!(!format!("{config:?}").contains("0123456789"), "Debug shows no key");
+    let shown = format!("{config:?}");
+    // Debug prints bytes as numbers.
+    assert!(!shown.contains("0123456789") && !shown.contains("48, 49, 50, 51"), "{shown}");
 }
 
 #[test]
