@@ -89,7 +89,7 @@ drill:
 #   url: https://hooks.example.com/holdfast    # gets JSON by POST: event, state, text, cluster, problems, snapshot, commit
 #   headersFile: hook-headers        # one `Name: value` a line, such as `Authorization: Bearer ...`; mode 0600
 #   caFile: hook-ca.crt              # the only certificate authority that is trusted for the url; left out: the system's
-#   command: [/usr/local/bin/page, --team, ops]    # gets the same JSON on standard input; runs without a shell and within the limits of the systemd unit
+#   command: [/usr/local/bin/page, --team, ops]    # gets the same JSON on standard input; runs without a shell, without the stores' secrets and within the limits of the systemd unit
 #   timeout: 10s                     # default; time limit for one attempt, 1s to 5m
 #   afterFailures: 1                 # default; rounds that must fail in a row before a notification
 

@@ -112,13 +112,22 @@ async fn a_webhook_gets_each_change_once_also_over_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_round() {
+    if holdfast_peers::passed_in_child(&[
+        "AWS_SECRET_ACCESS_KEY=s3cr3t",
+        "AZURE_STORAGE_KEY=s3cr3t",
+        "AZURE_CLIENT_SECRET=s3cr3t",
+        "GOOGLE_SERVICE_ACCOUNT_KEY=s3cr3t",
+        "REPLICA2_AWS_SECRET_ACCESS_KEY=s3cr3t",
+        "GOOGLE_CHAT_WEBHOOK=own",
+    ]) {
+        return;
+    }
     let site = Site::new().await;
     let (fake, etcd) = Fake::start(database(), Fault::None).await;
     fake.has_hash.store(false, Ordering::SeqCst);
     std::fs::write(
         site.path("hook.sh"),
-        "cat > \"$1.new\" && printf '%s %s' \"$HOLDFAST_EVENT\" \"$AWS_SECRET_ACCESS_KEY\" > \
-         \"$1.env\" && mv \"$1.new\" \"$1\"\n",
+        "cat > \"$1.new\" && env > \"$1.env\" && mv \"$1.new\" \"$1\"\n",
     )
     .unwrap();
     let said = site.path("said; touch owned");
@@ -140,7 +149,10 @@ async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_round() {
     let body: Value = serde_json::from_slice(&std::fs::read(&said).unwrap()).unwrap();
     assert_eq!((body["event"].as_str(), body["state"].as_str()), (Some("recovery"), Some("ok")));
     let variables = std::fs::read_to_string(site.path("said; touch owned.env")).unwrap();
-    assert_eq!(variables, "recovery ", "no credentials of the store");
+    for given in ["HOLDFAST_EVENT=recovery", "GOOGLE_CHAT_WEBHOOK=own"] {
+        assert!(variables.lines().any(|line| line == given), "{given}");
+    }
+    assert_eq!(variables.lines().find(|line| line.ends_with("=s3cr3t")), None);
 
     let hangs = "hooks: {command: [sleep, '600'], timeout: 5m}\n\
                  schedule: {retryAfter: 1s, longestRetry: 1s}\n";

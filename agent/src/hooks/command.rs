@@ -13,8 +13,18 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// Environment variables that the program does not get.
-const WITHHELD: [&str; 4] = ["AWS_", "HOLDFAST_", "NOTIFY_SOCKET", "WATCHDOG_"];
+/// The beginnings of variables that the program does not get. Not all of `AZURE_` and `GOOGLE_`,
+/// because a hook may have settings of its own there, such as GOOGLE_CHAT_WEBHOOK.
+const WITHHELD: [&str; 8] = [
+    "AWS_",
+    "AZURE_STORAGE_",
+    "AZURE_CLIENT_SECRET",
+    "GOOGLE_SERVICE_ACCOUNT_KEY",
+    "GOOGLE_BEARER_TOKEN",
+    "HOLDFAST_",
+    "NOTIFY_SOCKET",
+    "WATCHDOG_",
+];
 
 /// A configured command.
 #[derive(Debug, Clone)]
@@ -71,8 +81,7 @@ impl CommandHook {
     fn start(&self, message: &Message) -> io::Result<Child> {
         let mut command = Command::new(&self.program);
         for (name, _) in std::env::vars_os() {
-            let text = name.to_string_lossy();
-            if WITHHELD.iter().any(|withheld| text.starts_with(withheld)) {
+            if is_withheld(&name.to_string_lossy()) {
                 command.env_remove(&name);
             }
         }
@@ -89,4 +98,10 @@ impl CommandHook {
             .kill_on_drop(true)
             .spawn()
     }
+}
+
+fn is_withheld(name: &str) -> bool {
+    let replica = name.strip_prefix("REPLICA");
+    replica.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
+        || WITHHELD.iter().any(|withheld| name.starts_with(withheld))
 }
