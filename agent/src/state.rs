@@ -12,10 +12,10 @@ use crate::alarm::Alarm;
 use crate::cycle::RunHistory;
 use crate::damage::DamagedObject;
 use crate::failures::FailedMember;
+use holdfast_bolt::LockedFile;
 use holdfast_vault::chain::Witness;
 use holdfast_vault::ownership::{adopt_owner, create_private_folders};
 use jiff::Timestamp;
-use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -209,7 +209,7 @@ pub struct SnapshotMark {
 /// The lock on a state directory, until it is dropped.
 #[derive(Debug)]
 pub struct Lock {
-    _file: File,
+    _file: LockedFile,
 }
 
 impl Lock {
@@ -228,10 +228,8 @@ impl Lock {
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let mut file = options.open(&path).map_err(io(&path))?;
         adopt_owner(&file, directory).map_err(io(&path))?;
-        if let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            if error != rustix::io::Errno::WOULDBLOCK {
-                return Err(io(&path)(error.into()));
-            }
+        let locked = file.try_clone().and_then(LockedFile::exclusive).map_err(io(&path))?;
+        let Some(locked) = locked else {
             let mut holder = String::new();
             let read = (&mut file).take(32).read_to_string(&mut holder);
             let holder = match read {
@@ -239,13 +237,13 @@ impl Lock {
                 _ => "unknown".to_owned(),
             };
             return Err(StateError::Locked { directory: directory.to_owned(), holder });
-        }
+        };
         let write = file
             .set_len(0)
             .and_then(|()| file.rewind())
             .and_then(|()| writeln!(file, "{}", std::process::id()));
         write.map_err(io(&path))?;
-        Ok(Lock { _file: file })
+        Ok(Lock { _file: locked })
     }
 }
 

@@ -42,7 +42,7 @@ use place::free_name;
 #[derive(Debug)]
 pub struct Workspace {
     place: Place,
-    _lock: File,
+    _lock: BuildLock,
 }
 
 /// Why directories cannot be swapped.
@@ -284,17 +284,23 @@ pub fn undo(place: &Place, ops: &mut dyn DirectoryOps, now_ms: i64) -> Result<Un
     Ok(Undone { restored_now_at: undone, put_back: done.aside.is_some() })
 }
 
-/// Locks the build directory, if it exists. Closing the file releases the lock.
-fn lock_build_dir(place: &Place) -> Result<Option<File>, SwapError> {
+/// The lock on a build directory, until it is dropped.
+#[derive(Debug)]
+struct BuildLock {
+    /// `None`: the file system has no locks.
+    _file: Option<holdfast_bolt::LockedFile>,
+}
+
+/// Locks the build directory, if it exists.
+fn lock_build_dir(place: &Place) -> Result<Option<BuildLock>, SwapError> {
     let file = match File::open(&place.build_dir) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("open", &place.build_dir)(error)),
     };
-    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(SwapError::Busy(place.build_dir.clone())),
-        // Some file systems have no locks; go on without one.
-        _ => Ok(Some(file)),
+    match holdfast_bolt::LockedFile::exclusive(file) {
+        Ok(None) => Err(SwapError::Busy(place.build_dir.clone())),
+        locked => Ok(Some(BuildLock { _file: locked.ok().flatten() })),
     }
 }
 

@@ -20,9 +20,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use holdfast_bolt::LockedFile;
 use holdfast_vault::format::hex;
 use holdfast_vault::ownership::create_private_folders;
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
 
 const PREFIX: &str = "holdfast-drill-";
@@ -35,7 +35,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Sandbox {
     path: PathBuf,
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl Sandbox {
@@ -51,7 +51,7 @@ impl Sandbox {
         // Locked before it is renamed to `lock`, so that no other drill sees it unlocked.
         let new = path.join("lock.new");
         let lock = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+        let lock = LockedFile::exclusive(lock)?.ok_or(io::ErrorKind::WouldBlock)?;
         fs::rename(&new, path.join("lock"))?;
         Ok(Sandbox { path, _lock: lock })
     }
@@ -117,7 +117,7 @@ fn remove_abandoned(parent: &Path) -> io::Result<()> {
 
 fn is_abandoned(path: &Path) -> bool {
     match File::open(path.join("lock")) {
-        Ok(lock) => flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok(),
+        Ok(lock) => matches!(LockedFile::exclusive(lock), Ok(Some(_))),
         Err(_) => {
             let age = fs::metadata(path).and_then(|meta| meta.modified());
             let age = age.ok().and_then(|time| SystemTime::now().duration_since(time).ok());
@@ -203,9 +203,12 @@ mod tests {
         fs::create_dir(&other).unwrap();
         fs::write(other.join("lock"), b"").unwrap();
         fs::write(other.join("server.pid"), std::process::id().to_string()).unwrap();
+        // `wait` would close the input, which ends the shell too.
+        let input = child.stdin.take();
         let waiter = std::thread::spawn(move || child.wait().unwrap());
         drop(Sandbox::create(parent.path()).unwrap());
-        assert!(!waiter.join().unwrap().success());
+        drop(input);
+        assert_eq!(waiter.join().unwrap().code(), None, "a signal ended it");
         assert!(!left.exists() && !other.exists());
     }
 }

@@ -139,8 +139,8 @@ impl Place {
     pub fn check_not_running(&self) -> Result<(), SwapError> {
         let database = self.data_dir.join("member").join("snap").join("db");
         let Ok(file) = File::open(&database) else { return Ok(()) };
-        match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(SwapError::Running(self.data_dir.clone())),
+        match holdfast_bolt::LockedFile::exclusive(file) {
+            Ok(None) => Err(SwapError::Running(self.data_dir.clone())),
             _ => Ok(()),
         }
     }

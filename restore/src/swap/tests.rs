@@ -342,10 +342,9 @@ fn unknown_directories_and_journals_are_not_touched() {
 
 #[test]
 fn restore_refuses_running_servers_and_other_restores() {
-    use rustix::fs::{FlockOperation, flock};
     let fixture = Fixture::new(false, true);
     let database = File::open(fixture.data_dir().join("member/snap/db")).unwrap();
-    flock(&database, FlockOperation::NonBlockingLockExclusive).unwrap();
+    let database = holdfast_bolt::LockedFile::exclusive(database).unwrap().unwrap();
     let error = fixture.restore("new", &mut DurableOps).unwrap_err();
     assert!(matches!(error, SwapError::Running(_)), "{error}");
     drop(database);

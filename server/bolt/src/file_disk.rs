@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::{Disk, DiskError, DiskOperation, StoreDisk};
-use crate::lock::{Lock, LockedFile};
+use crate::lock::LockedFile;
 use crate::map::{FilePages, SharedMap};
 use crate::ownership::{copy_ownership, give_to_directory_owner};
 
@@ -57,7 +57,7 @@ impl FileDisk {
         let open_failed = |source| failed(DiskOperation::Open, path, source);
         let file = options.open(path).map_err(open_failed)?;
         give_to_directory_owner(&file, path);
-        let locked = LockedFile::new(file, Lock::Exclusive).map_err(open_failed)?;
+        let locked = LockedFile::exclusive(file).map_err(open_failed)?;
         let in_use = || DiskError::InUse { path: path.to_owned() };
         Ok(FileDisk {
             file: Arc::new(locked.ok_or_else(in_use)?),

@@ -50,6 +50,7 @@ pub use error::{Damage, ReadError};
 pub use file_disk::{FileDisk, sync_directory};
 pub use freelist::FreeIds;
 pub use layout::Meta;
+pub use lock::LockedFile;
 pub use map::{FilePages, MapError, MappedFile};
 pub use ownership::{copy_ownership, give_to_directory_owner};
 pub use source::PageSource;
