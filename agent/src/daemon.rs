@@ -13,11 +13,10 @@ use crate::cycle::{Action, Cycle, Ending, Event, Job};
 use crate::health::is_overdue;
 use crate::hooks::HookNotifier;
 use crate::http::{Form, Pages};
-use crate::jobs::{JobContext, JobResult, Shared, Worker};
+use crate::jobs::{JobContext, JobResult, Shared, StateGuard, Worker};
 use crate::metrics::{Metrics, seconds};
 use crate::run::STACK_BYTES;
 use crate::socket::{self, Answer, Listener, PendingRequest, Request};
-use crate::state::Lock;
 use crate::status::{Plan, StatusWriter};
 use crate::summary::RoundSummary;
 use futures::future::OptionFuture;
@@ -42,7 +41,7 @@ const LONG_JOB: SignedDuration = SignedDuration::from_mins(1);
 pub struct Daemon {
     context: JobContext,
     cycle: Cycle,
-    _lock: Lock,
+    _lock: StateGuard,
     hooks: Option<HookNotifier>,
     status: StatusWriter,
     last_run_ms: Arc<AtomicI64>,
@@ -81,7 +80,7 @@ enum Wakeup {
 
 impl Daemon {
     /// A daemon that has locked its state directory.
-    pub fn new(context: JobContext, cycle: Cycle, lock: Lock) -> Daemon {
+    pub fn new(context: JobContext, cycle: Cycle, lock: StateGuard) -> Daemon {
         let hooks = HookNotifier::start(&context);
         let worker = Some(Worker::new(context.clone()));
         let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));

@@ -14,7 +14,7 @@ mod round;
 mod shared;
 mod unverified;
 
-pub use shared::{CurrentState, JobContext, Shared};
+pub use shared::{CurrentState, JobContext, Shared, StateGuard};
 
 use crate::cycle::{Ending, Job};
 use crate::damage::{self, DamagedObject};

@@ -6,7 +6,7 @@ use crate::daemon::Daemon;
 use crate::drill::{Drill, SandboxDrill};
 use crate::hooks;
 use crate::http::{self, ListenError};
-use crate::jobs::{JobContext, Shared, Worker};
+use crate::jobs::{JobContext, Shared, StateGuard, Worker};
 use crate::machine;
 use crate::metrics::Metrics;
 use crate::replicas;
@@ -254,7 +254,7 @@ fn prepare(
     config: Config,
     parts: Parts,
     metrics: Metrics,
-) -> Result<(JobContext, Lock, AgentState), StateError> {
+) -> Result<(JobContext, StateGuard, AgentState), StateError> {
     let lock = Lock::take(&config.state_directory)?;
     let mut state = AgentState::load(&config.state_directory)?;
     if let Some(failure) = state.drill_failure.take_if(|_| config.drill.is_none()) {
@@ -285,7 +285,8 @@ fn prepare(
         metrics,
         shared: Arc::new(Shared::new(state.clone(), now)),
     };
-    Ok((context, lock, state))
+    let guard = StateGuard::new(context.shared.clone(), lock);
+    Ok((context, guard, state))
 }
 
 /// Gives SIGTERM and SIGINT as messages.

@@ -38,6 +38,9 @@ pub enum StateError {
         /// The other agent's process id, as it stands in the lock file.
         holder: String,
     },
+    /// The agent has stopped, and another one may use the directory by now.
+    #[error("the agent has stopped and released its state directory")]
+    Released,
     /// The file belongs to another user.
     #[error("{}: this file belongs to another user, who ran an agent here; give it to the \
         directory's owner: chown --reference={} {}", path.display(), directory.display(),

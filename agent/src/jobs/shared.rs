@@ -9,7 +9,7 @@ use crate::health::{Health, Problem};
 use crate::hooks::HookStatus;
 use crate::metrics::Metrics;
 use crate::revision_log::LogLink;
-use crate::state::{AgentState, StateError};
+use crate::state::{AgentState, Lock, StateError};
 use crate::vaults::{self, ConnectKms, OpenError};
 use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
@@ -39,14 +39,40 @@ pub struct CurrentState {
     pub damaged: Vec<String>,
     /// The open vault's store and keys, for what is written outside of jobs.
     pub access: Option<Arc<Access>>,
+    /// Whether the [`StateGuard`] was dropped.
+    pub is_released: bool,
+}
+
+/// Holds the state directory. Dropping it waits for a write of the state file that has begun, and
+/// refuses later ones: aborted tasks and abandoned jobs run on for a moment.
+#[derive(Debug)]
+pub struct StateGuard {
+    shared: Arc<Shared>,
+    _lock: Lock,
+}
+
+impl StateGuard {
+    /// `lock` is that of the directory in which `shared` is saved.
+    pub fn new(shared: Arc<Shared>, lock: Lock) -> StateGuard {
+        StateGuard { shared, _lock: lock }
+    }
+}
+
+impl Drop for StateGuard {
+    fn drop(&mut self) {
+        self.shared.lock().is_released = true;
+    }
 }
 
 impl CurrentState {
     /// Writes the state file, unless it holds this state already.
     ///
     /// # Errors
-    /// [`StateError::Io`].
+    /// [`StateError::Io`] and [`StateError::Released`].
     pub fn save(&mut self, directory: &Path) -> Result<(), StateError> {
+        if self.is_released {
+            return Err(StateError::Released);
+        }
         if self.saved.as_ref() != Some(&self.state) {
             self.state.save(directory)?;
             self.saved = Some(self.state.clone());
@@ -121,5 +147,26 @@ impl JobContext {
         let after = self.config.hooks.as_ref().map_or(1, |hooks| hooks.after_failures);
         let problems = health.problems_for_hooks(&report, after);
         HookStatus::of(&current.state, problems, &self.config)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_file_is_not_written_after_the_lock_was_released() {
+        let folder = tempfile::tempdir().unwrap();
+        let shared = Arc::new(Shared::default());
+        let guard = StateGuard::new(shared.clone(), Lock::take(folder.path()).unwrap());
+        let save = |failures| {
+            shared.lock().state.failures = failures;
+            shared.lock().save(folder.path())
+        };
+        save(1).unwrap();
+        drop(guard);
+        let _next_agent = Lock::take(folder.path()).unwrap();
+        assert!(matches!(save(2), Err(StateError::Released)));
+        assert_eq!(AgentState::load(folder.path()).unwrap().failures, 1);
     }
 }
