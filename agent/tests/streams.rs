@@ -92,7 +92,8 @@ async fn a_member_whose_stream_fails_is_skipped_and_asked_last_later() {
             let (_terminate, signals) = mpsc::channel(1);
             let mut config = site.config(&format!("{one},{other}"), "prune: {enabled: false}\n");
             if fault == Fault::Stall {
-                config.etcd.stall_timeout = STALL;
+                // The limit also holds for the sound member, which first hashes its database.
+                config.etcd.stall_timeout = 8 * STALL;
             }
             once(config, parts(), signals).await.unwrap();
             assert_eq!(streams(), expected, "{fault:?}");

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_api::client::{Client, ClientConfig};
-use holdfast_peers::{BUNDLED, any_etcd, holdfast, program, with_upstream};
+use holdfast_peers::{any_etcd, holdfast, program};
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::server::ServerProgram;
 
@@ -68,6 +68,7 @@ fn watch(parent: &Path, over: &AtomicBool) -> BTreeSet<String> {
 /// A drill's server has no TLS and no authentication. On loopback ports, every user of the machine
 /// could read the restored data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn drill_server_listens_only_on_sockets_in_its_sandbox() {
     let own = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = format!("{:04X}", own.local_addr().unwrap().port());
@@ -91,9 +92,7 @@ async fn drill_server_listens_only_on_sockets_in_its_sandbox() {
     let mut vault = vault(&root.path().join("vault")).await;
     let number = store(&mut vault, &FileSource::open(&file, Some(hash))).await;
     // The last path is too long for a socket address.
-    let etcd = |version: &str| {
-        ServerProgram::from(program("etcd", if with_upstream() { version } else { BUNDLED }))
-    };
+    let etcd = |version: &str| ServerProgram::from(program("etcd", version));
     for (folder, server) in [
         ("3.5", etcd("3.5")),
         ("3.6", etcd("3.6")),

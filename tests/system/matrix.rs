@@ -149,7 +149,10 @@ async fn real_kubernetes_data_restores_to_every_version() {
     let state = State::read(&source.client()).await.unwrap();
     assert!(state.contents.records.len() > 6000, "{}", state.contents.records.len());
     site.back_up().await;
-    join_all(VERSIONS.map(|target| same(&site, &state, ("3.6", target), false))).await;
+    // One at a time: each must be read before its leases of 15 seconds expire.
+    for target in VERSIONS {
+        same(&site, &state, ("3.6", target), false).await;
+    }
     // With Kubernetes data, the restore raises the revision by default, as upstream recommends.
     let data_dir = site.restore("lifted", "3.7", &[]).await;
     let lifted = checks::boot_after_bump(&data_dir, "3.7", false, &state).await;

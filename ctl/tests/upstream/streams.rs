@@ -190,7 +190,7 @@ fn both_tools_wait_in_one_queue_for_a_lock() {
     assert_eq!((output.code, output.errors()), (7, vec!["Error: exit status 7".to_owned()]));
     let left = ctl(&member, "get name/ --prefix").good();
     assert_eq!(left, "", "the place is left");
-    let holder = Running::start(&member, "lock name --ttl 2");
+    let holder = Running::start(&member, "lock name --ttl 10");
     until("upstream holds it", || !ctl(&member, "get name/ --prefix").good().is_empty());
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("held");

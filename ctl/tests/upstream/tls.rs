@@ -12,7 +12,7 @@ fn certificates_are_checked_unless_switched_off() {
     let other = member.folder.path().join("other.pem");
     std::fs::write(&other, "no certificate").unwrap();
     let run = |options: &str| {
-        let line = words(&format!("--endpoints {endpoint} --command-timeout 3s {options} put a 1"));
+        let line = words(&format!("--endpoints {endpoint} --command-timeout 6s {options} put a 1"));
         let theirs = theirs(Tool::Ctl, "3.6", &line, b"", &[]);
         (ours(Tool::Ctl, &line, b"", &[]), theirs)
     };
@@ -45,7 +45,7 @@ fn a_trusted_ca_certificate_is_accepted_as_a_server_certificate() {
     let run = |host: &str, trusted: &Member| {
         let cacert = certificate(trusted).display().to_string();
         let line = words(&format!(
-            "--endpoints https://{host}:{port} --command-timeout 2s --cacert '{cacert}' put a 1"
+            "--endpoints https://{host}:{port} --command-timeout 5s --cacert '{cacert}' put a 1"
         ));
         let theirs = theirs(Tool::Ctl, "3.6", &line, b"", &[]);
         (ours(Tool::Ctl, &line, b"", &[]), theirs)

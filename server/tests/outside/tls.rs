@@ -73,7 +73,7 @@ impl Authority {
 
     /// Starts a server with a certificate from this CA.
     fn server(&self, more: &[&str]) -> Server {
-        let named = [
+        let mut named = [
             format!("--cert-file={}", self.file("server.pem")),
             format!("--key-file={}", self.file("server.key")),
         ];
@@ -89,7 +89,7 @@ impl Authority {
 
     /// Whether it fails to put; with a short timeout, since failure is expected.
     fn cannot_put(&self, server: &Server, certificate: Option<&str>) -> bool {
-        !self.puts(server, certificate, "1s")
+        !self.puts(server, certificate, "3s")
     }
 
     fn puts(&self, server: &Server, certificate: Option<&str>, patience: &str) -> bool {
@@ -130,16 +130,16 @@ fn client_certificates_are_checked() {
     );
     assert!(authority.cannot_put(&closed, None));
     closed.wait_for_line("rejected connection on client endpoint");
-    assert!(closed.log().contains("tls: client didn't provide a certificate"), "{}", closed.log());
+    closed.wait_for_line("tls: client didn't provide a certificate");
     authority.revoke(2);
     assert!(authority.cannot_put(&closed, Some("client")), "the list is read again");
     closed.wait_for_line("transport: certificate serial 2 revoked");
 
     let name = "--client-cert-allowed-hostname=client.example.com";
-    let named = authority.server(&["--client-cert-auth", &ca, name]);
+    let mut named = authority.server(&["--client-cert-auth", &ca, name]);
     assert!(authority.can_put(&named, Some("client")));
     assert!(authority.cannot_put(&named, Some("server")));
-    assert!(named.log().contains("client certificate authentication failed"), "{}", named.log());
+    named.wait_for_line("client certificate authentication failed");
 }
 
 #[test]

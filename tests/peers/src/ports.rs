@@ -1,31 +1,58 @@
 //! Free ports for servers.
+//!
+//! A port is unused between two starts of its server, so that it is free proves little. Each process
+//! takes its ports from blocks that it has reserved by binding a name in Linux's abstract socket
+//! namespace.
 
+use std::collections::VecDeque;
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::{Mutex, PoisonError};
 
-/// The first port for members.
-const FIRST_PORT: u16 = 12_000;
-/// The number of port pairs. All are below 32,768, where Linux's range for outgoing connections
-/// begins.
-const PORT_PAIRS: u32 = 10_000;
+/// All are below 32,768, where Linux's range for outgoing connections begins: such a connection
+/// could take a port before a member starts, or while it is down.
+const PORTS: Range<u16> = 12_000..32_000;
+const BLOCK_PORTS: u16 = 100;
+/// A process that needs more gives back its oldest block.
+const MOST_BLOCKS: usize = 64;
 
-/// Two free ports, for clients and for peers. They lie below the range for outgoing connections:
-/// otherwise such a connection could take them before a member starts, or while it is down.
+/// The blocks of this process, and the rest of the newest.
+struct Reserved {
+    blocks: VecDeque<UnixDatagram>,
+    unused: Range<u16>,
+}
+
+impl Reserved {
+    const NONE: Reserved = Reserved { blocks: VecDeque::new(), unused: 0..0 };
+
+    fn port(&mut self) -> u16 {
+        let mut firsts = PORTS.step_by(BLOCK_PORTS.into());
+        loop {
+            let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+            if let Some(port) = self.unused.find(is_free) {
+                return port;
+            }
+            let first = firsts.next().unwrap_or_else(|| panic!("no port of {PORTS:?} is free"));
+            let name = SocketAddr::from_abstract_name(format!("holdfast-test-ports-{first}"));
+            if let Ok(block) = name.and_then(|name| UnixDatagram::bind_addr(&name)) {
+                self.blocks.push_front(block);
+                self.blocks.truncate(MOST_BLOCKS);
+                self.unused = first..first + BLOCK_PORTS;
+            }
+        }
+    }
+}
+
+/// Two free ports, for clients and for peers.
 ///
 /// # Panics
 /// No two ports are free.
 pub fn free_ports() -> [u16; 2] {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    for _ in 0..PORT_PAIRS {
-        let pair = (std::process::id() % 1_000_000) * 97 + NEXT.fetch_add(1, Ordering::Relaxed);
-        let offset = u16::try_from(pair % PORT_PAIRS * 2).expect("within the range");
-        let (client, peer) = (FIRST_PORT + offset, FIRST_PORT + offset + 1);
-        if is_free(client) && is_free(peer) {
-            return [client, peer];
-        }
-    }
-    panic!("no two free ports between {FIRST_PORT} and {}", u32::from(FIRST_PORT) + 2 * PORT_PAIRS);
+    static RESERVED: Mutex<Reserved> = Mutex::new(Reserved::NONE);
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    [reserved.port(), reserved.port()]
 }
 
 #[cfg(test)]
@@ -38,8 +65,10 @@ mod tests {
         let first: u16 = range.split_whitespace().next().unwrap().parse().unwrap();
         let mut given: Vec<u16> = (0..200).flat_map(|_| free_ports()).collect();
         assert!(given.iter().all(|port| *port < first), "{given:?} from {range}");
+        let mut other_process = Reserved::NONE;
+        given.extend((0..150).map(|_| other_process.port()));
         given.sort_unstable();
         given.dedup();
-        assert_eq!(given.len(), 400, "no port is returned twice");
+        assert_eq!(given.len(), 550, "no port is returned twice");
     }
 }

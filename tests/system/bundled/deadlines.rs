@@ -116,13 +116,15 @@ async fn waiting_calls_end_at_their_deadline() {
     for version in [BUNDLED, "3.6"] {
         let etcd = Etcd::start(version).await;
         hold_lock_and_election(&etcd).await;
-        for (what, call, is_logged) in waiting() {
-            let ended = call.within("300m").make(&etcd).await;
+        let calls = waiting().into_iter().map(async |(what, call, is_logged)| {
+            (what, call.within("4S").make(&etcd).await, is_logged)
+        });
+        for (what, ended, is_logged) in futures::future::join_all(calls).await {
             // Upstream returns another status for the health watch.
             if what != "health" || version == BUNDLED {
                 assert_result(version, what, &ended.result, &deadline_exceeded());
             }
-            assert!(ended.took >= Duration::from_millis(290), "{version}, {what}: {ended:?}");
+            assert!(ended.took >= Duration::from_millis(3_990), "{version}, {what}: {ended:?}");
             assert_eq!(ended.first.is_some(), is_logged, "{version}, {what}: {ended:?}");
         }
         let held = ["elect/7", "lock/7"];
@@ -249,7 +251,10 @@ async fn proposed_writes_are_applied_after_a_timeout() {
         let name = format!("late-{round}");
         let found = keys(&etcd).await;
         assert!(found.contains(&name), "{version}: the put was proposed");
-        assert_eq!(leases(&etcd).await, round + 1, "{version}: the lease was granted");
+        let id = 1_000 + i64::try_from(round).unwrap();
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let lease = etcd.client().lease().lease_time_to_live(request).await.unwrap().into_inner();
+        assert_eq!(lease.granted_ttl, 600, "{version}: the lease was granted");
         let users = etcd.client().auth().user_list(pb::AuthUserListRequest {}).await;
         assert!(users.unwrap().into_inner().users.contains(&name), "{version}: the user was added");
     }
@@ -322,11 +327,11 @@ async fn gateway_deadlines_match_upstream() {
         let etcd = Etcd::start(version).await;
         hold_lock_and_election(&etcd).await;
         let mut answers = Vec::new();
-        for time in ["300m", "1n", "-1S", "+1S", "x", "5X", "100", "1.5S", "S"] {
+        for time in ["2000m", "1n", "-1S", "+1S", "x", "5X", "100", "1.5S", "S"] {
             answers.push((time, lock_through_gateway(&etcd, time).await));
         }
         let observe = json!({ "name": "bm9ib2R5" });
-        let header = "Grpc-Timeout: 300m\r\n";
+        let header = "Grpc-Timeout: 2000m\r\n";
         let observer = begin_with(&etcd, "election/observe", &observe, header).await;
         answers.push(("observe", finish(observer).await));
         // The gateway ignores an empty time, zero, and a time in the metadata.

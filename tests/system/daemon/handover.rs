@@ -58,6 +58,7 @@ async fn the_log_outlasts_its_member_and_snapshots_the_quorum() {
 }
 
 #[tokio::test]
+#[ignore = "needs faketime"]
 async fn clock_jumps_of_a_day_lose_nothing() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;

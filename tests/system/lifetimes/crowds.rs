@@ -39,6 +39,14 @@ async fn wait_for_memory_below(etcd: &Etcd, most: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_clients_stay_within_memory_limits() {
+    // The connections need more than the usual limit of 1,024 open files.
+    if holdfast_peers::passed_in_child(&[
+        "sh",
+        "-c",
+        r#"ulimit -n "$(ulimit -Hn)"; exec "$0" "$@""#,
+    ]) {
+        return;
+    }
     let etcd = Etcd::start(BUNDLED).await;
     let config = etcd.client_config();
     // Memory for the first client is not counted.

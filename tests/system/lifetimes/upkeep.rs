@@ -218,12 +218,13 @@ async fn old_snapshot_files_are_removed_at_start_and_periodically() {
     }
 }
 
-/// A file of a running process in /proc.
+/// A file of a running process in /proc. The server is not dumpable, so only root reads most.
 fn proc_file(process: u32, file: &str) -> Vec<u8> {
     std::fs::read(format!("/proc/{process}/{file}")).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn server_returns_freed_memory_and_keeps_its_name() {
     let mut etcd = Etcd::start(BUNDLED).await;
     let environment = proc_file(etcd.process(), "environ");
@@ -237,6 +238,7 @@ async fn server_returns_freed_memory_and_keeps_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn option_before_the_server_command_is_accepted() {
     for format in ["json", "text"] {
         let folder = tempfile::tempdir().unwrap();

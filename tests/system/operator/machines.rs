@@ -24,8 +24,8 @@ while [ $# -gt 0 ]; do
   mount --bind "$2" "$0/root/usr/local/bin/$1"
   shift 2
 done
-echo ready
-exec chroot "$0/root" sleep infinity
+# Not before the chroot: commands enter the root that this process has at that moment.
+exec chroot "$0/root" sh -c 'echo ready; exec sleep infinity'
 "#;
 
 /// Sets up the network of the machine with the bridge.
