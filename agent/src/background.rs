@@ -2,7 +2,6 @@
 
 use crate::jobs::JobContext;
 use crate::metrics::gauge;
-use crate::run::STACK_BYTES;
 use crate::{replicas, revision_log};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -45,7 +44,7 @@ impl Background {
     ) {
         let (own, shutdown, runtime) =
             (context.clone(), Shutdown(self.0.subscribe()), Handle::current());
-        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
+        let thread = std::thread::Builder::new().name(name.to_owned());
         let started = thread.spawn(move || {
             let run = std::panic::AssertUnwindSafe(|| runtime.block_on(work(&own, &shutdown)));
             if std::panic::catch_unwind(run).is_err() {

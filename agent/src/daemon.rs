@@ -15,7 +15,6 @@ use crate::hooks::HookNotifier;
 use crate::http::{Form, Pages};
 use crate::jobs::{JobContext, JobResult, Shared, StateGuard, Worker};
 use crate::metrics::{Metrics, seconds};
-use crate::run::STACK_BYTES;
 use crate::socket::{self, Answer, Listener, PendingRequest, Request};
 use crate::status::{Plan, StatusWriter};
 use crate::summary::RoundSummary;
@@ -351,8 +350,7 @@ fn start(job: Job, mut worker: Worker) -> Running {
             None => Ended::Abandoned((job == Job::Drill).then(|| Box::new(worker))),
         });
     };
-    let thread =
-        std::thread::Builder::new().name(job.to_string()).stack_size(STACK_BYTES).spawn(work);
+    let thread = std::thread::Builder::new().name(job.to_string()).spawn(work);
     if let Err(error) = thread {
         // `report` was dropped with the closure, so the loop treats this as a job that panicked.
         tracing::error!(%job, %error, "Cannot start a thread for the job.");

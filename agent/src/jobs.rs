@@ -77,6 +77,7 @@ impl Worker {
     }
 
     /// Runs a job.
+    #[holdfast_vault::boxed(?Send)]
     pub async fn run(&mut self, job: Job) -> JobResult {
         let label = JobLabel { job: job_label(job) };
         let directory = &self.context.config.state_directory;

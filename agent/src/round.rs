@@ -107,11 +107,12 @@ impl Round<'_> {
     ///
     /// # Errors
     /// See [`RoundError`].
+    #[holdfast_vault::boxed(?Send)]
     pub async fn run(&self, vault: &mut Vault) -> Result<RoundReport, RoundError> {
         self.timed("store", vault.refresh()).await?;
         self.metrics.store_reachable.set(1);
         let known = vault.head().number;
-        let (mut taken, audit) = match Box::pin(self.audit(vault)).await? {
+        let (mut taken, audit) = match self.audit(vault).await? {
             Audit::Passed(taken) if !self.whole && self.shared.log.incident().is_none() => {
                 (*taken, Audit::NoSnapshot)
             }
@@ -155,6 +156,7 @@ impl Round<'_> {
     ///
     /// # Errors
     /// See [`RoundError`].
+    #[holdfast_vault::boxed(?Send)]
     pub async fn run_with(
         &self,
         vault: &mut Vault,
@@ -166,6 +168,7 @@ impl Round<'_> {
 
     /// Writes the snapshot into the vault and collects the alarms. `known` is the newest commit
     /// that was known before etcd was asked.
+    #[holdfast_vault::boxed(?Send)]
     async fn store(
         &self,
         vault: &mut Vault,

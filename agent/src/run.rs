@@ -24,9 +24,6 @@ use tokio::sync::mpsc;
 
 /// How long threads may take to end with the process.
 const SHUTDOWN: Duration = Duration::from_secs(3);
-/// The stack of each thread that runs futures. Without optimisation a round needs more than the
-/// default of 2 MiB. Only the pages that are used take memory.
-pub(crate) const STACK_BYTES: usize = 16 << 20;
 
 /// How the agent runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +100,6 @@ pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<Outcome, AgentErr
         .worker_threads(2)
         .max_blocking_threads(16)
         .thread_name("agent")
-        .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()?;
     let outcome = runtime.block_on(async {

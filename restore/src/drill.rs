@@ -120,6 +120,7 @@ pub enum DrillError {
 ///
 /// # Errors
 /// See [`DrillError`]. A snapshot that fails is not an error: see [`DrillReport::failure`].
+#[holdfast_vault::boxed]
 pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillReport, DrillError> {
     if vault.chain().catalogue().get(request.snapshot).is_none() {
         return Err(DrillError::NoSnapshot(request.snapshot));

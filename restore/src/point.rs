@@ -62,6 +62,7 @@ pub async fn newest(chain: &Chain) -> Result<Selected, PointError> {
 ///
 /// # Errors
 /// See [`PointError`].
+#[holdfast_vault::boxed]
 pub async fn select(chain: &Chain, selector: Selector) -> Result<Selected, PointError> {
     match selector {
         _ if chain.head().log_epochs().is_empty() => Ok(select_in(chain, selector)?),
@@ -75,6 +76,7 @@ pub async fn select(chain: &Chain, selector: Selector) -> Result<Selected, Point
 ///
 /// # Errors
 /// See [`PointError`].
+#[holdfast_vault::boxed]
 pub async fn before_delete(chain: &Chain, key: &[u8]) -> Result<Selected, PointError> {
     let mut history = KeyHistory::new(chain, key);
     while let Some(change) = history.next().await? {

@@ -223,6 +223,7 @@ async fn build_and_verify(
 ///
 /// # Errors
 /// See [`RestoreError`]. Discard the directory after an error.
+#[holdfast_vault::boxed]
 pub async fn build_member(
     reader: &SnapshotReader,
     data_dir: &Path,

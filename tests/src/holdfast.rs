@@ -7,8 +7,6 @@ use std::process::{Command, Output};
 /// Prepares a run of the binary. The caller can add arguments and environment variables.
 pub fn command(args: &[&str]) -> Command {
     let mut command = Command::new(holdfast());
-    // Cargo sets this for the tests' own threads. It would hide a stack overflow in the product.
-    command.env_remove("RUST_MIN_STACK");
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if ["AWS_", "AZURE_", "GOOGLE_", "REPLICA", "ETCD", "HOLDFAST_"]

@@ -199,6 +199,7 @@ impl Access {
     }
 
     /// Opens the seed `id` if it is not open.
+    #[crate::boxed]
     pub async fn ensure_seed(&self, id: SeedId) -> Result<(), AccessError> {
         {
             let keyring = self.keyring.read().unwrap_or_else(PoisonError::into_inner);

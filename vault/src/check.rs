@@ -65,6 +65,7 @@ pub struct CheckReport {
 impl Vault {
     /// Checks the vault at its current head. An object that cannot be opened because a key is
     /// missing gives an error, not a finding.
+    #[crate::boxed]
     pub async fn check(&mut self, options: &CheckOptions) -> Result<CheckReport, ChainError> {
         self.refresh().await?;
         let mut checker = Checker {

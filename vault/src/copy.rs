@@ -69,6 +69,7 @@ pub enum CopyError {
 
 impl Vault {
     /// Copies this cluster to `target`. A copy that was interrupted continues with the next call.
+    #[crate::boxed(?Send)]
     pub async fn copy_to(
         &mut self,
         target: &Store,

@@ -72,6 +72,7 @@ impl VaultOptions {
 impl Vault {
     /// Creates a vault with one cluster: root, index seed, first commit. A run that was interrupted
     /// before its first commit is continued.
+    #[crate::boxed]
     pub async fn init(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
         let address = store.address().to_owned();
         let unsealed = options.providers.unsealed();
@@ -111,6 +112,7 @@ impl Vault {
 
     /// Opens a vault: root, cluster, and the chain up to its head. This opens only the index seed;
     /// data seeds are opened when something is read.
+    #[crate::boxed]
     pub async fn open(store: Store, options: VaultOptions) -> Result<Vault, VaultError> {
         let root = read_root(&store).await?;
         let address = store.address().to_owned();

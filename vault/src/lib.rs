@@ -48,6 +48,10 @@ pub mod store;
 pub mod vault;
 mod writer;
 
+/// Makes an `async fn` return a boxed future. For large functions with many callers: otherwise the
+/// function and all that it awaits are compiled again for each of them, and become part of each
+/// caller's future and stack frame.
+pub use async_recursion::async_recursion as boxed;
 pub use init::{VaultError, VaultOptions};
 pub use snapshot::{SnapshotReader, VerifiedSnapshot};
 pub use store::{Store, StoreError, StoreOptions};

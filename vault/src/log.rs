@@ -55,6 +55,7 @@ impl Commit {
 }
 
 /// The last readable object of the newest epoch that has one.
+#[crate::boxed]
 pub async fn newest(chain: &Chain) -> Result<Option<OpenedLog>, ChainError> {
     for epoch in chain.head().log_epochs().iter().rev() {
         let run = Run::find(chain.access(), epoch).await?;

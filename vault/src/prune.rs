@@ -107,6 +107,7 @@ struct StoreFacts {
 impl Vault {
     /// The plan of a prune that would run now. Writes the hint object to learn the store's clock.
     /// If writing is not allowed or the store is full, the plan uses this machine's clock only.
+    #[crate::boxed]
     pub async fn plan_prune(&mut self, options: &PruneOptions) -> Result<Plan, ChainError> {
         let clocks = match self.clocks().await {
             Ok(store) => store.clocks,
@@ -128,6 +129,7 @@ impl Vault {
     }
 
     /// Sweeps what is due, then forgets and condemns in one commit.
+    #[crate::boxed]
     pub async fn prune(&mut self, options: &PruneOptions) -> Result<PruneReport, ChainError> {
         // Read the chain twice: first for the newest head's number in the hint, then again because
         // the head must be read after the clocks. An older head would harm nothing: condemned

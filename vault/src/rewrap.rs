@@ -176,6 +176,7 @@ impl Vault {
     }
 
     /// Wraps every seed under the first provider that has no such wrap yet.
+    #[crate::boxed]
     pub async fn rewrap(&mut self) -> Result<RewrapReport, ChainError> {
         let (providers, unsealed) = (self.access().providers(), self.is_unsealed());
         providers.check_wraps(unsealed).map_err(AccessError::from)?;

@@ -211,6 +211,7 @@ impl Store {
     /// # Errors
     /// `AlreadyExists`: the name is taken, possibly by a concurrent create or by an earlier attempt
     /// of this process. `Unreachable`: the create may or may not have taken effect.
+    #[crate::boxed]
     pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         let path = self.path(name);
@@ -219,6 +220,7 @@ impl Store {
     }
 
     /// Writes `name` and replaces an existing object. Repeated after temporary errors.
+    #[crate::boxed]
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
         let path = self.path(name);
         self.rate_limit.wait(bytes.len()).await;
@@ -234,6 +236,7 @@ impl Store {
     }
 
     /// Reads the whole of `name`. Fails if it is longer than `max_bytes`.
+    #[crate::boxed]
     pub async fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, StoreError> {
         let path = self.path(name);
         self.retry_call(name, || async {
@@ -257,6 +260,7 @@ impl Store {
     }
 
     /// Reads the bytes `range` of `name`. Fails if they are not all there.
+    #[crate::boxed]
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         let path = self.path(name);
         let wanted = range.end.saturating_sub(range.start);
@@ -274,6 +278,7 @@ impl Store {
     }
 
     /// Size and time of `name`.
+    #[crate::boxed]
     pub async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
         let path = self.path(name);
         let meta = self.retry(name, || self.inner.head(&path)).await?;
@@ -332,6 +337,7 @@ impl Store {
     }
 
     /// Like [`Store::list_all`], but only the names after `start_after`.
+    #[crate::boxed]
     pub async fn list_after(
         &self,
         prefix: &str,
@@ -355,6 +361,7 @@ impl Store {
     }
 
     /// The names of the folders directly below `prefix`, sorted.
+    #[crate::boxed]
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let path = self.path(prefix);
         let answer = self.retry(prefix, || self.inner.list_with_delimiter(Some(&path))).await?;
@@ -368,6 +375,7 @@ impl Store {
     }
 
     /// Deletes `name`. A missing object is not an error.
+    #[crate::boxed]
     pub async fn delete(&self, name: &str) -> Result<(), StoreError> {
         let path = self.path(name);
         match self.retry(name, || self.inner.delete(&path)).await {

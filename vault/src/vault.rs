@@ -93,6 +93,7 @@ impl Vault {
 
     /// Takes a snapshot. The first call of a process tests whether the store refuses an existing
     /// name, restores missing copies of wraps, and creates this writer's own data seed.
+    #[crate::boxed]
     pub async fn snapshot(
         &mut self,
         source: Box<dyn Source>,
@@ -182,6 +183,7 @@ impl Vault {
 
     /// Stores a drill's report, and raises the snapshot's proven level if the drill passed. `level`
     /// is stored as in the catalogue: the highest level shown plus 1.
+    #[crate::boxed]
     pub async fn report(&mut self, report: &Report) -> Result<u64, SnapshotError> {
         self.chain.refresh().await?;
         self.prepare_to_write().await?;

@@ -24,6 +24,7 @@ enum End {
 }
 
 impl Log<'_> {
+    #[holdfast_vault::boxed(?Send)]
     pub(super) async fn term(
         &self,
         vault: &mut Vault,

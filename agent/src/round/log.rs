@@ -41,6 +41,7 @@ pub(super) struct Mismatch {
 
 impl Round<'_> {
     /// Audits the log. A failure is recorded in the vault at once, so that restores warn of it.
+    #[holdfast_vault::boxed(?Send)]
     pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, RoundError> {
         if self.shared.log.role() != Role::Active {
             return Ok(Audit::NoSnapshot);

@@ -10,6 +10,7 @@ use crate::proto::WrapRef;
 
 impl Access {
     /// Wraps a seed under the first provider, stores the wrap, reads it back and opens it.
+    #[crate::boxed]
     pub async fn store_wrap(&self, seed: &Seed) -> Result<WrapRef, AccessError> {
         let new = match self.providers.is_recovery_only() {
             true => NewWrap::for_recovery(&mut **self.entropy()),

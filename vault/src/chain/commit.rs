@@ -37,6 +37,7 @@ impl Chain {
     /// # Panics
     /// If the draft breaks a rule of the chain. That is a bug in the code that made the draft, and
     /// it is found before the commit is written.
+    #[crate::boxed]
     pub async fn commit(
         &mut self,
         draft: &Draft,

@@ -29,6 +29,7 @@ impl Chain {
     ///
     /// # Errors
     /// Also if any object of the chain is lost: a new commit must follow a complete chain.
+    #[crate::boxed]
     pub async fn load(access: Arc<Access>) -> Result<Chain, ChainError> {
         let read_boot_ms = access.clock().boot_ms();
         let (era, number) = newest(&access).await?;
@@ -50,6 +51,7 @@ impl Chain {
     }
 
     /// Like `load`, but also opens a chain with a lost object, for reading only (see [`gap`]).
+    #[crate::boxed]
     pub async fn open(access: Arc<Access>) -> Result<Chain, ChainError> {
         match Chain::load(access.clone()).await {
             Err(error) if error.is_loss() => gap::open(access).await?.ok_or(error),
@@ -58,6 +60,7 @@ impl Chain {
     }
 
     /// Reads the commits that were added since. On an error the chain is unchanged.
+    #[crate::boxed]
     pub async fn refresh(&mut self) -> Result<(), ChainError> {
         let read_boot_ms = self.access.clock().boot_ms();
         let age_ms = read_boot_ms - self.read_boot_ms;

@@ -50,6 +50,7 @@ impl LogCursor {
     }
 
     /// The next object. It may begin with revisions that were returned before, or have none.
+    #[crate::boxed]
     pub async fn next(&mut self) -> Result<Option<OpenedLog>, ChainError> {
         loop {
             match self.objects.next().await {

@@ -37,6 +37,7 @@ impl Run {
 
     /// Finds the end of an epoch. Steps that double skip most of a long listing, the listing sees
     /// past lost objects, and single requests see past a listing that is out of date.
+    #[crate::boxed]
     pub async fn find(access: &Access, listed: &LogEpoch) -> Result<Run, ChainError> {
         let (store, names, epoch) = (access.store(), access.names(), listed.epoch);
         let first = listed.first_number.clamp(1, MAX_NUMBER);
@@ -96,6 +97,7 @@ impl Run {
 
 impl Access {
     /// Reads and opens a log object. Needs only the index seed.
+    #[crate::boxed]
     pub async fn read_log(&self, epoch: u64, number: u64) -> Result<OpenedLog, ChainError> {
         let name = self.names().log(epoch, number);
         let Some(bytes) = self.store().get_sealed(&name).await? else {

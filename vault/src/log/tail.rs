@@ -51,6 +51,7 @@ pub struct LogTail {
 
 impl LogTail {
     /// Follows the log from a snapshot.
+    #[crate::boxed]
     pub async fn find(
         chain: &Chain,
         base: &CatalogueEntry,

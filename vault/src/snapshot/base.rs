@@ -26,6 +26,7 @@ pub struct Base {
 
 impl Base {
     /// Opens the newest snapshot. If its body is lost, none of its objects are used again.
+    #[crate::boxed]
     pub async fn load(chain: &Chain) -> Result<Base, SnapshotError> {
         let objects = live_set(chain);
         let Some(entry) = chain.catalogue().latest().cloned() else {
@@ -249,6 +250,7 @@ pub fn bitmap(segment: &SegmentRef) -> Result<RoaringBitmap, SnapshotError> {
 }
 
 /// Reads header and index of a segment by range and opens them.
+#[crate::boxed]
 pub async fn read_index(
     access: &Access,
     segment: &SegmentRef,

@@ -37,6 +37,7 @@ pub struct Buckets {
 
 /// Reads all small buckets of `source`. Uses up to 2 MiB of memory for each bucket that is not
 /// spilled.
+#[crate::boxed]
 pub async fn read_buckets(
     access: &Arc<Access>,
     keys: &WriterKeys,

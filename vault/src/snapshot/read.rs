@@ -102,6 +102,7 @@ const PLANS: u32 = 3;
 impl SnapshotReader {
     /// Opens snapshot `number`. If an object is missing, reads the chain again and makes a new
     /// plan, up to three times in all.
+    #[crate::boxed]
     pub async fn open(chain: &mut Chain, number: u64) -> Result<SnapshotReader, SnapshotError> {
         let mut plan = 1;
         loop {

@@ -71,6 +71,7 @@ impl SnapshotView {
     ///
     /// # Errors
     /// There is no such snapshot, or its body cannot be read.
+    #[crate::boxed]
     pub async fn open(chain: &Chain, number: u64) -> Result<SnapshotView, SnapshotError> {
         let entry = chain.catalogue().get(number).cloned();
         let entry = entry.ok_or(SnapshotError::NoSnapshot { number, was_there: false })?;

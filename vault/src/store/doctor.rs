@@ -60,6 +60,7 @@ impl DoctorReport {
 
 /// Runs all checks below `doctor/<token>/`. `token` is random, `now_ms` is this machine's time.
 /// Errors of the store become failed checks, so the report is always complete.
+#[crate::boxed]
 pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
     let mut doctor =
         Doctor { store, folder: format!("doctor/{token}"), outcomes: vec![], clock_ahead_ms: None };
