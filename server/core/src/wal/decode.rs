@@ -193,9 +193,12 @@ pub(super) fn split_length(length: u64) -> (u64, u64) {
 fn has_zero_sector(frame: &[u8], offset: usize) -> bool {
     let first = (SECTOR - offset % SECTOR).min(frame.len());
     let (head, rest) = frame.split_at(first);
-    std::iter::once(head)
-        .chain(rest.chunks(SECTOR))
-        .any(|sector| sector.iter().all(|byte| *byte == 0))
+    std::iter::once(head).chain(rest.chunks(SECTOR)).any(is_zeroed)
+}
+
+/// Whether all bytes are zero. Compares blocks, because a segment's unused end has up to 64 MB.
+pub(super) fn is_zeroed(bytes: &[u8]) -> bool {
+    bytes.chunks(SECTOR).all(|block| [0; SECTOR].starts_with(block))
 }
 
 pub(super) fn raw_record(bytes: &[u8]) -> Result<RawRecord<'_>, WireError> {

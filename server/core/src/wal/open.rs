@@ -170,7 +170,7 @@ impl<D: LogDisk> Wal<D> {
             let (sequence, first_index) = parse_segment_name(name).unwrap_or_default();
             segments.push_back(Segment { sequence, first_index, file });
             if at + 1 == names.len() {
-                tail.is_clean = bytes[tail.offset..].iter().all(|byte| *byte == 0);
+                tail.is_clean = super::decode::is_zeroed(&bytes[tail.offset..]);
                 reader.check_loss(name, &bytes, &tail)?;
             }
         }
