@@ -1,7 +1,11 @@
-# The two commands of the README, and what they are made of.
+# The commands of the README, and what they are made of. CONTRIBUTING.md says what the tests need, change and take.
 #
 #   make demo    builds and tells the whole story on this machine; ETCD=FILE: with that etcd
-#   make check   everything that CI runs; installs what the tests need
+#   make test    every test that needs only Rust and a C compiler; T=WORD: those with that word in their name
+#   make test-upstream   the same, and then the tests that need upstream's programs, stores or root
+#   make check   what CI runs; installs system packages. STAGES="…": only these stages of tests/check.sh
+#   make check-all   the same with all slow stages
+#   make lint    rustfmt, clippy, and cargo-deny on licences, bans and sources
 #   make deb     the Debian package, in target/packages; runs on glibc 2.28 and later
 #   make image   the container image, in target/packages/holdfast.tar; as root, with Debian's buildah
 #   make peers   builds upstream's programs that judge us (cached by version)
@@ -11,7 +15,6 @@
 #   make conformance   upstream's own suites and robustness harness on our server and on upstream's; takes an hour
 #   make robustness    only that harness; ROUNDS
 #   make faults  3 and 5 members under kills, partitions, power loss and more, checked for linearizability; SEED
-#   make rotation    upstream's `common` suite, and a part of `e2e` and of the faults that changes with the commit
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server and on upstream's; SEQUENCES and SEED
@@ -23,19 +26,31 @@
 
 SHELL := /bin/bash
 export HOLDFAST_PEERS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/peers
-CARGO ?= cargo
+export CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
-BEGAN := $(shell date +%s)
-
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
-	robustness format monitoring runbooks installing deb image development-binary faults rotation soak
+	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream
+
+# Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
+BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
+SYSTEM_TEST := $(CARGO) test --workspace --locked --test system -- --include-ignored --nocapture
 
 demo:
-	$(CARGO) build --profile quick --locked -p holdfast -p holdfast-tests --bin holdfast --bin demo
-	$(TARGET)/quick/demo --holdfast $(TARGET)/quick/holdfast $(if $(ETCD),--etcd $(ETCD))
+	$(BUILD) --bin demo
+	$(TARGET)/debug/demo --holdfast $(TARGET)/debug/holdfast $(if $(ETCD),--etcd $(ETCD))
 
-check: packages peers lint test runbooks monitoring rotation installing
+test:
+	tests/run.sh bundled $(T)
+
+test-upstream: peers test
+	tests/run.sh upstream
+
+check:
+	tests/check.sh $(STAGES)
+
+check-all:
+	tests/check.sh --all
 
 packages:
 	tests/packages.sh
@@ -46,34 +61,26 @@ peers:
 lint:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
+	tests/peers/build.sh cargo-deny
+	$(HOLDFAST_PEERS)/cargo-deny --workspace --locked check licenses bans sources
 
-# The whole-system suites run the binary as a process, so it is built before. All targets at once: then
-# both commands choose the same features, and nothing is compiled twice.
-test:
-	$(CARGO) build --workspace --all-targets --locked
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast $(CARGO) test --workspace --locked --no-fail-fast
+kills check-kube differ soak: export HOLDFAST_UPSTREAM = 1
+kills differ soak: export HOLDFAST_SEED = $(or $(SEED),1)
 
 kills:
 	tests/peers/build.sh etcd-3.6 bbolt
-	$(CARGO) build --locked -p holdfast
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast HOLDFAST_KILLS=$(or $(KILLS),200) HOLDFAST_SEED=$(or $(SEED),1) \
-		$(CARGO) test --locked -p holdfast-tests --test lifetimes -- --nocapture kills::
+	HOLDFAST_KILLS=$(or $(KILLS),200) $(SYSTEM_TEST) kills::
 
 check-kube:
 	tests/peers/build.sh etcd-3.6 kube-apiserver kubectl
-	$(CARGO) build --locked -p holdfast
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast \
-		$(CARGO) test --locked -p holdfast-tests --test kube -- --nocapture
+	$(SYSTEM_TEST) kube::
 
 races:
 	HOLDFAST_RACES=100000 $(CARGO) test --release --locked -p holdfast-vault --test suite -- --nocapture races::
 
 differ:
 	tests/peers/build.sh etcd-3.6
-	$(CARGO) build --locked -p holdfast
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast HOLDFAST_SEQUENCES=$(or $(SEQUENCES),1000) \
-		HOLDFAST_SEED=$(or $(SEED),1) \
-		$(CARGO) test --locked -p holdfast-tests --test bundled -- --nocapture random_calls
+	HOLDFAST_SEQUENCES=$(or $(SEQUENCES),1000) $(SYSTEM_TEST) random_calls
 
 deb:
 	etc/packages/release.sh $(TARGET)/packages
@@ -84,9 +91,8 @@ image:
 	etc/packages/strip.sh $(TARGET)/dist/holdfast $(TARGET)/packages
 	etc/packages/container/build.sh $(TARGET)/packages
 
-# The binary of `make test`. Naming a test chooses the same features, so that nothing is compiled twice.
 development-binary:
-	$(CARGO) build --workspace --locked --bin holdfast --bin faults --test tidy
+	$(BUILD) --bin faults
 
 monitoring: packages development-binary
 	tests/peers/build.sh etcd-3.6
@@ -117,11 +123,7 @@ soak:
 	tests/peers/build.sh etcd-3.6
 	$(CARGO) build --release --locked -p holdfast
 	HOLDFAST_BIN=$(TARGET)/release/holdfast HOLDFAST_SOAK_SECONDS=$(or $(SOAK_SECONDS),1800) \
-		HOLDFAST_SEED=$(or $(SEED),1) HOLDFAST_SOAK_RESTORES=50 $(CARGO) test --workspace --locked --test soak -- --nocapture
-
-rotation: packages development-binary
-	tests/peers/build.sh etcd-suites etcd-3.6 etcd-3.5
-	tests/rotation.sh $(TARGET)/debug $(BEGAN)
+		HOLDFAST_SOAK_RESTORES=50 $(SYSTEM_TEST) agent_soak::
 
 conformance: robustness
 	tests/peers/build.sh etcd-suites etcd-3.6 etcd-3.5

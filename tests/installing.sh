@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs Holdfast in each way that the README names, and uses it there: the Debian package in a clean root, the
 # container image, the Helm chart, both forms of `cargo install`.
-# A part that this machine cannot run is skipped, with the reason.
+# A part that this machine cannot run is skipped, with the reason; then the exit code is 77.
 #
 #   HOLDFAST_BIN     the binary that is packaged; default target/debug/holdfast
 #   HOLDFAST_PEERS   where helm is; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
@@ -26,7 +26,7 @@ root=$work/root
 finish() {
   local status=$?
   trap - EXIT
-  if [ "$status" != 0 ]; then
+  if [ "$status" != 0 ] && [ "$status" != 77 ]; then
     say "failed; the last lines of its logs:"
     tail -n 15 "$work"/*.log "$root"/tmp/*.log >&2 2>/dev/null || true
   fi
@@ -134,7 +134,7 @@ with_cargo() {
   local install=(cargo install --quiet --locked --debug --target-dir "$built")
   "${install[@]}" --root "$work/path" --path .
   "$work/path/bin/holdfast" --version
-  git rev-parse -q --verify HEAD >/dev/null || { say "SKIPPED --git: this is no repository"; return; }
+  git rev-parse -q --verify HEAD >/dev/null || { say "SKIPPED --git: this is no repository"; skipped=yes; return; }
   # Cargo cannot fetch from a shallow clone, so the commit's files get a repository of their own.
   git init -q "$work/source"
   git archive HEAD | tar -C "$work/source" -x
@@ -154,4 +154,5 @@ for part in "$@"; do
     *) say "no such part: $part"; exit 2 ;;
   esac
 done
-say "all is well${skipped:+, except for what was skipped}"
+[ -z "$skipped" ] || exit 77
+say "all is well"

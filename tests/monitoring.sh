@@ -5,7 +5,7 @@
 #   HOLDFAST_BIN     the binary; default target/debug/holdfast
 #   HOLDFAST_PEERS   where etcd-3.6 is; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
 #
-# Does nothing where prometheus is missing.
+# Exits with 77 where prometheus is missing.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -19,7 +19,7 @@ for program in "$holdfast" "$etcd"; do
   [ -x "$program" ] || { say "$program is missing: run \`cargo build\` and \`make peers\`"; exit 1; }
 done
 for program in prometheus promtool; do
-  command -v "$program" >/dev/null || { say "SKIPPED: $program is missing: run \`make packages\`"; exit 0; }
+  command -v "$program" >/dev/null || { say "SKIPPED: $program is missing: run \`make packages\`"; exit 77; }
 done
 
 work=$(mktemp -d)

@@ -7,7 +7,7 @@ each page is for, once as kubeadm lays a node out and once under systemd.
 HOLDFAST_BIN is the binary (default target/debug/holdfast), HOLDFAST_PEERS the folder with etcd-3.6 and versitygw.
 HOLDFAST_TRACE=1 prints each command when it starts.
 Blocks that need a whole Kubernetes (kubectl, kubeadm, k3s) do not run. Every other block runs in some emergency, or the
-test fails. Needs root, namespaces, and what `make packages` installs; where these are missing it says so and is skipped.
+test fails. Needs root, namespaces, and what `make packages` installs; where these are missing it says so and exits with 77.
 """
 
 import concurrent.futures
@@ -282,7 +282,7 @@ def main():
             raise SystemExit(f"runbooks: {file} is missing: run `cargo build` and `make peers`")
     if reason := missing():
         print(f"runbooks: SKIPPED: {reason}", file=sys.stderr)
-        return
+        raise SystemExit(77)
     blocks = {path.name: pages.read(path.name, path.read_text()) for path in sorted(PAGES.glob("*.md"))}
     done, failures, lock = set(), 0, threading.Lock()
     words = sys.argv[1:]

@@ -63,21 +63,25 @@ async fn two_rounds(version: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs upstream's etcd"]
 async fn two_rounds_against_etcd_3_5() {
     two_rounds("3.5").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs upstream's etcd"]
 async fn two_rounds_against_etcd_3_6() {
     two_rounds("3.6").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs upstream's etcd"]
 async fn two_rounds_against_etcd_3_7() {
     two_rounds("3.7").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs upstream's etcd"]
 async fn corrupt_alarms_of_every_version_are_found_in_a_status() {
     for version in ["3.5", "3.6", "3.7"] {
         let etcd = Etcd::start(version).await;

@@ -82,6 +82,7 @@ async fn checked(reader: &SnapshotReader, folder: &Path) -> SnapshotCheck {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn sound_snapshot_passes_a_drill_on_every_etcd_version() {
     let mut fixture = Fixture::new().await;
     let reader = fixture.vault.reader(fixture.number).await.unwrap();

@@ -173,7 +173,7 @@ async fn member_advertising_another_members_url_is_still_reached() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_growth_continues() {
-    let mut cluster = Cluster::of_one("3.5", false).await;
+    let mut cluster = Cluster::of_one(each_etcd(&["3.5"])[0], false).await;
     // Interrupted after the second member was added and before it was started.
     let client =
         holdfast_api::client::Client::connect(cluster.request.client.clone()).await.unwrap();

@@ -108,16 +108,19 @@ async fn restore_to_every_version(version: &str, with_auth: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn etcd_3_5_store_restores_to_every_version() {
     restore_to_every_version("3.5", false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn etcd_3_6_store_with_users_restores_to_every_version() {
     restore_to_every_version("3.6", true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn etcd_3_7_store_restores_to_every_version() {
     restore_to_every_version("3.7", false).await;
 }
@@ -164,6 +167,7 @@ async fn older_revision_is_restored_and_undone() {
 
 /// Upstream's tools accept an export.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn etcdutl_restores_an_export() {
     let root = tempfile::tempdir().unwrap();
     let source = Running::start(any_etcd(), &root.path().join("source"), free_ports()).await;

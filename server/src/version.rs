@@ -40,6 +40,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
+    #[ignore = "needs upstream's etcd"]
     fn version_output_has_upstreams_format() {
         let upstream = Command::new(holdfast_peers::peer("etcd-3.6")).arg("--version").output();
         let theirs = String::from_utf8(upstream.unwrap().stdout).unwrap();

@@ -165,7 +165,7 @@ def exit_without_namespaces():
     tried = subprocess.run([*NAMESPACES, "true"], capture_output=True, text=True)
     if tried.returncode:
         print(f"conformance: SKIPPED: {tried.stderr.strip()}")
-        sys.exit(0)
+        sys.exit(77)
 
 
 def folder(work, name, programs):

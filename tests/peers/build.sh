@@ -3,13 +3,13 @@
 # from the Go module proxy; for some large programs a build from conda-forge is tried first.
 #
 #   tests/peers/build.sh              all that the tests need (make peers)
-#   tests/peers/build.sh etcd-3.6     only the named ones (make demo)
+#   tests/peers/build.sh etcd-3.6     only the named ones
 #
 # Names: etcd-3.5 etcd-3.6 etcd-3.7 (each builds etcd-X, etcdctl-X, etcdutl-X), bbolt, bolt-peer,
 # versitygw, minio, azurite (from npm), kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
 # raft tests). Built only when named: etcd-suites (a folder: upstream's own test programs and their
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
-# make robustness), benchmark (upstream's load client), helm, kube-apiserver, kubectl (these two take many
+# make robustness), benchmark (upstream's load client), cargo-deny, helm, kube-apiserver, kubectl (these two take many
 # minutes). Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
@@ -27,7 +27,7 @@ declare -A version=(
   [etcd-3.5]=v3.5.35 [etcd-3.6]=v3.6.16 [etcd-3.7]=v3.7.3
   [bbolt]=v1.4.3 [versitygw]=v1.8.0 [kms-plugin-ref]=1 [raft-testdata]=v3.6.0 [raft-scripts]=1
   [bolt-peer]=1 [etcd-suites]=v3.6.16 [etcd-robustness]=v3.6.16
-  [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2 [azurite]=3.35.0
+  [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2 [azurite]=3.35.0 [cargo-deny]=0.19.0
   # The proxy does not have every version of etcd's root module.
   [benchmark]=v3.6.14
   # MinIO's tags are not valid module versions; this is its last commit.
@@ -35,7 +35,7 @@ declare -A version=(
 )
 # Programs that take minutes to build come from conda-forge where micromamba is installed.
 declare -A conda_package=(
-  [minio]=minio-server=2025.01.20.14.49.07 [helm]=kubernetes-helm=4.2.0
+  [minio]=minio-server=2025.01.20.14.49.07 [helm]=kubernetes-helm=4.2.0 [cargo-deny]=cargo-deny=0.19.0
   [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
 )
 order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts minio azurite)
@@ -45,8 +45,6 @@ export GOWORK=off CGO_ENABLED=0 GOTOOLCHAIN=local
 unset GOFLAGS
 
 say() { printf 'peers: %s\n' "$*" >&2; }
-
-command -v go >/dev/null || { say "Go is not installed; it is needed to build upstream's etcd"; exit 1; }
 
 # Tries a command up to three times, because the proxy fails now and then.
 retry() {
@@ -106,6 +104,11 @@ build_installed() { # package@version
   GOBIN=$work retry go install "$1"
   mv -f "$work"/* "$peers/"
   rm -rf "$work"
+}
+
+build_crate() { # name version
+  cargo install --quiet --locked --force --root "$peers/.cargo" "$1@$2"
+  ln -sf ".cargo/bin/$1" "$peers/$1"
 }
 
 # Builds one of our own programs, which use upstream's libraries.
@@ -209,6 +212,7 @@ build() {
   # An interrupted build or a full disk leaves empty files, which are built again.
   for file in "${made[@]}"; do [ -s "$peers/$file" ] && [ -x "$peers/$file" ] || whole=no; done
   if [ "$whole" = yes ] && [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then return; fi
+  [ "$name" = cargo-deny ] || command -v go >/dev/null || { say "Go is not installed; it is needed to build upstream's etcd"; exit 1; }
   say "building $name $wanted"
   rm -f "$stamp"
   fetch_from_conda "$name" || case $name in
@@ -216,6 +220,7 @@ build() {
     etcd-robustness) in_a_module build_robustness "$wanted" ;;
     etcd-*)         in_a_module build_etcd "${name#etcd-}" "$wanted" ;;
     benchmark)      in_a_module build_benchmark "$wanted" ;;
+    cargo-deny)     build_crate "$name" "$wanted" ;;
     azurite)        fetch_azurite "$wanted" ;;
     bbolt)          build_installed "go.etcd.io/bbolt/cmd/bbolt@$wanted" ;;
     versitygw)      build_installed "github.com/versity/versitygw/cmd/versitygw@$wanted" ;;

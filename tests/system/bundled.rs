@@ -33,6 +33,7 @@ async fn start_with_data(version: &str) -> (Etcd, State) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn same_calls_give_the_same_store_as_upstream() {
     let ((mut ours, state), (_theirs, expected)) =
         tokio::join!(start_with_data(BUNDLED), start_with_data("3.6"));
@@ -59,6 +60,7 @@ async fn restart_as(etcd: &mut Etcd, state: State, version: &str, killed: bool) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn data_directory_works_with_both_servers_in_turn() {
     let (mut etcd, mut state) = start_with_data(BUNDLED).await;
     for killed in [false, true] {
@@ -76,6 +78,7 @@ async fn has_storage_version_3_7(client: &Client) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn data_directory_of_3_7_works_in_both_directions() {
     let (mut etcd, mut state) = start_with_data("3.7").await;
     // It writes its storage version some seconds after the start.
@@ -95,6 +98,7 @@ async fn data_directory_of_3_7_works_in_both_directions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn data_directory_of_3_5_is_taken_over() {
     let (mut etcd, state) = start_with_data("3.5").await;
     etcd.kill().await;
@@ -135,6 +139,7 @@ async fn drill_uses_the_bundled_server_by_default() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn too_large_messages_are_refused_with_upstreams_text() {
     let (ours, theirs) = tokio::join!(Etcd::start(BUNDLED), Etcd::start("3.6"));
     let mut words = Vec::new();

@@ -9,7 +9,6 @@ mod proxy;
 mod races;
 mod rounds;
 
-use crate::checks;
 use holdfast_api::client::Client;
 use holdfast_api::holdfast::ChangesRequest;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
@@ -52,6 +51,7 @@ async fn incremental_backup_transfers_little_more_than_new_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn upstream_etcd_is_always_read_completely() {
     let etcd = Etcd::start("3.6").await;
     let (client, site) = (etcd.client(), site_for(&etcd).await);

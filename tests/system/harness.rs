@@ -67,8 +67,9 @@ async fn content_differences_are_found() {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn half_compacted_store_has_an_unfinished_compaction() {
-    for version in each_etcd(&VERSIONS) {
+    for version in VERSIONS {
         let mut etcd = seed::half_compacted(version).await.unwrap();
         let file = MappedFile::open(&etcd.database()).unwrap();
         let db = Db::open(file).unwrap();
@@ -82,6 +83,7 @@ async fn half_compacted_store_has_an_unfinished_compaction() {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn upstream_restore_with_raised_revision_starts() {
     let source = Etcd::start("3.6").await;
     let client = source.client();
@@ -112,6 +114,7 @@ async fn three_members_over_tls_have_equal_data() {
 
 /// Both servers check the checksums of uploads, so they detect damaged bytes.
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn s3_servers_refuse_a_wrong_checksum() {
     // The SHA-256 of "holdfast".
     let sha256 = "0VgNLffyS29eKoYeuikYdVw6cka3BogX40nYrcZqhWY=";
@@ -131,6 +134,7 @@ async fn s3_servers_refuse_a_wrong_checksum() {
 }
 
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn s3_servers_and_key_plugin_start_and_stop() {
     for kind in KINDS {
         let mut s3 = S3::start(kind, &["backups"]).await;

@@ -153,6 +153,7 @@ async fn invalid_key_file_error_names_file_and_line() {
 }
 
 #[tokio::test]
+#[ignore = "needs a KMS plugin"]
 async fn key_service_can_fail_return_and_rotate_its_key() {
     let mut plugin = KeyPlugin::start();
     let service = Provider::Kms("hsm", plugin.endpoint());
@@ -202,6 +203,7 @@ async fn key_service_can_fail_return_and_rotate_its_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs a KMS plugin"]
 async fn error_names_the_key_that_the_key_service_lost() {
     let plugin = KeyPlugin::start();
     let service = Provider::Kms("hsm", plugin.endpoint());

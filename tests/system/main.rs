@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
+// Tests start in the order of their names. This one takes longest, so it must stay the first.
+mod agent_soak;
 mod bundled;
 mod changes;
 mod checks;
@@ -22,6 +24,5 @@ mod reading;
 mod released;
 mod restores;
 mod s3;
-mod soak;
 mod units;
 mod verdicts;

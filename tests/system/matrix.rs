@@ -79,21 +79,25 @@ async fn hard_cases(version: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn etcd_3_5_hard_cases_restore_to_every_version() {
     hard_cases("3.5").await;
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn etcd_3_6_hard_cases_restore_to_every_version() {
     hard_cases("3.6").await;
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn etcd_3_7_hard_cases_restore_to_every_version() {
     hard_cases("3.7").await;
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn half_finished_compaction_restores_to_every_version() {
     for version in VERSIONS {
         // After the restart it removes one more small batch and then pauses for an hour.
@@ -107,6 +111,7 @@ async fn half_finished_compaction_restores_to_every_version() {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn upstream_restore_with_raised_revision_is_backed_up() {
     for version in VERSIONS {
         let first = Etcd::start(version).await;
@@ -128,6 +133,7 @@ async fn upstream_restore_with_raised_revision_is_backed_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn empty_store_restores_to_every_version() {
     let sources = VERSIONS.map(|version| async move {
         let source = Etcd::start(version).await;
@@ -138,6 +144,7 @@ async fn empty_store_restores_to_every_version() {
 
 /// The snapshot of a real Kubernetes cluster, on etcd 3.6.
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn real_kubernetes_data_restores_to_every_version() {
     let folder = TempDir::new().unwrap();
     let data_dir = kubernetes(folder.path());

@@ -16,11 +16,13 @@ use serde_json::Value;
 const SECRET_VALUE: &str = "the-password-in-a-kubernetes-secret";
 
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn backup_drill_prune_and_restore_work_on_versitygw() {
     backup_drill_prune_and_restore(Kind::Versitygw).await;
 }
 
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn backup_drill_prune_and_restore_work_on_minio() {
     backup_drill_prune_and_restore(Kind::Minio).await;
 }
@@ -89,6 +91,7 @@ async fn backup_drill_prune_and_restore(kind: Kind) {
 }
 
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn store_errors_contain_no_secrets() {
     futures::future::join_all(KINDS.map(denied_then_away)).await;
 }
@@ -125,6 +128,7 @@ async fn denied_then_away(kind: Kind) {
 }
 
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn store_doctor_accepts_folders_and_s3_servers() {
     assert_doctor_accepts(&Site::on_disk()).await;
     for kind in KINDS {
@@ -140,6 +144,7 @@ async fn store_doctor_accepts_folders_and_s3_servers() {
 
 /// Only for versitygw: MinIO lists uploads only by complete names, and removes old ones itself.
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn store_doctor_counts_unfinished_uploads() {
     let s3 = S3::start(Kind::Versitygw, &["backups"]).await;
     let site = Site::on_s3(&s3, "backups/production site");
@@ -176,6 +181,7 @@ async fn examine(site: &Site) -> Vec<Value> {
 /// In a versioned bucket, a conditional create succeeds after a deletion. So a client that may
 /// delete can replace a commit. A listing does not show that, but `store doctor` does.
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn store_doctor_names_a_replaced_commit_in_a_versioned_bucket() {
     for kind in KINDS {
         let s3 = S3::start(kind, &["backups"]).await;

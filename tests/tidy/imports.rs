@@ -57,9 +57,9 @@ const RUNTIME_AND_NETWORK: [&str; 7] =
 /// Packages that the vault must not depend on.
 const NOT_UNDER_VAULT: [&str; 5] = ["tonic", BOLT, API, CORE, KMS];
 
-/// The metadata of the workspace and all its dependencies.
+/// The metadata of the workspace's packages.
 pub(crate) fn metadata() -> Value {
-    let text = cargo(&["metadata", "--format-version", "1", "--locked"]);
+    let text = cargo(&["metadata", "--format-version", "1", "--locked", "--no-deps"]);
     serde_json::from_str(&text).unwrap()
 }
 

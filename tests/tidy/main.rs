@@ -1,5 +1,5 @@
 //! Checks the rules for this code base: dependencies between crates, the form of files, and
-//! licences.
+//! the documents.
 //!
 //! Each test checks one rule, and a failure lists all places. `docs/ARCHITECTURE.md` explains the
 //! rules.
@@ -8,7 +8,6 @@
 
 mod documents;
 mod imports;
-mod licences;
 mod semantics;
 mod source;
 
@@ -154,16 +153,16 @@ fn unwrap_is_only_used_in_tests() {
 
 #[test]
 fn expect_is_rare_outside_tests() {
-    let mut complaints = Vec::new();
+    let (sources, mut complaints) = (sources(), Vec::new());
     for folder in imports::CRATES.map(|row| row.folder).iter().filter(|folder| **folder != "tests")
     {
         let (mut lines, mut expects) = (0, Vec::new());
-        for source in sources().iter().filter(|s| s.krate == *folder && !s.is_test) {
+        for source in sources.iter().filter(|s| s.krate == *folder && !s.is_test) {
             lines += source.product().lines().count();
             let with = source.product().lines().filter(|line| line.contains(".expect(")).count();
             expects.extend((with > 0).then(|| format!("{} ({with})", source.name)));
         }
-        let count: usize = sources()
+        let count: usize = sources
             .iter()
             .filter(|s| s.krate == *folder && !s.is_test)
             .map(|s| s.product().matches(".expect(").count())
@@ -207,10 +206,4 @@ fn every_dependency_has_a_reason() {
         "versions of dependencies belong into the workspace's Cargo.toml",
         &imports::own_versions(),
     );
-}
-
-#[test]
-fn dependency_licences_are_allowed() {
-    let allowed = licences::allowed(&repository().join("deny.toml"));
-    none("licences that are not allowed", &licences::refused(&imports::metadata(), &allowed));
 }

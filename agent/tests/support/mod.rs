@@ -84,7 +84,7 @@ pub fn parts() -> Parts {
 
 /// A member on loopback; killed when dropped.
 pub struct Etcd {
-    server: Server,
+    _server: Server,
     _folder: TempDir,
     pub endpoint: String,
 }
@@ -113,7 +113,7 @@ impl Etcd {
             client.check("Range", client.kv().range(request).await).map(|_| ())
         };
         server.wait_ready(Duration::from_secs(60), probe).await.unwrap();
-        Etcd { server, _folder: folder, endpoint }
+        Etcd { _server: server, _folder: folder, endpoint }
     }
 
     pub fn client(&self) -> Client {

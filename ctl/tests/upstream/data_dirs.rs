@@ -5,6 +5,7 @@ use crate::member::{Member, copy_folder};
 use crate::snapshots::snapshot;
 use crate::tools::{Output, Tool, ours, theirs, words};
 use holdfast_core::datadir::db_path;
+use holdfast_peers::any_etcd;
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
@@ -37,6 +38,7 @@ fn plain(output: &[String]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_restored_member_boots_with_equal_contents() {
     let folder = tempfile::tempdir().unwrap();
     let path = snapshot(folder.path(), "3.6");
@@ -86,7 +88,7 @@ fn a_restored_member_boots_with_equal_contents() {
 #[test]
 fn a_damaged_snapshot_is_not_restored() {
     let folder = tempfile::tempdir().unwrap();
-    let path = snapshot(folder.path(), "3.6");
+    let path = snapshot(folder.path(), any_etcd());
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[9000] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
@@ -101,6 +103,7 @@ fn a_damaged_snapshot_is_not_restored() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_defragmented_and_a_migrated_member_boot() {
     let member = Member::start("3.6");
     let run = |line: &str| {
@@ -145,6 +148,7 @@ fn a_defragmented_and_a_migrated_member_boot() {
 
 /// Our tool accepts the same directories as upstream's, and keeps their permissions.
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_member_is_restored_into_any_empty_directory() {
     let folder = tempfile::tempdir().unwrap();
     let path = snapshot(folder.path(), "3.6");

@@ -4,6 +4,7 @@ use crate::snapshots::snapshot;
 use crate::tools::{Tool, ours, theirs, words};
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn hashkv_matches_upstream_and_does_not_change_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = snapshot(folder.path(), "3.6");
@@ -26,6 +27,7 @@ fn hashkv_matches_upstream_and_does_not_change_the_file() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn error_messages_match_upstream() {
     for line in [
         "foo",

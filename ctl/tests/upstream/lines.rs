@@ -188,6 +188,7 @@ fn compare(server: &str, table: &str) {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn keys_and_transactions_match_upstream() {
     compare("3.6", include_str!("keys.txt"));
 }
@@ -195,21 +196,25 @@ fn keys_and_transactions_match_upstream() {
 /// Leases with a time to live of a second come last in the table. On a busy machine they may expire
 /// before the next line runs.
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn leases_and_members_match_upstream() {
     compare("3.6", include_str!("cluster.txt"));
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn users_and_roles_match_upstream() {
     compare("3.6", include_str!("accounts.txt"));
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn invalid_arguments_are_refused_like_upstream() {
     compare("3.6", include_str!("arguments.txt"));
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn servers_of_other_versions_are_supported() {
     for server in ["3.5", "3.7"] {
         compare(server, include_str!("versions.txt"));

@@ -1,6 +1,6 @@
 //! An etcd that runs during a test and is killed at its end.
 
-use holdfast_peers::{free_ports, peer};
+use holdfast_peers::{any_etcd, free_ports, program};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -40,7 +40,7 @@ impl Member {
             format!("http://127.0.0.1:{peer_port}"),
         );
         let log = std::fs::File::create(folder.path().join("etcd.log")).unwrap();
-        let process = Command::new(peer(&format!("etcd-{version}")))
+        let process = Command::new(program("etcd", version))
             .args(["--heartbeat-interval", "10", "--election-timeout", "100"])
             .args(["--name", "m", "--unsafe-no-fsync", "--data-dir"])
             .arg(folder.path().join("data"))
@@ -62,7 +62,7 @@ impl Member {
         let deadline = Instant::now() + TIMEOUT;
         let endpoint = format!("--endpoints={scheme}://{}", self.endpoint());
         let is_healthy = || {
-            let mut asked = Command::new(peer("etcdctl-3.6"));
+            let mut asked = Command::new(program("etcdctl", any_etcd()));
             asked.args([&endpoint, "--insecure-skip-tls-verify", "endpoint", "health"]);
             asked.output().unwrap().status.success()
         };

@@ -49,6 +49,7 @@ fn both(version: &str, line: &[String]) -> (Output, Output) {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn read_only_output_equals_upstream_byte_by_byte() {
     let member = Member::start("3.6");
     let endpoint = member.endpoint();
@@ -97,6 +98,7 @@ fn read_only_output_equals_upstream_byte_by_byte() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn options_come_from_the_environment() {
     let member = Member::start("3.6");
     let endpoint = member.endpoint();

@@ -2,10 +2,11 @@
 
 use crate::member::Member;
 use crate::tools::{Tool, ours, words};
+use holdfast_peers::any_etcd;
 
 #[test]
 fn passwords_are_never_printed() {
-    let member = Member::start("3.6");
+    let member = Member::start(any_etcd());
     let run = |line: &str, variables: &[(&str, &str)], input: &str| {
         let mut all = vec![format!("--endpoints={}", member.endpoint())];
         all.extend(words(line));

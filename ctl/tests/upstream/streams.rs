@@ -29,6 +29,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// A watch that starts at a compacted revision ends by itself, so its whole output can be compared.
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn watch_output_matches_upstream() {
     let member = Member::start("3.6");
     for text in ["put a 1", "put b 2", "put a 3", "del a", "put c/x 4", "compaction 3"] {
@@ -133,6 +134,7 @@ fn upstream_slow_reader(
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_command_runs_for_each_event() {
     let member = Member::start("3.6");
     for text in ["put a 'v w'", "del a"] {
@@ -184,6 +186,7 @@ impl Drop for Running {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn both_tools_wait_in_one_queue_for_a_lock() {
     let member = Member::start("3.6");
     let output = ctl(&member, "lock name sh -- -c 'exit 7'");
@@ -212,6 +215,7 @@ fn both_tools_wait_in_one_queue_for_a_lock() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn elections_of_upstream_are_seen_and_mirrors_follow_changes() {
     let member = Member::start("3.6");
     let candidate = Running::start(&member, "elect boss proposal");

@@ -2,10 +2,12 @@
 
 use crate::member::Member;
 use crate::tools::{Tool, ours, theirs, words};
+use holdfast_peers::any_etcd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn certificates_are_checked_unless_switched_off() {
     let member = Member::start_on("3.6", tempfile::tempdir().unwrap(), &["--auto-tls"]);
     let endpoint = format!("https://{}", member.endpoint());
@@ -37,6 +39,7 @@ fn certificates_are_checked_unless_switched_off() {
 /// `etcd --auto-tls` makes a server certificate that is itself a CA. The TLS library refuses such a
 /// certificate; it must be accepted if `--cacert` names it, for the host names that it contains.
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_trusted_ca_certificate_is_accepted_as_a_server_certificate() {
     let start = || Member::start_on("3.6", tempfile::tempdir().unwrap(), &["--auto-tls"]);
     let (member, stranger) = (start(), start());
@@ -65,7 +68,7 @@ fn a_trusted_ca_certificate_is_accepted_as_a_server_certificate() {
 #[test]
 fn a_watch_continues_where_it_broke_off() {
     let ports = holdfast_peers::free_ports();
-    let first = Member::start_at("3.6", tempfile::tempdir().unwrap(), &[], ports);
+    let first = Member::start_at(any_etcd(), tempfile::tempdir().unwrap(), &[], ports);
     let endpoint = first.endpoint();
     let line = move |text: &str| {
         let mut all = vec![format!("--endpoints={endpoint}")];
@@ -95,7 +98,7 @@ fn a_watch_continues_where_it_broke_off() {
     put("2");
     wait_for(2);
     let folder = first.stop();
-    let _second = Member::start_at("3.6", folder, &[], ports);
+    let _second = Member::start_at(any_etcd(), folder, &[], ports);
     put("3");
     put("4");
     let output = wait_for(4);

@@ -47,6 +47,7 @@ fn read(path: &Path) -> Tree {
 }
 
 #[test]
+#[ignore = "needs upstream's bbolt"]
 fn go_bbolt_checks_copies_and_changes_store_files() {
     let directory = tempfile::tempdir().unwrap();
     let rng_seed = RngSeed::Fixed(0x0067_6f00);
@@ -85,6 +86,7 @@ fn go_bbolt_checks_copies_and_changes_store_files() {
 }
 
 #[test]
+#[ignore = "needs upstream's bbolt"]
 fn files_grow_like_those_of_go_bbolt() {
     let directory = tempfile::tempdir().unwrap();
     for (count, map_bytes) in [(10_u64, 10 << 30), (30_000, 10 << 30)] {
@@ -126,6 +128,7 @@ fn files_grow_like_those_of_go_bbolt() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn etcd_boots_on_a_file_that_the_store_rewrote() {
     let directory = tempfile::tempdir().unwrap();
     for version in holdfast_peers::VERSIONS {

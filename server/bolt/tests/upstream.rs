@@ -48,6 +48,7 @@ fn assert_go_accepts(path: &Path, freelist: Freelist) {
 }
 
 #[test]
+#[ignore = "needs upstream's bbolt"]
 fn go_bbolt_accepts_and_copies_built_files() {
     let directory = tempfile::tempdir().unwrap();
     let rng_seed = RngSeed::Fixed(0x0062_6f6c_7400);
@@ -70,6 +71,7 @@ fn go_bbolt_accepts_and_copies_built_files() {
 }
 
 #[test]
+#[ignore = "needs upstream's bbolt"]
 fn a_kubernetes_snapshot_reads_as_with_go_bbolt() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("k8s.db");
@@ -115,6 +117,7 @@ fn meta(bytes: &[u8], index: usize) -> Option<Meta> {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn etcdutl_restores_our_file_and_we_read_its_result() {
     let directory = tempfile::tempdir().unwrap();
     let source = Db::open(snapshot_bytes()).unwrap();
@@ -146,6 +149,7 @@ fn etcdutl_restores_our_file_and_we_read_its_result() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_database_is_refused_while_etcd_runs_and_read_after_a_kill() {
     let directory = tempfile::tempdir().unwrap();
     let etcd = Member::start("3.6", &directory.path().join("data"));
@@ -174,6 +178,7 @@ fn a_database_is_refused_while_etcd_runs_and_read_after_a_kill() {
 }
 
 #[test]
+#[ignore = "needs upstream's bbolt"]
 fn go_files_with_a_stored_freelist_are_read_and_compacted() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("bench.db");
@@ -201,6 +206,7 @@ fn go_accepts_damaged(path: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs upstream's bbolt"]
 fn check_finds_all_damage_that_go_bbolt_finds() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("damaged.db");

@@ -182,6 +182,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs upstream's etcd"]
     fn all_upstream_flags_exist_with_the_same_defaults() {
         let output = Command::new(holdfast_peers::peer("etcd-3.6")).arg("--help").output().unwrap();
         let theirs = String::from_utf8(output.stdout).unwrap();

@@ -76,6 +76,7 @@ const REFUSED: &[&[&str]] = &[
 ];
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn invalid_flags_give_upstreams_errors() {
     for arguments in REFUSED {
         let (our, their) = (startup_error(ours(arguments)), startup_error(theirs(arguments)));
@@ -84,6 +85,7 @@ fn invalid_flags_give_upstreams_errors() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn invalid_variables_give_upstreams_errors() {
     for (variable, value, arguments) in [
         ("ETCD_NAME", "b", &["--name=a"][..]),
@@ -124,6 +126,7 @@ fn unsupported_flags_are_reported() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn config_file_and_older_flag_names_work() {
     let folder = tempfile::tempdir().unwrap();
     let file = write(folder.path(), "etcd.yaml", "name: infra\nheartbeat-interval: 0\n");
@@ -145,6 +148,7 @@ fn process_ends_by_the_signal_it_received() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn wrong_initial_cluster_gives_upstreams_error() {
     let error = |command: Command| {
         let (text, code) = startup_error(command);

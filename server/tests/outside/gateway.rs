@@ -13,6 +13,7 @@ fn kinds(page: &Page) -> (u16, Option<&str>, Option<&str>) {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn refusals_equal_upstreams() {
     let (our, their) = (Server::ours(), Server::theirs());
     for (verb, path, body) in [
@@ -55,6 +56,7 @@ fn refusals_equal_upstreams() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn valid_requests_are_accepted_as_in_upstream() {
     let (our, their) = (Server::ours(), Server::theirs());
     for (path, body) in [
@@ -85,6 +87,7 @@ fn valid_requests_are_accepted_as_in_upstream() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn invalid_json_gives_upstreams_codes() {
     let (our, their) = (Server::ours(), Server::theirs());
     for body in [
@@ -107,6 +110,7 @@ fn invalid_json_gives_upstreams_codes() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn watch_sends_one_json_object_per_line() {
     let (our, their) = (Server::ours(), Server::theirs());
     let body = r#"{"create_request":{"key":"Zm9v"}}"#;

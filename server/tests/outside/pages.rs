@@ -14,6 +14,7 @@ fn comparable(page: &Page) -> Page {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn pages_and_headers_equal_upstreams() {
     let (our, their) = (Server::ours(), Server::theirs());
     for (verb, path) in [
@@ -64,6 +65,7 @@ fn pages_and_headers_equal_upstreams() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn peer_pages_equal_upstreams() {
     let (our, their) = (Server::ours(), Server::theirs());
     for (verb, path) in [
@@ -156,6 +158,7 @@ fn families(page: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn all_upstream_metric_families_exist() {
     let (our, their) = (Server::start(ours, "http", &["--metrics=extensive"]), Server::theirs());
     for server in [&our, &their] {

@@ -37,6 +37,7 @@ fn a_range() -> RangeRequest {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn too_large_message_gives_upstreams_error() {
     for extra in [&[][..], &["--max-request-bytes=1000"]] {
         let (our, their) =
@@ -54,6 +55,7 @@ async fn too_large_message_gives_upstreams_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn unknown_method_gives_upstreams_error() {
     let (our, their) = (Server::ours(), Server::theirs());
     for path in ["/etcdserverpb.KV/Nope", "/no.Service/Call", "/x"] {
@@ -195,6 +197,7 @@ async fn health_service_reports_the_members_state() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn etcdctl_of_all_versions_can_put() {
     let server = Server::ours();
     for version in VERSIONS {

@@ -73,7 +73,7 @@ impl Authority {
 
     /// Starts a server with a certificate from this CA.
     fn server(&self, more: &[&str]) -> Server {
-        let mut named = [
+        let named = [
             format!("--cert-file={}", self.file("server.pem")),
             format!("--key-file={}", self.file("server.key")),
         ];

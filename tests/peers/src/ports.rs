@@ -1,8 +1,7 @@
 //! Free ports for servers.
 //!
-//! A port is unused between two starts of its server, so that it is free proves little. Each process
-//! takes its ports from blocks that it has reserved by binding a name in Linux's abstract socket
-//! namespace.
+//! A port looks free while its server is down. So each process takes its ports from blocks that it
+//! has reserved by binding a name in Linux's abstract socket namespace.
 
 use std::collections::VecDeque;
 use std::net::TcpListener;

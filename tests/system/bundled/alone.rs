@@ -2,7 +2,7 @@
 
 use holdfast_peers::{any_etcd, program};
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports, run};
-use holdfast_tests::{contents, holdfast, objects::object, peers::peer};
+use holdfast_tests::{contents, holdfast, objects::object};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 

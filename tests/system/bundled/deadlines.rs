@@ -111,6 +111,7 @@ fn waiting() -> Vec<(&'static str, Call, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn waiting_calls_end_at_their_deadline() {
     let mut left = Vec::new();
     for version in [BUNDLED, "3.6"] {
@@ -287,6 +288,7 @@ const TIMES: [&[&str]; 22] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn grpc_timeout_values_match_upstream() {
     let mut servers = Vec::new();
     for version in [BUNDLED, "3.6"] {
@@ -321,6 +323,7 @@ async fn lock_through_gateway(etcd: &Etcd, time: &str) -> (u16, Value) {
 
 /// A gateway stream that fails before its first message must not return the HTTP status 200.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn gateway_deadlines_match_upstream() {
     let mut servers = Vec::new();
     for version in [BUNDLED, "3.6"] {

@@ -146,6 +146,7 @@ async fn results_of(version: &str, disarms: bool) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn member_over_quota_refuses_writes_but_allows_deletions() {
     for disarms in [true, false] {
         let (ours, theirs) = tokio::join!(results_of(BUNDLED, disarms), results_of("3.6", disarms));

@@ -30,6 +30,7 @@ async fn has_answer_before_revocation(version: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn keep_alive_of_an_expired_lease_returns_the_old_revision() {
     let (ours, theirs) =
         tokio::join!(has_answer_before_revocation(BUNDLED), has_answer_before_revocation("3.6"));

@@ -174,6 +174,7 @@ async fn calls_without_login(etcd: &Etcd) -> Vec<(u16, Value)> {
 
 /// Revisions and terms are compared too, so neither server may write more entries than the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn locks_elections_members_and_downgrades_match_upstream() {
     let (ours, theirs) = tokio::join!(Etcd::start(BUNDLED), Etcd::start("3.6"));
     let (our, their) = tokio::join!(locks(&ours), locks(&theirs));
@@ -199,6 +200,7 @@ async fn storage(etcd: &Etcd) -> (String, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn member_can_be_downgraded_to_3_5_and_upgraded_again() {
     // 3.5 logs the end of the downgrade with the level info.
     let options = Options::new(BUNDLED).with_flags(&["--log-level", "info"]);
@@ -236,6 +238,7 @@ async fn member_can_be_downgraded_to_3_5_and_upgraded_again() {
 
 /// 3.6 panics at a log entry with the version 3.7, and refuses a storage version of 3.7.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn data_directory_of_3_7_can_be_downgraded_to_3_6() {
     let mut etcd = Etcd::start("3.7").await;
     contents::put(&etcd.client(), (0..20).map(|at| object(1, at, 1)), 4).await.unwrap();

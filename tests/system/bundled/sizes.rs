@@ -106,6 +106,7 @@ fn too_large_for_the_log() -> Vec<Call> {
 /// Streams need the limit too. Without an error, a stream that received a too large message would
 /// end as if it had succeeded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn size_limits_of_every_service_match_upstream() {
     let mut servers = Vec::new();
     for version in [BUNDLED, "3.6"] {

@@ -196,6 +196,7 @@ async fn slow_total(etcd: &Etcd) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn slow_requests_are_logged_like_upstream() {
     let mut servers = Vec::new();
     for (version, flag) in [

@@ -80,6 +80,7 @@ async fn pieces(version: &str, fragment: bool) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn large_watch_responses_are_fragmented_like_upstream() {
     for fragment in [true, false] {
         let (ours, theirs) = tokio::join!(pieces(BUNDLED, fragment), pieces("3.6", fragment));
@@ -121,6 +122,7 @@ async fn progress(version: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn watch_progress_matches_upstream() {
     let (ours, theirs) = tokio::join!(progress(BUNDLED), progress("3.6"));
     assert_eq!(ours, theirs);
@@ -147,6 +149,7 @@ async fn misses(watches: &Channel, puts: &Channel, key: &str) -> bool {
 /// Clients such as jetcd rely on seeing such puts. With both servers it depends on timing whether
 /// the watch or the put comes first, but the bundled server must not miss them more often.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn put_sent_right_after_a_watch_is_seen_as_often_as_upstream() {
     const TRIES: usize = 200;
     let (ours, theirs) = tokio::join!(Etcd::start(BUNDLED), Etcd::start("3.6"));

@@ -56,12 +56,14 @@ async fn send_compressed(version: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn compressed_messages_match_upstream() {
     let (ours, theirs) = tokio::join!(send_compressed(BUNDLED), send_compressed("3.6"));
     assert_eq!(ours, theirs);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn health_list_matches_upstream() {
     let mut lists = Vec::new();
     for version in [BUNDLED, "3.6"] {

@@ -47,6 +47,7 @@ async fn roll(steps: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn rolling_migration_and_back_loses_no_write() {
     tokio::join!(roll(&["3.6", "3.6", BUNDLED, BUNDLED, "3.6"]), roll(&["3.7", BUNDLED, "3.7"]));
 }

@@ -126,22 +126,26 @@ async fn run(versions: [&str; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn members_agree_with_etcd_3_5() {
     tokio::join!(run([BUNDLED, "3.5", "3.5"]), run(["3.5", BUNDLED, BUNDLED]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn members_agree_with_etcd_3_6() {
     tokio::join!(run([BUNDLED, "3.6", "3.6"]), run(["3.6", BUNDLED, BUNDLED]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn members_agree_with_etcd_3_7() {
     tokio::join!(run([BUNDLED, "3.7", "3.7"]), run(["3.7", BUNDLED, BUNDLED]));
 }
 
 /// Upstream's leader proposes its own compactions without a user.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn automatic_compaction_of_an_upstream_leader_applies_with_authentication_on() {
     let flags = ["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"];
     let cluster = Cluster::of(

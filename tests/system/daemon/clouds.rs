@@ -30,6 +30,7 @@ async fn holds_a_vault(site: &Site) {
 }
 
 #[tokio::test]
+#[ignore = "needs Azurite"]
 async fn azure_holds_a_vault() {
     let azurite = Azurite::start("backups").await;
     let site = Site::in_store("az://backups/prod", azurite.environment());
@@ -46,6 +47,7 @@ async fn google_holds_a_vault() {
 }
 
 #[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn s3_holds_a_revision_log() {
     for kind in KINDS {
         let s3 = S3::start(kind, &["backups"]).await;

@@ -29,6 +29,7 @@ fn word(output: &str, mark: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs a KMS plugin"]
 async fn backups_continue_without_key_service_with_a_recovery_key() {
     let mut plugin = KeyPlugin::start();
     let (etcd, site) = vault_of(&plugin).await;
@@ -92,6 +93,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs a KMS plugin"]
 async fn without_recovery_key_the_stream_waits_in_the_spool() {
     let mut plugin = KeyPlugin::start();
     let (mut etcd, site) = vault_of(&plugin).await;

@@ -49,16 +49,19 @@ async fn snapshots_come_from_the_log(version: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn snapshots_come_from_the_log_of_3_5() {
     snapshots_come_from_the_log("3.5").await;
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn snapshots_come_from_the_log_of_3_6() {
     snapshots_come_from_the_log("3.6").await;
 }
 
 #[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn snapshots_come_from_the_log_of_3_7() {
     snapshots_come_from_the_log("3.7").await;
 }

@@ -22,6 +22,7 @@ async fn secured() -> (Etcd, Arc<Pki>) {
 }
 
 #[tokio::test]
+#[ignore = "needs a KMS plugin"]
 async fn agent_works_with_password_tls_and_key_service() {
     let (etcd, pki) = secured().await;
     let plugin = KeyPlugin::start();

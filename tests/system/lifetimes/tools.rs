@@ -138,6 +138,7 @@ async fn interrupted_check_perf_cleans_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn elections_work_between_both_tools() {
     for version in SERVERS {
         let etcd = Etcd::start(version).await;

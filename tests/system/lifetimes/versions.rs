@@ -129,6 +129,7 @@ async fn compare(tool: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn etcdctl_output_matches_upstream_for_three_versions() {
     for tool in holdfast_peers::VERSIONS {
         compare(tool).await;

@@ -8,6 +8,7 @@ use crate::raft::datadriven::{self, Directive};
 use crate::raft::upstream_format;
 
 #[test]
+#[ignore = "needs upstream's raft tests"]
 fn upstreams_confchange_files_are_reproduced() {
     for (name, text) in datadriven::files("confchange") {
         let mut members = Members::new(InflightLimits { messages: 10, bytes: None });

@@ -33,6 +33,7 @@ const NOT_USED: [(&str, &str); 13] = [
 ];
 
 #[test]
+#[ignore = "needs upstream's raft tests"]
 fn upstreams_interaction_files_are_reproduced() {
     let not_used = BTreeMap::from(NOT_USED);
     let (mut failures, mut reproduced) = (Vec::new(), 0);
@@ -65,6 +66,7 @@ fn upstreams_interaction_files_are_reproduced() {
 const SCRIPTS: usize = 500;
 
 #[test]
+#[ignore = "needs upstream's raft tests"]
 fn random_scripts_give_the_same_output_as_upstreams_raft() {
     let mut scripts = Command::new(holdfast_peers::peer("raft-scripts"));
     let printed = holdfast_peers::run(scripts.arg(SCRIPTS.to_string()));

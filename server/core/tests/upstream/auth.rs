@@ -276,6 +276,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn requests_have_the_same_answers_and_buckets_as_in_etcd() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("auth");
@@ -349,6 +350,7 @@ fn without_hash((key, value): (&[u8], &[u8])) -> (Vec<u8>, Vec<u8>, usize, Vec<u
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn signed_tokens_of_etcd_and_ours_are_valid_on_both_sides() {
     let root = tempfile::tempdir().unwrap();
     let p256 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();

@@ -109,21 +109,25 @@ fn all_targets(version: &'static str) {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn every_version_starts_on_a_rebuilt_3_5_database() {
     all_targets("3.5");
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn every_version_starts_on_a_rebuilt_3_6_database() {
     all_targets("3.6");
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn every_version_starts_on_a_rebuilt_3_7_database() {
     all_targets("3.7");
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn every_version_starts_on_a_rebuilt_kubernetes_database() {
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("k8s.db");

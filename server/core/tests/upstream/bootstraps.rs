@@ -54,6 +54,7 @@ fn log_bytes(dir: &Path) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn etcd_starts_on_a_member_that_we_founded() {
     for version in VERSIONS {
         let root = tempfile::tempdir().unwrap();
@@ -158,6 +159,7 @@ fn load(version: &str, dir: &Path, started: &Started<FileSystem>) -> (Cluster, u
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn we_start_after_a_killed_etcd_and_etcd_starts_on_our_snapshot() {
     let members = VERSIONS.map(|version| std::thread::spawn(move || take_over(version)));
     for member in members {
@@ -233,6 +235,7 @@ fn take_over(version: &'static str) {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn etcd_sees_one_member_after_our_forced_new_cluster() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("source");

@@ -45,6 +45,7 @@ fn compare(etcd: &Etcd, dir: &Path, label: &str) -> usize {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn hashkv_equals_etcds_before_and_after_compactions() {
     for version in VERSIONS {
         let root = tempfile::tempdir().unwrap();
@@ -73,6 +74,7 @@ fn hashkv_equals_etcds_before_and_after_compactions() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn the_hash_of_all_buckets_equals_etcds() {
     let root = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &root.path().join("source"), Ports::free(), &[]);
@@ -119,6 +121,7 @@ fn live(file: &Path) -> (Vec<Vec<u8>>, bool) {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn an_unfinished_compaction_has_the_same_live_records_and_hash() {
     for version in VERSIONS {
         let root = tempfile::tempdir().unwrap();

@@ -235,6 +235,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_random_history_has_the_same_answers_as_in_etcd() {
     let root = tempfile::tempdir().unwrap();
     let etcd = Etcd::start("3.6", &root.path().join("source"), Ports::free(), &[]);

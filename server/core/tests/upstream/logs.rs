@@ -67,6 +67,7 @@ fn count(etcd: &Etcd, prefix: &str) -> usize {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn each_etcd_version_and_ours_can_continue_the_others_log() {
     let members = VERSIONS.map(|version| {
         std::thread::spawn(move || {
@@ -138,6 +139,7 @@ struct DamagedLog {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn a_torn_tail_is_repaired_like_in_etcd_and_a_hole_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("source");
@@ -182,6 +184,7 @@ fn a_torn_tail_is_repaired_like_in_etcd_and_a_hole_is_refused() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn etcd_and_ours_refuse_a_log_that_the_other_has_locked() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("source");

@@ -11,6 +11,7 @@ use holdfast_core::wal;
 use std::fs;
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn directories_of_all_versions_are_read_without_faults() {
     for version in VERSIONS {
         let root = tempfile::tempdir().unwrap();
@@ -50,6 +51,7 @@ fn directories_of_all_versions_are_read_without_faults() {
 }
 
 #[test]
+#[ignore = "needs upstream's etcd"]
 fn damage_in_a_directory_is_found_without_a_panic() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("source");

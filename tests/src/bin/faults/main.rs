@@ -2,7 +2,8 @@
 //! between them fail. The recorded history of each scenario must be linearizable.
 //!
 //! It runs in network, mount and process namespaces of its own, so nothing outlasts it. It needs
-//! root and what `make packages` installs; where the system refuses something, it says so.
+//! root and what `make packages` installs; where the system refuses something, it says so and
+//! exits with 77.
 
 mod fault;
 mod machines;
@@ -16,7 +17,7 @@ use holdfast_tests::workload::{Workload, eventually};
 use machines::Machines;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 const NAMESPACES: [&str; 6] =
@@ -49,7 +50,8 @@ struct Arguments {
     flags: Vec<String>,
 }
 
-fn main() {
+fn main() -> ExitCode {
+    const SKIPPED: u8 = 77;
     const INSIDE: &str = "HOLDFAST_FAULTS_INSIDE";
     let arguments = Arguments::parse();
     if std::env::var_os(INSIDE).is_none() {
@@ -57,7 +59,8 @@ fn main() {
             "unshare {} ip link add to0 type veth peer name eth0",
             NAMESPACES.join(" ")
         )) {
-            return println!("faults: SKIPPED: {why}");
+            println!("faults: SKIPPED: {why}");
+            return SKIPPED.into();
         }
         panic!(
             "{}",
@@ -70,9 +73,11 @@ fn main() {
     }
     machines::make_network();
     let faults = if arguments.only.is_empty() { Fault::value_variants() } else { &arguments.only };
+    let mut code = ExitCode::SUCCESS;
     for &fault in faults {
         if let Err(why) = machines::try_shell(fault.requirement()) {
             println!("faults: SKIPPED {fault:?}: {why}");
+            code = SKIPPED.into();
             continue;
         }
         for &members in &arguments.members {
@@ -81,6 +86,7 @@ fn main() {
                 .block_on(scenario(&arguments, fault, members));
         }
     }
+    code
 }
 
 async fn scenario(arguments: &Arguments, fault: Fault, members: usize) {

@@ -160,6 +160,7 @@ fn number(variable: &str, default: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn random_calls_match_upstream() {
     let first = number("HOLDFAST_SEED", 1);
     let length = usize::try_from(number("HOLDFAST_STEPS", 150)).unwrap();
@@ -187,6 +188,7 @@ async fn random_calls_match_upstream() {
 
 /// Runs known difficult steps, one after the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
 async fn known_difficult_calls_match_upstream() {
     let mut pair = Pair::start().await;
     for (what, step) in difficult_steps() {

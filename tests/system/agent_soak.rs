@@ -150,6 +150,7 @@ async fn report(version: &str, mut vault: Vault, acknowledged: &Acknowledged, ca
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs upstream's etcd"]
 async fn beside_upstream() {
     soak("3.6").await;
 }

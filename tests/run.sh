@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Runs the Rust tests with Cargo, and counts them.
+#
+#   tests/run.sh bundled [WORD...]   make test: the tests that need nothing but our own binary; with words, those that
+#                                    have one of them in their name
+#   tests/run.sh upstream            the rest of that run: the tests that it skipped, and those in which our binary stood
+#                                    in for upstream's programs. Exits with 77 if this machine cannot run them all.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+records=$(realpath -m "${CARGO_TARGET_DIR:-target}/test-run")
+# Most tests wait for servers most of the time.
+threads=$((3 * $(nproc)))
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads > 16 ? 16 : threads))}
+unset HOLDFAST_UPSTREAM HOLDFAST_UPSTREAM_LIST
+
+fail() { echo "tests: $*" >&2; exit 1; }
+cargo_test() { "${CARGO:-cargo}" test --workspace --locked --no-fail-fast "$@"; }
+list() { cargo_test --tests -- --list "$@" 2>/dev/null | sed -n 's/: test$//p' | sort -u; }
+
+# Adds up one figure in Cargo's summaries.
+total() { # word log
+  sed -n "s/^test result: .* \([0-9][0-9]*\) $1;.*/\1/p" "$2" | awk '{ sum += $1 } END { print sum + 0 }'
+}
+
+# Runs tests and prints the totals.
+run() { # log already_skipped arguments...
+  local log=$1 skipped=$2 status=0
+  cargo_test -- "${@:3}" | tee "$log" || status=$?
+  grep ' \.\.\. FAILED$' "$log" || true
+  echo "$(total passed "$log") passed, $(total failed "$log") failed, $((skipped + $(total ignored "$log"))) skipped"
+  [ "$status" = 0 ] || fail "failed; the output is in $log"
+}
+
+bundled() {
+  rm -rf "$records"
+  mkdir -p "$records"
+  cargo_test --no-run
+  [ -n "$(list "$@")" ] || fail "no test has this in its name: $*"
+  list --ignored "$@" >"$records/skipped"
+  : >"$records/again"
+  # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
+  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
+}
+
+# Whether this machine has what an `ignore` attribute names. A missing program is left to fail its test.
+has() {
+  case $1 in
+    root) [ "$(id -u)" = 0 ] ;;
+    "user namespaces") unshare --user --map-root-user --mount true 2>/dev/null ;;
+  esac
+}
+
+upstream() {
+  [ -s "$records/bundled.log" ] || fail "run \`make test\` first"
+  local names ignored name need unknown skipped=0 status=0
+  mapfile -t names < <(sort -u "$records/again")
+  mapfile -t ignored <"$records/skipped"
+  # Only a run prints the reasons. The empty name keeps an empty list from selecting everything.
+  cargo_test --tests -- --exact '' "${ignored[@]}" >"$records/reasons" 2>&1
+  for name in "${ignored[@]}"; do
+    need=$(sed -n "s/^test $name \.\.\. ignored, needs //p" "$records/reasons")
+    if [ "$need" = kube-apiserver ]; then
+      echo "skipped $name: \`make check-kube\` runs it"
+    elif has "$need"; then
+      names+=("$name")
+      continue
+    else
+      echo "SKIPPED $name: it needs $need"
+      status=77
+    fi
+    skipped=$((skipped + 1))
+  done
+  unknown=$(comm -23 <(sort -u "$records/again") <(list))
+  [ -z "$unknown" ] || fail "a test chose its etcd on another thread than its own: $unknown"
+  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --include-ignored --exact '' "${names[@]}"
+  exit "$status"
+}
+
+case ${1:-} in
+  bundled | upstream) "$@" ;;
+  *) fail "usage: tests/run.sh bundled [WORD...] | upstream" ;;
+esac
