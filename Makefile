@@ -38,13 +38,13 @@ SYSTEM_TEST := $(CARGO) test --workspace --locked --test system -- --include-ign
 
 demo:
 	$(BUILD) --bin demo
-	$(TARGET)/debug/demo --holdfast $(TARGET)/debug/holdfast $(if $(ETCD),--etcd $(ETCD))
+	"$(TARGET)/debug/demo" --holdfast "$(TARGET)/debug/holdfast" $(if $(ETCD),--etcd $(ETCD))
 
 test:
 	tests/run.sh bundled $(T)
 
 test-upstream: peers test
-	tests/run.sh upstream
+	tests/run.sh upstream || [[ $$? = 77 && -z $$CI ]]
 
 check:
 	tests/check.sh $(STAGES)
@@ -62,7 +62,7 @@ lint:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 	tests/peers/build.sh cargo-deny
-	$(HOLDFAST_PEERS)/cargo-deny --workspace --locked check licenses bans sources
+	"$(HOLDFAST_PEERS)/cargo-deny" --workspace --locked check licenses bans sources
 
 kills check-kube differ soak: export HOLDFAST_UPSTREAM = 1
 kills differ soak: export HOLDFAST_SEED = $(or $(SEED),1)

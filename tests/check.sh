@@ -5,7 +5,7 @@
 #   tests/check.sh --all       all stages
 #   tests/check.sh STAGE...    `tools`, `build` and these
 #
-# A slow stage is due unless it has passed on this machine with the same inputs. If none is due, SEED chooses one; its
+# A slow stage is due unless it has passed on this machine with the same inputs. SEED chooses one that runs anyway; its
 # default comes from the commit. A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure.
 # shellcheck disable=SC2317,SC2329  # the stages are called by their names
 set -uo pipefail
@@ -17,7 +17,7 @@ slow=(runbooks common faults e2e install)
 declare -A inputs=(
   [runbooks]='docs/runbooks tests/runbooks* etc/*.yaml systemd src restore/src ctl/src'
   [common]='server/src server/*/src/* server/api/proto tests/conformance tests/peers/build.sh'
-  [faults]='server/core/src/raft server/core/src/wal server/src/peer* server/src/engine/*_thread* tests/src/bin/faults tests/src/history.rs tests/src/workload.rs'
+  [faults]='server/src/engine* server/src/peer* server/*/src/* tests/src/bin/faults tests/src/history.rs tests/src/workload.rs'
   [e2e]='server/src/config* server/src/run* tests/conformance tests/peers/build.sh'
   [install]='Cargo.lock *Cargo.toml *build.rs tests/installing.sh'
 )
@@ -61,7 +61,7 @@ for stage in "${slow[@]}"; do
 done
 case "$*" in
   --all) set -- "${regular[@]}" "${slow[@]}" ;;
-  '') set -- "${regular[@]}" "${due[@]:-${slow[seed % ${#slow[@]}]}}" ;;
+  '') set -- "${regular[@]}" "${due[@]}" "${slow[seed % ${#slow[@]}]}" ;;
 esac
 for stage in "$@"; do
   declare -F "stage_$stage" >/dev/null || { echo "check: no stage $stage; there are: ${regular[*]} ${slow[*]}" >&2; exit 2; }

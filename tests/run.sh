@@ -12,6 +12,7 @@ records=$(realpath -m "${CARGO_TARGET_DIR:-target}/test-run")
 # Most tests wait for servers most of the time.
 threads=$((3 * $(nproc)))
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads > 16 ? 16 : threads))}
+export CARGO_TERM_QUIET=false
 unset HOLDFAST_UPSTREAM HOLDFAST_UPSTREAM_LIST
 
 fail() { echo "tests: $*" >&2; exit 1; }
@@ -23,13 +24,15 @@ total() { # word log
   sed -n "s/^test result: .* \([0-9][0-9]*\) $1;.*/\1/p" "$2" | awk '{ sum += $1 } END { print sum + 0 }'
 }
 
-# Runs tests and prints the totals.
-run() { # log already_skipped arguments...
-  local log=$1 skipped=$2 status=0
-  cargo_test -- "${@:3}" | tee "$log" || status=$?
-  grep ' \.\.\. FAILED$' "$log" || true
-  echo "$(total passed "$log") passed, $(total failed "$log") failed, $((skipped + $(total ignored "$log"))) skipped"
-  [ "$status" = 0 ] || fail "failed; the output is in $log"
+# Runs tests and prints the totals. A test without a result has failed: its program ended early, perhaps with 0.
+run() { # log already_skipped arguments_of_cargo...
+  local log=$1 status=0 listed passed ignored
+  listed=$(cargo_test "${@:3}" --list 2>/dev/null | awk '/: test$/ { count++ } END { print count + 0 }')
+  cargo_test "${@:3}" | tee "$log" || status=$?
+  passed=$(total passed "$log") ignored=$(total ignored "$log")
+  grep ' \.\.\. FAILED$' "$log" | sort -u || true
+  echo "$passed passed, $((listed - passed - ignored)) failed, $(($2 + ignored)) skipped"
+  ((status == 0 && passed + ignored == listed)) || fail "failed; the output is in $log"
 }
 
 bundled() {
@@ -40,7 +43,7 @@ bundled() {
   list --ignored "$@" >"$records/skipped"
   : >"$records/again"
   # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
-  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
+  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 -- "$@"
 }
 
 # Whether this machine has what an `ignore` attribute names. A missing program is left to fail its test.
@@ -59,7 +62,7 @@ upstream() {
   # Only a run prints the reasons. The empty name keeps an empty list from selecting everything.
   cargo_test --tests -- --exact '' "${ignored[@]}" >"$records/reasons" 2>&1
   for name in "${ignored[@]}"; do
-    need=$(sed -n "s/^test $name \.\.\. ignored, needs //p" "$records/reasons")
+    need=$(sed -n "s/^test $name \.\.\. ignored, needs //p" "$records/reasons" | sort -u)
     if [ "$need" = kube-apiserver ]; then
       echo "skipped $name: \`make check-kube\` runs it"
     elif has "$need"; then
@@ -73,7 +76,7 @@ upstream() {
   done
   unknown=$(comm -23 <(sort -u "$records/again") <(list))
   [ -z "$unknown" ] || fail "a test chose its etcd on another thread than its own: $unknown"
-  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --include-ignored --exact '' "${names[@]}"
+  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --tests -- --include-ignored --exact '' "${names[@]}"
   exit "$status"
 }
 

@@ -32,7 +32,8 @@ async fn server_ends_when_its_parent_process_is_killed() {
         .map_while(Result::ok)
         .filter_map(|line| line.rsplit_once("server ").and_then(|(_, id)| id.parse::<u32>().ok()));
     let id = ids.next().unwrap();
-    let runs = || std::path::Path::new(&format!("/proc/{id}/fd/0")).symlink_metadata().is_ok();
+    let status = || std::fs::read_to_string(format!("/proc/{id}/status"));
+    let runs = || status().is_ok_and(|status| !status.contains("(zombie)"));
     assert!(runs());
     owner.kill().unwrap();
     owner.wait().unwrap();

@@ -15,10 +15,11 @@ use tokio::process::{Child, Command};
 
 /// The beginnings of variables that the program does not get. Not all of `AZURE_` and `GOOGLE_`,
 /// because a hook may have settings of its own there, such as GOOGLE_CHAT_WEBHOOK.
-const WITHHELD: [&str; 8] = [
+const WITHHELD: [&str; 9] = [
     "AWS_",
     "AZURE_STORAGE_",
     "AZURE_CLIENT_SECRET",
+    "AZURE_FABRIC_SESSION_TOKEN",
     "GOOGLE_SERVICE_ACCOUNT_KEY",
     "GOOGLE_BEARER_TOKEN",
     "HOLDFAST_",

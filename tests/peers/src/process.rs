@@ -32,7 +32,9 @@ pub fn signal(name: &str, process: u32) {
 /// The system does not tell this program's file.
 pub fn this_test(wrapper: &[&str]) -> Command {
     let mut command = Command::new("env");
-    command.args(wrapper).arg(std::env::current_exe().expect("a program knows its file"));
+    // Through a shell, because `env` takes a path with `=` for a variable.
+    command.args(wrapper).args(["sh", "-c", r#"exec "$0" "$@""#]);
+    command.arg(std::env::current_exe().expect("a program knows its file"));
     command.args([&test_name(), "--exact", "--include-ignored", "--nocapture"]).env(CHILD, "1");
     command
 }

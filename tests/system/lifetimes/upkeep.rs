@@ -26,7 +26,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn corruption_checks_match_upstream() {
+async fn corruption_checks_follow_their_flags() {
     for version in each_etcd(&["3.6", BUNDLED]) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
