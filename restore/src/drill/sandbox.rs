@@ -192,11 +192,14 @@ mod tests {
         fs::create_dir(&left).unwrap();
         fs::write(left.join("lock"), b"").unwrap();
         let mut child = std::process::Command::new("/bin/sh")
-            .args(["-c", "read word", "etcd", "--data-dir"])
+            .args(["-c", "echo; read word", "etcd", "--data-dir"])
             .arg(left.join("data"))
             .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::piped())
             .spawn()
             .unwrap();
+        // Its command line appears in /proc a moment after `spawn` has returned.
+        io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut [0]).unwrap();
         fs::write(left.join("server.pid"), child.id().to_string()).unwrap();
         // Another abandoned sandbox with the id of an unrelated process, which must not be killed.
         let other = left.with_file_name("holdfast-drill-fedcba9876543210");
