@@ -5,6 +5,7 @@
 
 use super::Message;
 use crate::config::HooksConfig;
+use holdfast_vault::store::Environment;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::path::PathBuf;
@@ -13,19 +14,8 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// The beginnings of variables that the program does not get. Not all of `AZURE_` and `GOOGLE_`,
-/// because a hook may have settings of its own there, such as GOOGLE_CHAT_WEBHOOK.
-const WITHHELD: [&str; 9] = [
-    "AWS_",
-    "AZURE_STORAGE_",
-    "AZURE_CLIENT_SECRET",
-    "AZURE_FABRIC_SESSION_TOKEN",
-    "GOOGLE_SERVICE_ACCOUNT_KEY",
-    "GOOGLE_BEARER_TOKEN",
-    "HOLDFAST_",
-    "NOTIFY_SOCKET",
-    "WATCHDOG_",
-];
+/// The beginnings of the agent's own variables, which the program does not get either.
+const WITHHELD: [&str; 3] = ["HOLDFAST_", "NOTIFY_SOCKET", "WATCHDOG_"];
 
 /// A configured command.
 #[derive(Debug, Clone)]
@@ -102,7 +92,5 @@ impl CommandHook {
 }
 
 fn is_withheld(name: &str) -> bool {
-    let replica = name.strip_prefix("REPLICA");
-    replica.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
-        || WITHHELD.iter().any(|withheld| name.starts_with(withheld))
+    Environment::may_hold_secret(name) || WITHHELD.iter().any(|own| name.starts_with(own))
 }

@@ -6,6 +6,16 @@ use std::str::FromStr;
 
 /// The beginnings of the names that count. Each is a family of its own.
 const FAMILIES: [&str; 4] = ["AWS_", "AZURE_", "GOOGLE_", "REPLICA"];
+/// The beginnings of the names that may hold a secret. Not all of `AZURE_` and `GOOGLE_`, because
+/// other programs have settings there, such as GOOGLE_CHAT_WEBHOOK.
+const SECRETS: [&str; 6] = [
+    "AWS_",
+    "AZURE_STORAGE_",
+    "AZURE_CLIENT_SECRET",
+    "AZURE_FABRIC_SESSION_TOKEN",
+    "GOOGLE_SERVICE_ACCOUNT_KEY",
+    "GOOGLE_BEARER_TOKEN",
+];
 
 /// The store settings of a process: its variables, and the home directory with ~/.aws.
 #[derive(Clone, Default)]
@@ -60,6 +70,13 @@ impl Environment {
         });
         let own = Environment::new(own, self.home.clone());
         if own.variables.is_empty() { self } else { own }
+    }
+
+    /// Whether a variable of this name may hold a secret of the store or of a replica.
+    pub fn may_hold_secret(name: &str) -> bool {
+        let replica = name.strip_prefix("REPLICA");
+        replica.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
+            || SECRETS.iter().any(|secret| name.starts_with(secret))
     }
 
     /// The variables of a family that object_store knows.
