@@ -402,6 +402,15 @@ mod tests {
     fn files_get_the_directorys_owner() {
         let directory = tempfile::tempdir().unwrap();
         chown(directory.path(), Some(12_345), Some(23_456)).unwrap();
+        assert_only_the_owner_has_access(&directory);
+    }
+
+    #[test]
+    fn files_are_private() {
+        assert_only_the_owner_has_access(&tempfile::tempdir().unwrap());
+    }
+
+    fn assert_only_the_owner_has_access(directory: &tempfile::TempDir) {
         let owner = |path: &Path| {
             let file = std::fs::metadata(path).unwrap();
             (file.uid(), file.gid())

@@ -116,61 +116,69 @@ mod tests {
     use super::*;
     use std::os::unix::fs::chown;
 
-    /// A folder with these permissions; it belongs to another user if the test may change owners.
     fn folder(mode: u32) -> (tempfile::TempDir, Metadata) {
         let folder = tempfile::tempdir().unwrap();
-        // Only root can do this. Without it the test still covers the permissions.
-        let _ = chown(folder.path(), Some(12_345), Some(23_456));
         std::fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
         let metadata = std::fs::metadata(folder.path()).unwrap();
         (folder, metadata)
     }
 
-    fn owner(metadata: &Metadata) -> (u32, u32) {
-        (metadata.uid(), metadata.gid())
+    #[test]
+    #[ignore = "needs root"]
+    fn what_root_makes_belongs_to_the_folders_owner_unless_that_is_sticky() {
+        let stranger = (12_345, 23_456);
+        for (mode, expected) in [(0o750, stranger), (0o2770, stranger), (0o1777, (0, 0))] {
+            let (folder, _) = folder(mode);
+            let folder = folder.path();
+            chown(folder, Some(stranger.0), Some(stranger.1)).unwrap();
+            adopt(&File::create(folder.join("shared")).unwrap(), folder).unwrap();
+            adopt_owner(&File::create(folder.join("private")).unwrap(), folder).unwrap();
+            create_folders(&folder.join("a/b/c")).unwrap();
+            for name in ["shared", "private", "a", "a/b", "a/b/c"] {
+                let found = std::fs::metadata(folder.join(name)).unwrap();
+                assert_eq!((found.uid(), found.gid()), expected, "{name} in {mode:o}");
+            }
+        }
     }
 
     #[test]
-    fn new_files_inherit_owner_and_permissions() {
+    fn new_files_inherit_permissions() {
         for (mode, expected) in [(0o700, 0o600), (0o750, 0o640), (0o2775, 0o664)] {
-            let (folder, meta) = folder(mode);
+            let (folder, _) = folder(mode);
             let file = File::create(folder.path().join("new")).unwrap();
             file.set_permissions(Permissions::from_mode(0o400)).unwrap();
             adopt(&file, folder.path()).unwrap();
-            let found = file.metadata().unwrap();
-            assert_eq!((owner(&found), found.mode() & 0o7777), (owner(&meta), expected));
+            assert_eq!(file.metadata().unwrap().mode() & 0o7777, expected);
         }
     }
 
     #[test]
     fn adopt_owner_keeps_the_permissions() {
-        let (folder, meta) = folder(0o755);
+        let (folder, _) = folder(0o755);
         let file = File::create(folder.path().join("new")).unwrap();
         file.set_permissions(Permissions::from_mode(0o600)).unwrap();
         adopt_owner(&file, folder.path()).unwrap();
-        let found = file.metadata().unwrap();
-        assert_eq!((owner(&found), found.mode() & 0o7777), (owner(&meta), 0o600));
+        assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o600);
     }
 
     #[test]
-    fn files_in_a_sticky_folder_keep_their_owner() {
+    fn files_in_a_sticky_folder_keep_their_permissions() {
         let (folder, _) = folder(0o1777);
         let file = File::create(folder.path().join("new")).unwrap();
         let before = file.metadata().unwrap();
         adopt(&file, folder.path()).unwrap();
-        let after = file.metadata().unwrap();
-        assert_eq!((owner(&after), after.mode()), (owner(&before), before.mode()));
+        assert_eq!(file.metadata().unwrap().mode(), before.mode());
     }
 
     #[test]
-    fn new_folders_inherit_owner_and_permissions() {
+    fn new_folders_inherit_permissions() {
         let (folder, meta) = folder(0o2770);
         let deep = folder.path().join("a/b/c");
         create_folders(&deep).unwrap();
         create_folders(&deep).unwrap();
         for name in ["a", "a/b", "a/b/c"] {
             let found = std::fs::metadata(folder.path().join(name)).unwrap();
-            assert_eq!((owner(&found), found.mode()), (owner(&meta), meta.mode()), "{name}");
+            assert_eq!(found.mode(), meta.mode(), "{name}");
         }
         std::fs::write(folder.path().join("file"), "").unwrap();
         assert!(create_folders(&folder.path().join("file/below")).is_err());

@@ -5,7 +5,7 @@ use crate::member::{Member, copy_folder};
 use crate::snapshots::snapshot;
 use crate::tools::{Output, Tool, ours, theirs, words};
 use holdfast_core::datadir::db_path;
-use holdfast_peers::any_etcd;
+use holdfast_peers::{BUNDLED, any_etcd};
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
@@ -194,7 +194,16 @@ fn a_member_is_restored_into_any_empty_directory() {
 #[test]
 #[ignore = "needs root"]
 fn rewritten_files_keep_their_owner() {
-    let member = Member::start("3.6");
+    assert_files_stay_usable("3.6", (12_345, 12_345));
+}
+
+#[test]
+fn rewritten_files_keep_their_permissions() {
+    assert_files_stay_usable(BUNDLED, owner_of(tempfile::tempdir().unwrap().path()));
+}
+
+fn assert_files_stay_usable(version: &str, owner: (u32, u32)) {
+    let member = Member::start(version);
     let endpoint = format!("--endpoints={}", member.endpoint());
     let save = |to: &Path| {
         let mut line = words(&format!("snapshot save '{}'", to.display()));
@@ -203,7 +212,6 @@ fn rewritten_files_keep_their_owner() {
     };
     let backups = tempfile::tempdir().unwrap();
     let (target, link) = (backups.path().join("s.db"), backups.path().join("latest.db"));
-    let owner = (12_345, 12_345);
     let give = |path: &Path| chown(path, Some(owner.0), Some(owner.1)).unwrap();
     give(backups.path());
     save(&target).good();

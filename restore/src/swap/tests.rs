@@ -264,13 +264,22 @@ fn log_below_the_data_directory_is_moved_with_it() {
 }
 
 #[test]
-fn data_directory_without_a_member_keeps_owner_and_mode() {
+fn data_directory_without_a_member_keeps_its_mode() {
+    assert_directory_is_kept(None);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn data_directory_without_a_member_keeps_its_owner() {
+    assert_directory_is_kept(Some((4321, 1234)));
+}
+
+fn assert_directory_is_kept(owner: Option<(u32, u32)>) {
     use std::os::unix::fs::MetadataExt;
     let fixture = Fixture::new(false, false);
     let data_dir = fixture.data_dir();
     fs::create_dir(&data_dir).unwrap();
     fs::set_permissions(&data_dir, fs::Permissions::from_mode(0o750)).unwrap();
-    let owner = rustix::process::geteuid().is_root().then_some((4321, 1234));
     if let Some((user, group)) = owner {
         std::os::unix::fs::chown(&data_dir, Some(user), Some(group)).unwrap();
     }

@@ -332,12 +332,20 @@ mod tests {
         }
     }
 
-    /// If root runs the test, the folder belongs to another user. Otherwise only the permissions
-    /// are checked.
     #[tokio::test]
-    async fn objects_inherit_owner_and_permissions_of_the_directory() {
+    async fn objects_inherit_the_permissions_of_the_directory() {
+        assert_objects_inherit(tempfile::tempdir().unwrap()).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn objects_inherit_the_owner_of_the_directory() {
         let folder = tempfile::tempdir().unwrap();
-        let _ = chown(folder.path(), Some(12_345), Some(23_456));
+        chown(folder.path(), Some(12_345), Some(23_456)).unwrap();
+        assert_objects_inherit(folder).await;
+    }
+
+    async fn assert_objects_inherit(folder: tempfile::TempDir) {
         std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o750)).unwrap();
         let meta = std::fs::metadata(folder.path()).unwrap();
         let store = store(folder.path(), None);
