@@ -54,6 +54,9 @@ class Emergency:
         """Whether an operator with this kind of node follows the block."""
         return True
 
+    def before(self, site, section):
+        """What must hold when the operator comes to a section."""
+
     def end(self, site):
         """What must hold afterwards."""
         site.first.succeed(HEALTHY % ALL)
@@ -160,8 +163,13 @@ class TotalLoss(Emergency):
             node.succeed("rm -r /var/lib/etcd/member")
         site.first.succeed("cp /etc/holdfast/encryption.yaml /root/keys.yaml; cp /etc/holdfast/agent.env /root")
 
+    def before(self, site, section):
+        if section == "Go back":
+            super().end(site)
+
     def end(self, site):
-        site.first.succeed("test -s /root/snapshot.db")
+        site.first.succeed("(set -e; holdfast utl snapshot restore /root/snapshot.db --data-dir /root/exported; "
+                           "grep -q value-7 /root/exported/member/snap/db)")
 
 
 class NoSpace(Emergency):
@@ -232,9 +240,13 @@ def follow(emergency, kind, blocks, programs, done):
         try:
             emergency.said = site.back_up(*emergency.init)
             emergency.begin(site)
+            section = None
             for block in emergency.order(blocks):
                 if block.kind not in ("", kind) or block.needs_kubernetes or not emergency.wanted(block):
                     continue
+                if block.section != section:
+                    section = block.section
+                    emergency.before(site, section)
                 well, printed = site.nodes[block.machine].run(block.script)
                 if not well:
                     place = f"docs/runbooks/{block.page}:{block.line}, on {block.machine}"
