@@ -1,6 +1,7 @@
 //! Compares `get`, `list` and `diff` with a model, using random histories, compactions and
 //! snapshots.
 
+use crate::sources::options_of_vault;
 use holdfast_core::record::KeyValue;
 use holdfast_restore::browse::diff::{Change, diff};
 use holdfast_restore::browse::{KeyEntry, Listing, Values, get, list};
@@ -8,7 +9,6 @@ use holdfast_restore::fetch::select_in;
 use holdfast_restore::select::Selector;
 use holdfast_vault::format::SeededEntropy;
 use holdfast_vault::init::VaultOptions;
-use holdfast_vault::keys::{Providers, Sealing, parse_encryption_config};
 use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::{
     Outcome, SnapshotOptions, Source, SourceBucket, SourceError, SourceRecord, WalkResult,
@@ -19,18 +19,6 @@ use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use tempfile::TempDir;
-
-const CONFIG: &str = "
-apiVersion: apiserver.config.k8s.io/v1
-kind: EncryptionConfiguration
-resources:
-  - resources: [secrets]
-    providers:
-      - aesgcm:
-          keys:
-            - name: test
-              secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=
-";
 
 type State = BTreeMap<Vec<u8>, KeyEntry>;
 
@@ -203,10 +191,8 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 async fn vault_in(folder: &TempDir) -> Vault {
     let options = StoreOptions { create: true, ..StoreOptions::default() };
     let store = Store::open(folder.path().to_str().unwrap(), options).unwrap();
-    let config = parse_encryption_config(CONFIG).unwrap();
-    let providers = Providers::from_config(&config, Sealing::Required, &mut |_| panic!("no kms"));
     let entropy = Box::new(SeededEntropy::new(1));
-    Vault::init(store, VaultOptions { entropy, ..VaultOptions::new(providers) }).await.unwrap()
+    Vault::init(store, VaultOptions { entropy, ..options_of_vault() }).await.unwrap()
 }
 
 async fn snapshot(vault: &mut Vault, model: &mut Model) -> u64 {

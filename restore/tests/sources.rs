@@ -184,7 +184,7 @@ pub(crate) async fn reopen(folder: &Path) -> Result<Vault, VaultError> {
     Vault::open(store, options_of_vault()).await
 }
 
-fn options_of_vault() -> VaultOptions {
+pub(crate) fn options_of_vault() -> VaultOptions {
     let config = parse_encryption_config(CONFIG).unwrap();
     let none = &mut |_: &_| unreachable!("no plugin is configured");
     VaultOptions::new(Providers::from_config(&config, Sealing::Required, none))

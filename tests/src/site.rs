@@ -4,7 +4,7 @@
 //! All output of the binary is recorded, with logs at the level `trace`, so that a test can check
 //! that it contains no secret.
 
-use crate::etcd::{BUNDLED, Etcd};
+use crate::etcd::Etcd;
 use crate::holdfast;
 use crate::pki::Pki;
 use crate::s3::S3;
@@ -185,7 +185,7 @@ impl Site {
     pub async fn restore(&self, name: &str, target: &str, more: &[&str]) -> PathBuf {
         let data_dir = self.path(name);
         let to = text(&data_dir);
-        let target = if target == BUNDLED { "3.6" } else { target };
+        let target = holdfast_peers::storage_version(target);
         let fixed = ["restore", "--name", "default", "--data-dir", &to, "--target", target];
         let url = ["--peer-url", "http://127.0.0.1:2380"];
         let own = if more.contains(&"--peer-url") { &[][..] } else { &url[..] };

@@ -47,7 +47,7 @@ fn save(path: &Path, version: &str) {
     }
     // A member of 3.6 and later stores its version a moment after its start; until then it reports
     // 3.5.0.
-    let version = if version == holdfast_peers::BUNDLED { "3.6" } else { version };
+    let version = holdfast_peers::storage_version(version);
     let noted = format!("\"storageVersion\":\"{version}.0\"");
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(90);
     while version != "3.5" && !run("endpoint status -w json").good().contains(&noted) {

@@ -10,5 +10,5 @@ mod upstream;
 
 pub use ports::free_ports;
 pub use process::{is_child, passed_in_child, run, signal, this_test};
-pub use programs::{BUNDLED, VERSIONS, holdfast, peer, program};
+pub use programs::{BUNDLED, VERSIONS, holdfast, peer, program, storage_version};
 pub use upstream::{any_etcd, each_etcd, with_upstream};

@@ -9,6 +9,11 @@ pub const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];
 /// A version that stands for the server and the tools in the holdfast binary.
 pub const BUNDLED: &str = "bundled";
 
+/// The version of upstream's etcd whose files a server of this version writes.
+pub fn storage_version(version: &str) -> &str {
+    if version == BUNDLED { "3.6" } else { version }
+}
+
 /// The path of `etcd`, `etcdctl` or `etcdutl` in one of [`VERSIONS`] or [`BUNDLED`].
 ///
 /// # Panics
