@@ -24,11 +24,26 @@ total() { # word log
   sed -n "s/^test result: .* \([0-9][0-9]*\) $1;.*/\1/p" "$2" | awk '{ sum += $1 } END { print sum + 0 }'
 }
 
+# Prints whole lines, so that two runs can share the terminal.
+show() { tee "$1" | sed -u ''; }
+
+# Cargo runs one test program at a time. `system` mostly waits for servers and the others mostly compute, so they run side
+# by side. A pipeline does that; in a background job the tests would ignore Ctrl-C.
+side_by_side() { # log targets arguments_of_the_tests...
+  local without_system="target.'cfg(all())'.runner = ['sh', '-c', 'case \$0 in */deps/system-*) ;; *) exec \"\$0\" \"\$@\" ;; esac']"
+  {
+    cargo_test --test system -- "${@:3}" 3>&- | show "$1.system" >&3 |
+      cargo_test --config "$without_system" ${2:+"$2"} -- "${@:3}" 3>&- | show "$1"
+  } 3>&1
+}
+
 # Runs tests and prints the totals. A test without a result has failed: its program ended early, perhaps with 0.
-run() { # log already_skipped arguments_of_cargo...
+run() { # log already_skipped targets arguments_of_the_tests...
   local log=$1 status=0 listed passed ignored
-  listed=$(cargo_test "${@:3}" --list 2>/dev/null | awk '/: test$/ { count++ } END { print count + 0 }')
-  cargo_test "${@:3}" | tee "$log" || status=$?
+  listed=$(cargo_test ${3:+"$3"} -- "${@:4}" --list 2>/dev/null | awk '/: test$/ { count++ } END { print count + 0 }')
+  side_by_side "$log" "${@:3}" || status=$?
+  cat "$log.system" >>"$log"
+  rm "$log.system"
   passed=$(total passed "$log") ignored=$(total ignored "$log")
   grep ' \.\.\. FAILED$' "$log" | sort -u || true
   echo "$passed passed, $((listed - passed - ignored)) failed, $(($2 + ignored)) skipped"
@@ -43,7 +58,7 @@ bundled() {
   list --ignored "$@" >"$records/skipped"
   : >"$records/again"
   # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
-  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 -- "$@"
+  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 '' "$@"
 }
 
 # Whether this machine has what an `ignore` attribute names. A missing program is left to fail its test.
@@ -76,7 +91,7 @@ upstream() {
   done
   unknown=$(comm -23 <(sort -u "$records/again") <(list))
   [ -z "$unknown" ] || fail "a test chose its etcd on another thread than its own: $unknown"
-  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --tests -- --include-ignored --exact '' "${names[@]}"
+  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --tests --include-ignored --exact '' "${names[@]}"
   exit "$status"
 }
 
