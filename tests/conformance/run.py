@@ -201,7 +201,7 @@ def arguments():
     parser.add_argument("--skip", default="^$", help="regular expression of top-level tests to leave out")
     parser.add_argument("--jobs", type=int, default=3 * (os.cpu_count() or 1), help="tests mostly wait")
     parser.add_argument("--our-tools", action="store_true", help="etcdctl and etcdutl are ours too")
-    parser.add_argument("--ours-only", action="store_true", help="run upstream's only where ours fails")
+    parser.add_argument("--ours-only", action="store_true", help="run upstream's only where ours does not pass")
     parser.add_argument("--seconds", type=float, help="begin no further test after this time")
     parser.add_argument("--seed", default="", help="decides the order of the tests")
     parser.add_argument("--logs", type=pathlib.Path, help="keep each test's output in this folder")
@@ -233,7 +233,16 @@ class Run:
     def differences(self, suite, test):
         """What passes on upstream's and not on ours."""
         ours = self.leaves("ours", suite, test, "PASS")
-        return [leaf for leaf in self.leaves("upstream", suite, test, "PASS") if leaf not in ours]
+        missing = [leaf for leaf in self.leaves("upstream", suite, test, "PASS") if leaf not in ours]
+        # A test that fails after all its sub tests have passed is no leaf on upstream's side.
+        theirs = self.outcomes.get(("upstream", suite, test), Outcome()).verdicts
+        failed = [leaf for leaf in self.leaves("ours", suite, test, "FAIL") if theirs.get(leaf) == "PASS"]
+        return sorted({*missing, *failed})
+
+    def settled(self, suite, test):
+        """The sub tests that passed on ours and need no repetition: no test above them failed by itself."""
+        failed = tuple(leaf + "/" for leaf in self.leaves("ours", suite, test, "FAIL"))
+        return [leaf for leaf in self.leaves("ours", suite, test, "PASS") if not leaf.startswith(failed)]
 
     def all(self):
         """Runs the chosen tests, and returns their names."""
@@ -251,13 +260,15 @@ class Run:
                 self.test("ours", *name)
                 if not options.ours_only or self.leaves("ours", *name, "FAIL"):
                     self.test("upstream", *name)
+                elif self.leaves("ours", *name, "SKIP"):
+                    self.test("upstream", *name, self.settled(*name))
 
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             list(pool.map(both, wanted))
         for _ in range(REPEATS):
             for name in (name for name in wanted if self.differences(*name)):
                 print("once more:", *name, flush=True)
-                self.test("ours", *name, self.leaves("ours", *name, "PASS"))
+                self.test("ours", *name, self.settled(*name))
         return wanted
 
     def count(self, side, suite):
@@ -291,6 +302,8 @@ def main():
     for suite in options.suites.split(","):
         for side in ["ours"] if options.ours_only else sides:
             print(f"{suite}, {side}: {run.count(side, suite)}")
+    if left := sum(("ours", *name) not in run.outcomes for name in names):
+        print(f"{left} of {len(names)} top-level tests were not begun within {options.seconds:.0f} s")
     print(f"{time.monotonic() - began:.0f} s")
     if not any(run.leaves("ours", *name, "PASS") for name in names):
         sys.exit("conformance: no test passed on ours, so the agreement shows nothing")
