@@ -71,9 +71,14 @@ async fn a_failed_or_abandoned_upload_leaves_no_parts() {
     assert_eq!(server.unfinished(), 0);
 
     // An upload whose future is dropped in the middle of a part.
-    let stuck = Scripted::start(|request| {
+    let (arrived, mut arrivals) = tokio::sync::mpsc::unbounded_channel();
+    let (hold, held) = std::sync::mpsc::channel::<()>();
+    let held = std::sync::Mutex::new(held);
+    let stuck = Scripted::start(move |request| {
         if request.is_part() {
-            std::thread::sleep(std::time::Duration::from_millis(300));
+            let _ = arrived.send(());
+            // Returns when `hold` is dropped.
+            let _ = held.lock().unwrap().recv();
         }
         None
     });
@@ -84,14 +89,13 @@ async fn a_failed_or_abandoned_upload_leaves_no_parts() {
         upload.write(&large).await.unwrap();
         upload.finish().await
     };
-    let begun = async {
-        while stuck.asked(Request::is_part) == 0 {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-    };
-    tokio::select! { _ = whole => panic!("the upload must still be running"), () = begun => {} }
+    tokio::select! {
+        _ = whole => panic!("the upload must still be running"),
+        _ = arrivals.recv() => assert_eq!(stuck.unfinished(), 1),
+    }
     store.wait_for_aborts().await;
     assert_eq!(stuck.unfinished(), 0);
+    drop(hold);
     assert!(store.head("abandoned").await.unwrap_err().is_not_found());
 }
 
