@@ -28,11 +28,12 @@ const EXPECTS_PER_THOUSAND: usize = 3;
 const EMPTY_NAMES: [&str; 8] =
     ["util", "utils", "common", "helper", "helpers", "misc", "manager", "managers"];
 /// Words that mark unfinished work.
-const UNFINISHED: [&str; 7] = [
+const UNFINISHED: [&str; 8] = [
     concat!("to", "do!("),
     concat!("unimpl", "emented!("),
     concat!("db", "g!("),
     concat!("#[ig", "nore"),
+    concat!("```ig", "nore"),
     concat!("simpl", "ified"),
     concat!("for ", "now"),
     concat!("FIX", "ME"),

@@ -29,6 +29,17 @@ fn tests(text: &str) -> BTreeMap<&str, Vec<&str>> {
     tests
 }
 
+/// Whether the source has a function of this name with a test's attribute.
+fn has_test(source: &str, name: &str) -> bool {
+    let (start, mut is_test) = (format!("fn {name}("), false);
+    source.lines().map(str::trim).any(|line| {
+        let is_found = is_test && line.trim_start_matches("async ").starts_with(&start);
+        let goes_on = is_test && (line.starts_with("#[") || line.starts_with("//"));
+        is_test = goes_on || line == "#[test]" || line.starts_with("#[tokio::test");
+        is_found
+    })
+}
+
 #[test]
 fn every_promise_has_a_test_that_exists() {
     let (semantics, listed) = (read("docs/SEMANTICS.md"), read("tests/promises.txt"));
@@ -43,10 +54,20 @@ fn every_promise_has_a_test_that_exists() {
         for test in named {
             let (file, name) = test.split_once("::").expect("file::test");
             let source = std::fs::read_to_string(repository().join(file)).unwrap_or_default();
+            // These programs are tests as a whole.
+            let is_program = file.starts_with("tests/src/bin/");
             assert!(
-                source.contains(&format!("fn {name}(")),
-                "{number}: tests/promises.txt names {test}, which does not exist"
+                has_test(&source, name) || is_program && source.contains(&format!("fn {name}(")),
+                "{number}: tests/promises.txt names {test}, which is no test"
             );
         }
+    }
+}
+
+#[test]
+fn a_function_without_the_attribute_is_no_test() {
+    assert!(has_test("#[tokio::test]\n/// Why.\n#[should_panic]\nasync fn a() {}", "a"));
+    for source in ["fn a() {}", "#[test]\nfn b() {}\nfn a() {}", "// #[test]\n// fn a() {}"] {
+        assert!(!has_test(source, "a"), "{source}");
     }
 }

@@ -205,7 +205,8 @@ fn walk(folder: &Path, files: &mut Vec<PathBuf>, crates: &mut Vec<PathBuf>) {
         let path = entry.unwrap().path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if path.is_dir() {
-            if !SKIPPED.contains(&name) {
+            // Cargo tags its build folder, which CARGO_TARGET_DIR may give any name.
+            if !SKIPPED.contains(&name) && !path.join("CACHEDIR.TAG").exists() {
                 walk(&path, files, crates);
             }
         } else if name.ends_with(".rs") {
