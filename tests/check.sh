@@ -5,8 +5,9 @@
 #   tests/check.sh --all       all stages
 #   tests/check.sh STAGE...    `tools`, `build` and these
 #
-# A slow stage is due unless it has passed on this machine with the same inputs. SEED chooses one that runs anyway; its
-# default comes from the commit. A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure.
+# A slow stage is due unless it has passed on this machine with the same inputs. SEED chooses one that runs anyway, and
+# the inputs of the property tests; its default comes from the commit.
+# A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure.
 # shellcheck disable=SC2317,SC2329  # the stages are called by their names
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
@@ -26,6 +27,7 @@ programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 export HOLDFAST_BIN=$programs/holdfast
 stamps=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/passed
 seed=${SEED:-$((16#$(git rev-parse --short=7 HEAD 2>/dev/null || echo 1)))}
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
 
 stage_tools() { tests/packages.sh && tests/peers/build.sh && tests/peers/build.sh helm etcd-suites cargo-deny; }
 stage_build() { "${CARGO:-cargo}" test --workspace --locked --no-run && make development-binary; }
@@ -37,7 +39,9 @@ stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
 stage_install() { tests/installing.sh cargo; }
 
-suite() { tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"; }
+suite() {
+  tests/conformance/test_run.py && tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"
+}
 stage_common() { suite common; }
 # The tests that are left out assert times that a build without optimisation misses; `make conformance` runs them.
 stage_e2e() { suite e2e --skip 'WatchDelay|TinySnapshotCatchup|ConcurrentOperation|AuthFromKeyPerm' --seconds 120; }

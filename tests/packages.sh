@@ -15,6 +15,8 @@
 #   prometheus        runs the rules and the queries of tests/monitoring.sh
 #   nft, dnsmasq, faketime, xfs_io, mkfs.ext4   partitions, SRV records, clock jumps and power loss in `make faults`
 set -euo pipefail
+# Debian leaves these out for other users than root.
+PATH=$PATH:/usr/sbin:/sbin
 
 [ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus nft dnsmasq faketime xfs_io mkfs.ext4 npm
 missing=()

@@ -27,25 +27,30 @@ total() { # word log
 # Prints whole lines, so that two runs can share the terminal.
 show() { tee "$1" | sed -u ''; }
 
-# Cargo runs one test program at a time. `system` mostly waits for servers and the others mostly compute, so they run side
-# by side. A pipeline does that; in a background job the tests would ignore Ctrl-C.
-side_by_side() { # log targets arguments_of_the_tests...
-  local without_system="target.'cfg(all())'.runner = ['sh', '-c', 'case \$0 in */deps/system-*) ;; *) exec \"\$0\" \"\$@\" ;; esac']"
-  {
-    cargo_test --test system -- "${@:3}" 3>&- | show "$1.system" >&3 |
-      cargo_test --config "$without_system" ${2:+"$2"} -- "${@:3}" 3>&- | show "$1"
-  } 3>&1
+# All test programs but `system`. Cargo cannot leave one out, so a runner does. Doc tests need no other etcd.
+others() { # arguments_of_the_tests...
+  local status=0 host runner
+  host=$("${CARGO:-cargo}" -vV | sed -n 's/^host: //p')
+  runner="['sh', '-c', 'case \$0 in */deps/system-*) ;; *) exec \"\$0\" \"\$@\" ;; esac']"
+  cargo_test --config "target.$host.runner = $runner" --tests -- "$@" || status=$?
+  [ -n "${HOLDFAST_UPSTREAM:-}" ] || cargo_test --doc -- "$@" || status=$?
+  return "$status"
 }
 
 # Runs tests and prints the totals. A test without a result has failed: its program ended early, perhaps with 0.
-run() { # log already_skipped targets arguments_of_the_tests...
+run() { # log already_skipped arguments_of_the_tests...
   local log=$1 status=0 listed passed ignored
-  listed=$(cargo_test ${3:+"$3"} -- "${@:4}" --list 2>/dev/null | awk '/: test$/ { count++ } END { print count + 0 }')
-  side_by_side "$log" "${@:3}" || status=$?
+  listed=$(cargo_test ${HOLDFAST_UPSTREAM:+--tests} -- "${@:3}" --list 2>/dev/null |
+    awk '/: test$/ { count++ } END { print count + 0 }')
+  # `system` mostly waits for servers and the others mostly compute, so they run side by side. A pipeline does that; in a
+  # background job the tests would ignore Ctrl-C.
+  {
+    cargo_test --test system -- "${@:3}" 3>&- | show "$log.system" >&3 | others "${@:3}" 3>&- | show "$log"
+  } 3>&1 || status=$?
   cat "$log.system" >>"$log"
   rm "$log.system"
   passed=$(total passed "$log") ignored=$(total ignored "$log")
-  grep ' \.\.\. FAILED$' "$log" | sort -u || true
+  grep -a ' \.\.\. FAILED$' "$log" | sort -u || true
   echo "$passed passed, $((listed - passed - ignored)) failed, $(($2 + ignored)) skipped"
   ((status == 0 && passed + ignored == listed)) || fail "failed; the output is in $log"
 }
@@ -54,11 +59,13 @@ bundled() {
   rm -rf "$records"
   mkdir -p "$records"
   cargo_test --no-run
+  [ -z "${HOLDFAST_BIN:-}" ] || echo "tests: HOLDFAST_BIN is set, so they run $HOLDFAST_BIN" >&2
   [ -n "$(list "$@")" ] || fail "no test has this in its name: $*"
   list --ignored "$@" >"$records/skipped"
   : >"$records/again"
   # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
-  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 '' "$@"
+  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
+  [ "$(total passed "$records/bundled.log")" != 0 ] || echo "tests: all were skipped; \`make test-upstream\` runs them" >&2
 }
 
 # Whether this machine has what an `ignore` attribute names. A missing program is left to fail its test.
@@ -78,7 +85,7 @@ upstream() {
   cargo_test --tests -- --exact '' "${ignored[@]}" >"$records/reasons" 2>&1
   for name in "${ignored[@]}"; do
     need=$(sed -n "s/^test $name \.\.\. ignored, needs //p" "$records/reasons" | sort -u)
-    if [ "$need" = kube-apiserver ]; then
+    if [[ $need = kube-apiserver && $name = kube::* ]]; then
       echo "skipped $name: \`make check-kube\` runs it"
     elif has "$need"; then
       names+=("$name")
@@ -91,7 +98,7 @@ upstream() {
   done
   unknown=$(comm -23 <(sort -u "$records/again") <(list))
   [ -z "$unknown" ] || fail "a test chose its etcd on another thread than its own: $unknown"
-  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --tests --include-ignored --exact '' "${names[@]}"
+  HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --include-ignored --exact '' "${names[@]}"
   exit "$status"
 }
 
