@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::future::poll_fn;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -47,19 +49,24 @@ fn listens(pid: u32) -> BTreeSet<String> {
     out
 }
 
-/// Collects the addresses on which a drill's server in `parent` listens, until `over` is set. Also
-/// checks the sandbox's mode.
+/// Adds the addresses on which a drill's server in `parent` listens. Also checks the sandbox's
+/// mode.
+fn look(parent: &Path, seen: &mut BTreeSet<String>) {
+    for sandbox in fs::read_dir(parent).unwrap().flatten() {
+        let Ok(id) = fs::read_to_string(sandbox.path().join("server.pid")) else { continue };
+        let Ok(id) = id.parse() else { continue };
+        seen.append(&mut listens(id));
+        if let Ok(meta) = sandbox.metadata() {
+            assert_eq!(meta.permissions().mode() & 0o777, 0o700);
+        }
+    }
+}
+
+/// Looks again and again until `over` is set, for listeners that exist only for a moment.
 fn watch(parent: &Path, over: &AtomicBool) -> BTreeSet<String> {
     let mut seen = BTreeSet::new();
     while !over.load(Ordering::Relaxed) {
-        for sandbox in fs::read_dir(parent).unwrap().flatten() {
-            let Ok(id) = fs::read_to_string(sandbox.path().join("server.pid")) else { continue };
-            let Ok(id) = id.parse() else { continue };
-            seen.append(&mut listens(id));
-            if let Ok(meta) = sandbox.metadata() {
-                assert_eq!(meta.permissions().mode() & 0o777, 0o700);
-            }
-        }
+        look(parent, &mut seen);
         std::thread::sleep(Duration::from_millis(2));
     }
     seen
@@ -106,11 +113,21 @@ async fn drill_server_listens_only_on_sockets_in_its_sandbox() {
             let (parent, over) = (parent.clone(), over.clone());
             std::thread::spawn(move || watch(&parent, &over))
         };
-        let report = drill(&mut vault, &DrillRequest::new(number, server, &parent)).await;
+        // On a busy machine the server may come and go during one look of the watcher. So the drill
+        // also waits for a look between its steps, until two listeners were seen.
+        let (request, mut seen) = (DrillRequest::new(number, server, &parent), BTreeSet::new());
+        let mut steps = pin!(drill(&mut vault, &request));
+        let report = poll_fn(|context| {
+            if seen.len() < 2 {
+                look(&parent, &mut seen);
+            }
+            steps.as_mut().poll(context)
+        })
+        .await;
         over.store(true, Ordering::Relaxed);
         let report = report.unwrap();
         assert!(report.passed(), "{folder}: {report}");
-        let seen = watcher.join().unwrap();
+        seen.append(&mut watcher.join().unwrap());
         let sockets = ["client.sock", "peer.sock"].map(str::to_owned);
         assert_eq!(seen, sockets.into(), "{folder}");
     }
