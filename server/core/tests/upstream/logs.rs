@@ -144,7 +144,8 @@ fn a_torn_tail_is_repaired_like_in_etcd_and_a_hole_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("source");
     let ports = Ports::free();
-    let etcd = Etcd::start("3.6", &dir, ports, &[]);
+    // Otherwise the database may have the last put before the kill, whatever the log has.
+    let etcd = Etcd::start("3.6", &dir, ports, &["--backend-batch-interval", "1h"]);
     for at in 0..20 {
         etcd.put(&format!("k{at:02}"), &"v".repeat(3_000), 0);
     }
