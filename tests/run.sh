@@ -29,12 +29,11 @@ show() { tee "$1" | sed -u ''; }
 
 # All test programs but `system`. Cargo cannot leave one out, so a runner does. Doc tests need no other etcd.
 others() { # arguments_of_the_tests...
-  local status=0 host runner
+  local host runner
   host=$("${CARGO:-cargo}" -vV | sed -n 's/^host: //p')
   runner="['sh', '-c', 'case \$0 in */deps/system-*) ;; *) exec \"\$0\" \"\$@\" ;; esac']"
-  cargo_test --config "target.$host.runner = $runner" --tests -- "$@" || status=$?
-  [ -n "${HOLDFAST_UPSTREAM:-}" ] || cargo_test --doc -- "$@" || status=$?
-  return "$status"
+  # Rustdoc warns about the runner. A separate run with --doc would avoid that, but compiles most of our crates again.
+  cargo_test --config "target.$host.runner = $runner" ${HOLDFAST_UPSTREAM:+--tests} -- "$@"
 }
 
 # Runs tests and prints the totals. A test without a result has failed: its program ended early, perhaps with 0.
