@@ -2,6 +2,9 @@
 //!
 //! The files outlast the process. If one cannot be written, its object waits in memory and the
 //! spool counts as full, so a full disk does not stop the log while the store works.
+//!
+//! The newest stored objects can stay in memory. A replica that is behind them when the store goes
+//! away could get them nowhere else, and the log after a hole is of no use to it.
 
 use bytes::Bytes;
 use holdfast_vault::format::{MAX_LOG_BYTES, has_sound_trailer};
@@ -15,6 +18,9 @@ use tokio::sync::watch;
 
 /// A file takes at least a block of the disk.
 const BLOCK_BYTES: u64 = 4096;
+
+/// How much of the stored log stays in memory.
+const KEPT_BYTES: u64 = 8 << 20;
 
 /// Epoch and number of a log object.
 pub(crate) type Place = (u64, u64);
@@ -32,6 +38,8 @@ pub(super) struct Waiting {
 struct Queue {
     objects: BTreeMap<Place, Waiting>,
     bytes: u64,
+    kept: BTreeMap<Place, Bytes>,
+    kept_bytes: u64,
 }
 
 /// The spool of one cluster.
@@ -101,12 +109,31 @@ impl LogSpool {
 
     /// The bytes of an object; `None`: it has left the spool, or is damaged.
     pub(crate) fn read(&self, place: Place) -> Option<Bytes> {
+        // In this order, since an object is kept before its file is removed.
+        self.read_waiting(place).or_else(|| self.queue.borrow().kept.get(&place).cloned())
+    }
+
+    fn read_waiting(&self, place: Place) -> Option<Bytes> {
         let in_memory = self.queue.borrow().objects.get(&place)?.in_memory.clone();
         in_memory.or_else(|| {
             let mut bytes = Vec::new();
             File::open(self.path(place)).ok()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
             has_sound_trailer(&bytes).then(|| bytes.into())
         })
+    }
+
+    /// Keeps an object readable after its removal, until newer ones take its room.
+    pub(super) fn keep(&self, place: Place, bytes: &[u8]) {
+        let size = |bytes: &[u8]| (bytes.len() as u64).next_multiple_of(BLOCK_BYTES);
+        self.queue.send_modify(|queue| {
+            queue.kept_bytes += size(bytes);
+            queue.kept.insert(place, Bytes::copy_from_slice(bytes));
+            while queue.kept_bytes > KEPT_BYTES
+                && let Some((_, oldest)) = queue.kept.pop_first()
+            {
+                queue.kept_bytes -= size(&oldest);
+            }
+        });
     }
 
     pub(super) fn remove(&self, place: Place) {
@@ -180,6 +207,20 @@ mod tests {
         assert_eq!((spool.read(first), spool.read(second)), (Some(OBJECT.into()), None));
         spool.remove(first);
         assert_eq!(spool.has_room().now_or_never(), Some(()));
+    }
+
+    #[test]
+    fn the_newest_stored_objects_are_kept_and_take_no_room_from_waiting_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = LogSpool::open(folder.path(), BLOCK_BYTES).unwrap();
+        let half = vec![7; usize::try_from(KEPT_BYTES / 2).unwrap()];
+        for number in 1..=3 {
+            spool.keep(push(&spool, number), &half);
+            spool.remove((2, number));
+        }
+        let kept = [1, 2, 3].map(|number| spool.read((2, number)).is_some_and(|one| one == half));
+        assert_eq!(kept, [false, true, true]);
+        assert_eq!((spool.bytes(), spool.has_room().now_or_never()), (0, Some(())));
     }
 
     #[test]

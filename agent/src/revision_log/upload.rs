@@ -39,6 +39,9 @@ impl Log<'_> {
                         metrics.revision.set(revision);
                         self.link().stored.send_replace(revision);
                     }
+                    if !self.context.config.vault.replicas.is_empty() {
+                        self.spool.keep(place, &bytes);
+                    }
                     self.spool.remove(place);
                 }
                 Ok(Err(StoreError::AlreadyExists { .. })) => {

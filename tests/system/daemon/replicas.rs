@@ -16,6 +16,16 @@ async fn until_it_has(site: &Site, key: &str) {
     .await;
 }
 
+/// Starts an agent, and waits until its log arrives in the replica. A key there would not show
+/// that: it may have come with a snapshot.
+async fn logging_to<'a>(site: &'a Site, replica: &Site) -> Agent<'a> {
+    let mut agent = active(site).await;
+    let recovery_point =
+        format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", replica.url());
+    agent.until(&recovery_point, |seconds| seconds > 0.0).await;
+    agent
+}
+
 #[tokio::test]
 async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_away() {
     let (mut etcd, google, replica) =
@@ -24,7 +34,7 @@ async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_aw
     prepare(&site, &etcd).await;
     site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
     configure(&site, "", &format!("  replicas: {}\n", replica.url()));
-    let (agent, client) = (active(&site).await, etcd.client());
+    let (agent, client) = (logging_to(&site, &replica).await, etcd.client());
     write(&client, [put("before", "", 0)]).await;
     until_it_has(&replica, "before").await;
 
@@ -47,6 +57,31 @@ async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_aw
     let _agent = Agent::start(&site, &[]);
     until_it_has(&site, "away").await;
     state.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_is_behind_catches_up_while_the_store_is_away() {
+    let (etcd, first, second) =
+        (Etcd::start(any_etcd()).await, Google::start(1).await, Google::start(2).await);
+    let names = ["REPLICA1_GOOGLE_BASE_URL", "REPLICA1_GOOGLE_SERVICE_ACCOUNT_KEY"];
+    let mut environment = first.environment();
+    environment.extend(names.into_iter().zip(second.environment().into_iter().map(|one| one.1)));
+    let site = Site::in_store("gs://backups/prod", environment);
+    let replica = Site::in_store("gs://backups/copy", second.environment());
+    prepare(&site, &etcd).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    let (mut agent, client) = (logging_to(&site, &replica).await, etcd.client());
+
+    let away = Faults { away: true, ..Faults::default() };
+    second.set(away);
+    for key in ["only", "in", "the store"] {
+        agent.stored(write(&client, [put(key, "", 0)]).await).await;
+    }
+    first.set(away);
+    second.heal();
+    write(&client, [put("only in the spool", "", 0)]).await;
+    until_it_has(&replica, "only in the spool").await;
+    State::of(&etcd).await.assert_restored(&replica, &[]).await;
 }
 
 #[tokio::test]
