@@ -27,8 +27,12 @@ fn listens(pid: u32) -> BTreeSet<String> {
     let sockets: BTreeSet<String> = fds
         .filter_map(|fd| Some(fd.to_str()?.strip_prefix("socket:[")?.trim_end_matches(']').into()))
         .collect();
-    // Columns: see proc(5). 0A is LISTEN; flag 00010000 is a unix socket that accepts.
     let mut out = BTreeSet::new();
+    // On a busy machine, reading the tables takes up to a second.
+    if sockets.is_empty() {
+        return out;
+    }
+    // Columns: see proc(5). 0A is LISTEN; flag 00010000 is a unix socket that accepts.
     for table in ["tcp", "tcp6", "unix"] {
         let text = fs::read_to_string(folder.join("net").join(table)).unwrap_or_default();
         for line in text.lines().skip(1) {

@@ -116,11 +116,10 @@ mod tests {
     use super::*;
     use std::os::unix::fs::chown;
 
-    fn folder(mode: u32) -> (tempfile::TempDir, Metadata) {
+    fn folder(mode: u32) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         std::fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
-        let metadata = std::fs::metadata(folder.path()).unwrap();
-        (folder, metadata)
+        folder
     }
 
     #[test]
@@ -128,7 +127,7 @@ mod tests {
     fn what_root_makes_belongs_to_the_folders_owner_unless_that_is_sticky() {
         let stranger = (12_345, 23_456);
         for (mode, expected) in [(0o750, stranger), (0o2770, stranger), (0o1777, (0, 0))] {
-            let (folder, _) = folder(mode);
+            let folder = folder(mode);
             let folder = folder.path();
             chown(folder, Some(stranger.0), Some(stranger.1)).unwrap();
             adopt(&File::create(folder.join("shared")).unwrap(), folder).unwrap();
@@ -144,7 +143,7 @@ mod tests {
     #[test]
     fn new_files_inherit_permissions() {
         for (mode, expected) in [(0o700, 0o600), (0o750, 0o640), (0o2775, 0o664)] {
-            let (folder, _) = folder(mode);
+            let folder = folder(mode);
             let file = File::create(folder.path().join("new")).unwrap();
             file.set_permissions(Permissions::from_mode(0o400)).unwrap();
             adopt(&file, folder.path()).unwrap();
@@ -154,7 +153,7 @@ mod tests {
 
     #[test]
     fn adopt_owner_keeps_the_permissions() {
-        let (folder, _) = folder(0o755);
+        let folder = folder(0o755);
         let file = File::create(folder.path().join("new")).unwrap();
         file.set_permissions(Permissions::from_mode(0o600)).unwrap();
         adopt_owner(&file, folder.path()).unwrap();
@@ -163,7 +162,7 @@ mod tests {
 
     #[test]
     fn files_in_a_sticky_folder_keep_their_permissions() {
-        let (folder, _) = folder(0o1777);
+        let folder = folder(0o1777);
         let file = File::create(folder.path().join("new")).unwrap();
         let before = file.metadata().unwrap();
         adopt(&file, folder.path()).unwrap();
@@ -172,7 +171,8 @@ mod tests {
 
     #[test]
     fn new_folders_inherit_permissions() {
-        let (folder, meta) = folder(0o2770);
+        let folder = folder(0o2770);
+        let meta = std::fs::metadata(folder.path()).unwrap();
         let deep = folder.path().join("a/b/c");
         create_folders(&deep).unwrap();
         create_folders(&deep).unwrap();
