@@ -31,7 +31,7 @@ export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
 
 stage_tools() { tests/packages.sh && tests/peers/build.sh && tests/peers/build.sh helm etcd-suites cargo-deny; }
 stage_build() { "${CARGO:-cargo}" test --workspace --locked --no-run && make development-binary; }
-stage_lint() { make lint; }
+stage_lint() { make lint && tests/conformance/test_run.py; }
 stage_test() { make test T=; }
 stage_upstream() { tests/run.sh upstream; }
 stage_monitoring() { tests/monitoring.sh; }
@@ -39,9 +39,7 @@ stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
 stage_install() { tests/installing.sh cargo; }
 
-suite() {
-  tests/conformance/test_run.py && tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"
-}
+suite() { tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"; }
 stage_common() { suite common; }
 # The tests that are left out assert times that a build without optimisation misses; `make conformance` runs them.
 stage_e2e() { suite e2e --skip 'WatchDelay|TinySnapshotCatchup|ConcurrentOperation|AuthFromKeyPerm' --seconds 120; }

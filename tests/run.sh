@@ -14,6 +14,7 @@ threads=$((3 * $(nproc)))
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads > 16 ? 16 : threads))}
 export CARGO_TERM_QUIET=false
 unset HOLDFAST_UPSTREAM HOLDFAST_UPSTREAM_LIST
+targets=()
 
 fail() { echo "tests: $*" >&2; exit 1; }
 cargo_test() { "${CARGO:-cargo}" test --workspace --locked --no-fail-fast "$@"; }
@@ -27,19 +28,19 @@ total() { # word log
 # Prints whole lines, so that two runs can share the terminal.
 show() { tee "$1" | sed -u ''; }
 
-# All test programs but `system`. Cargo cannot leave one out, so a runner does. Doc tests need no other etcd.
+# All test programs but `system`. Cargo cannot leave one out, so a runner does.
 others() { # arguments_of_the_tests...
   local host runner
   host=$("${CARGO:-cargo}" -vV | sed -n 's/^host: //p')
   runner="['sh', '-c', 'case \$0 in */deps/system-*) ;; *) exec \"\$0\" \"\$@\" ;; esac']"
   # Rustdoc warns about the runner. A separate run with --doc would avoid that, but compiles most of our crates again.
-  cargo_test --config "target.$host.runner = $runner" ${HOLDFAST_UPSTREAM:+--tests} -- "$@"
+  cargo_test --config "target.$host.runner = $runner" "${targets[@]}" -- "$@"
 }
 
 # Runs tests and prints the totals. A test without a result has failed: its program ended early, perhaps with 0.
 run() { # log already_skipped arguments_of_the_tests...
   local log=$1 status=0 listed passed ignored
-  listed=$(cargo_test ${HOLDFAST_UPSTREAM:+--tests} -- "${@:3}" --list 2>/dev/null |
+  listed=$(cargo_test "${targets[@]}" -- "${@:3}" --list 2>/dev/null |
     awk '/: test$/ { count++ } END { print count + 0 }')
   # `system` mostly waits for servers and the others mostly compute, so they run side by side. A pipeline does that; in a
   # background job the tests would ignore Ctrl-C.
@@ -58,7 +59,8 @@ bundled() {
   rm -rf "$records"
   mkdir -p "$records"
   cargo_test --no-run
-  [ -z "${HOLDFAST_BIN:-}" ] || echo "tests: HOLDFAST_BIN is set, so they run $HOLDFAST_BIN" >&2
+  [[ -z ${HOLDFAST_BIN:-} || $HOLDFAST_BIN -ef $records/../debug/holdfast ]] ||
+    echo "tests: HOLDFAST_BIN is set, so they run $HOLDFAST_BIN" >&2
   [ -n "$(list "$@")" ] || fail "no test has this in its name: $*"
   list --ignored "$@" >"$records/skipped"
   : >"$records/again"
@@ -97,6 +99,8 @@ upstream() {
   done
   unknown=$(comm -23 <(sort -u "$records/again") <(list))
   [ -z "$unknown" ] || fail "a test chose its etcd on another thread than its own: $unknown"
+  # Doc tests need no other etcd.
+  targets=(--tests)
   HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --include-ignored --exact '' "${names[@]}"
   exit "$status"
 }
