@@ -78,6 +78,10 @@ impl Replica<'_> {
     async fn keep_chain(&self) {
         let link = &self.context.shared.log;
         let (mut vault, mut commits) = (None, link.head.subscribe());
+        // The log may have taken over before this thread began.
+        if *commits.borrow() > 0 {
+            commits.mark_changed();
+        }
         let mut outage = Outage::new(self.context, self.part("the vault"));
         loop {
             let _ = tokio::time::timeout(COPY_EVERY, commits.changed()).await;

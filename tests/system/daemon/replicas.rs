@@ -17,7 +17,7 @@ async fn until_it_has(site: &Site, key: &str) {
 }
 
 /// Starts an agent, and waits until its log arrives in the replica. A key there would not show
-/// that: it may have come with a snapshot.
+/// that: it may have come with the copy of the chain.
 async fn logging_to<'a>(site: &'a Site, replica: &Site) -> Agent<'a> {
     let mut agent = active(site).await;
     let recovery_point =
