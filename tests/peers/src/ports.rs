@@ -4,8 +4,9 @@
 //! has reserved by binding a name in Linux's abstract socket namespace.
 
 use std::collections::VecDeque;
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Mutex, PoisonError};
@@ -29,7 +30,7 @@ impl Reserved {
     fn port(&mut self) -> u16 {
         let mut firsts = PORTS.step_by(BLOCK_PORTS.into());
         loop {
-            let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+            let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok_and(release);
             if let Some(port) = self.unused.find(is_free) {
                 return port;
             }
@@ -42,6 +43,12 @@ impl Reserved {
             }
         }
     }
+}
+
+/// Frees a listener's port. Closing is not enough: a process that another thread is starting has a
+/// copy of the socket until it calls `exec`.
+fn release(listener: TcpListener) -> bool {
+    TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both).is_ok()
 }
 
 /// Two free ports, for clients and for peers.
@@ -57,6 +64,15 @@ pub fn free_ports() -> [u16; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_released_port_is_free_while_a_copy_of_its_socket_is_open() {
+        let address = ("127.0.0.1", free_ports()[0]);
+        let listener = TcpListener::bind(address).unwrap();
+        let _copy = listener.try_clone().unwrap();
+        assert!(release(listener));
+        TcpListener::bind(address).unwrap();
+    }
 
     #[test]
     fn ports_are_outside_the_outgoing_range() {

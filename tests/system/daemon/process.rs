@@ -11,7 +11,7 @@ const RUNNING: &str = "holdfast_job_running{job=\"round\"}";
 
 #[tokio::test]
 async fn sigterm_abandons_a_slow_round_without_partial_snapshot() {
-    let (_etcd, site) = cluster(400).await;
+    let (_etcd, site) = cluster(2_000).await;
     site.init().await;
     // So slow that the round cannot finish within the grace period.
     configure(&site, &format!("{QUICK}shutdownGrace: 1s\n"), "  uploadLimit: 64KiB\n");
