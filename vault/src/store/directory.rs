@@ -55,18 +55,20 @@ impl Directory {
         Ok(Directory { files, root: path.to_owned(), create, link })
     }
 
-    /// Whether this write would create a cluster's folders in a directory without a vault.
-    fn is_vault_missing(&self, location: &Name) -> bool {
+    /// Fails for a cluster's object in a directory without a vault. A write would create the
+    /// cluster's folders in the mount point, and a read would take the object as deleted.
+    fn check_mounted(&self, location: &Name) -> Result<()> {
         let of_cluster = location.prefix_matches(&Name::from(CLUSTERS));
         let is_there = |name: &str| self.root.join(name).exists();
-        !self.create && of_cluster && !is_there(CLUSTERS) && !is_there(ROOT_NAME)
-    }
-
-    fn begin(&self, location: &Name) -> Result<Staged> {
-        if self.is_vault_missing(location) {
+        if !self.create && of_cluster && !is_there(CLUSTERS) && !is_there(ROOT_NAME) {
             let what = format!("there is no vault in {}; is it mounted?", self.root.display());
             return Err(failed(io::Error::other(what)));
         }
+        Ok(())
+    }
+
+    fn begin(&self, location: &Name) -> Result<Staged> {
+        self.check_mounted(location)?;
         let place = self.files.path_to_filesystem(location)?;
         Staged::begin(place, self.link).map_err(failed)
     }
@@ -113,7 +115,12 @@ impl ObjectStore for Directory {
     }
 
     async fn get_opts(&self, location: &Name, options: GetOptions) -> Result<GetResult> {
-        self.files.get_opts(location, options).await
+        let found = self.files.get_opts(location, options).await;
+        if matches!(found, Err(object_store::Error::NotFound { .. })) {
+            let (this, location) = (self.clone(), location.clone());
+            blocking(move || this.check_mounted(&location)).await?;
+        }
+        found
     }
 
     fn delete_stream(
@@ -368,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writes_to_an_unmounted_vault_fail() {
+    async fn reads_and_writes_of_an_unmounted_vault_fail() {
         let folder = tempfile::tempdir().unwrap();
         let directory = Directory::open(folder.path(), false).unwrap();
         let store =
@@ -377,7 +384,10 @@ mod tests {
         let error = put("c/1/status").await.unwrap_err();
         assert!(error.to_string().contains("is it mounted?"), "{error}");
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        let error = store.get("c/1/status", 1).await.unwrap_err();
+        assert!(!error.is_loss() && error.to_string().contains("is it mounted?"), "{error}");
         std::fs::write(folder.path().join(ROOT_NAME), "").unwrap();
+        assert!(store.get("c/1/status", 1).await.unwrap_err().is_not_found());
         put("c/1/status").await.unwrap();
     }
 
