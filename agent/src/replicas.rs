@@ -35,8 +35,15 @@ enum ReplicaError {
 struct Replica<'a> {
     context: &'a JobContext,
     index: usize,
-    /// The store, with the newest epoch whose commit it has.
-    ready: watch::Sender<Option<(Store, u64)>>,
+    ready: watch::Sender<Option<Copied>>,
+}
+
+/// A replica's store, with the newest commit that it has.
+#[derive(Clone)]
+struct Copied {
+    store: Store,
+    commit: u64,
+    epoch: u64,
 }
 
 fn all(context: &JobContext) -> Vec<Replica<'_>> {
@@ -117,7 +124,8 @@ impl Replica<'_> {
             copied_bytes = report.copied_bytes,
             "Replica updated."
         );
-        self.ready.send_replace(Some((store.clone(), vault.head().epoch)));
+        let (commit, epoch) = (vault.head().number, vault.head().epoch);
+        self.ready.send_replace(Some(Copied { store: store.clone(), commit, epoch }));
         if let Some(name) = report.unavailable.pop() {
             return Err(ReplicaError::Unavailable(name));
         }
@@ -136,9 +144,15 @@ impl Replica<'_> {
         let mut copied = (0, 0);
         loop {
             let state = sealed.borrow_and_update().clone().zip(ready.borrow_and_update().clone());
-            let due = state
-                .filter(|(newest, (_, epoch))| newest.place > copied && newest.place.0 <= *epoch);
-            let Some((newest, (store, _))) = due else {
+            if let Some((newest, has)) = &state
+                && newest.place == copied
+                && newest.needed_commit <= has.commit
+            {
+                self.context.metrics.log.stored(has.store.address(), newest.complete_ms);
+            }
+            let due =
+                state.filter(|(newest, has)| newest.place > copied && newest.place.0 <= has.epoch);
+            let Some((newest, Copied { store, .. })) = due else {
                 tokio::select! {
                     _ = sealed.changed() => continue,
                     _ = ready.changed() => continue,
@@ -151,9 +165,6 @@ impl Replica<'_> {
             }
             outage.ended();
             copied = next;
-            if copied == newest.place {
-                self.context.metrics.log.stored(store.address(), newest.complete_ms);
-            }
         }
     }
 }

@@ -146,7 +146,7 @@ impl Round<'_> {
         self.finish_audit(vault, audit, &mut report).await;
         if let Some(incident) = taken.incident.filter(|open| open.revision <= report.entry.revision)
         {
-            self.shared.log.close(&incident);
+            self.shared.log.close(&incident, vault.head().number);
             report.alarms.push(incident.alarm());
         }
         Ok(report)

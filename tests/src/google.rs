@@ -106,6 +106,11 @@ impl Google {
         std::mem::take(&mut self.lock().faults)
     }
 
+    /// The number of objects with this text in their name.
+    pub fn count(&self, part: &str) -> usize {
+        self.lock().bucket.names().filter(|name| name.contains(part)).count()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no panic while it is held")
     }

@@ -15,6 +15,8 @@ use tokio::sync::watch::Sender;
 pub struct LogLink {
     pub(super) role: Sender<Role>,
     pub(super) incident: Sender<Option<Incident>>,
+    /// The commit with which the last incident was closed.
+    closed_in: Sender<u64>,
     /// The revision up to which a round needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.
@@ -53,6 +55,8 @@ pub(crate) struct Incident {
 pub(crate) struct Sealed {
     pub(crate) place: Place,
     pub(crate) complete_ms: i64,
+    /// In a store without this commit, no snapshot is continued up to this object.
+    pub(crate) needed_commit: u64,
     pub(crate) access: Arc<Access>,
     pub(crate) spool: Arc<LogSpool>,
 }
@@ -87,8 +91,14 @@ impl LogLink {
         });
     }
 
-    /// Closes an incident, unless another one has happened since.
-    pub(crate) fn close(&self, incident: &Incident) {
+    /// The commit that a store needs to restore the end of the log; `None`: it is not made yet.
+    pub(super) fn needed_commit(&self) -> Option<u64> {
+        self.incident().is_none().then(|| *self.closed_in.borrow())
+    }
+
+    /// Closes an incident with the snapshot in `commit`, unless another one has happened since.
+    pub(crate) fn close(&self, incident: &Incident, commit: u64) {
+        self.closed_in.send_replace(commit);
         self.incident.send_if_modified(|open| open.take_if(|open| open == incident).is_some());
     }
 

@@ -154,13 +154,16 @@ impl<'a> Recorder<'a> {
             self.leases.clear();
         }
         // After a gap the log restores nothing until a snapshot follows.
-        let complete_ms =
-            if self.log.link().incident().is_some() { 0 } else { self.object.complete_ms };
+        let (complete_ms, needed_commit) = match self.log.link().needed_commit() {
+            Some(commit) => (self.object.complete_ms, commit),
+            None => (0, u64::MAX),
+        };
         let place = spool.push(sealed, complete_ms);
         context.metrics.log.spool_bytes.set(gauge(spool.bytes()));
         self.log.link().sealed.send_replace(Some(Sealed {
             place,
             complete_ms,
+            needed_commit,
             access: access.clone(),
             spool: spool.clone(),
         }));

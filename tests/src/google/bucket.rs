@@ -45,6 +45,10 @@ pub(super) fn object_name(request: &Request<Bytes>) -> String {
 }
 
 impl Bucket {
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.objects.keys()
+    }
+
     pub(super) fn answer(&mut self, request: &Request<Bytes>) -> Response<Bytes> {
         let query: Query =
             url::form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes())

@@ -3,10 +3,11 @@
 use super::logged::*;
 use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
+use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::{Faults, Google};
 use holdfast_tests::site::Site;
-use holdfast_tests::workload::eventually;
+use holdfast_tests::workload::{eventually, until};
 use serde_json::Value;
 
 async fn until_it_has(site: &Site, key: &str) {
@@ -16,13 +17,15 @@ async fn until_it_has(site: &Site, key: &str) {
     .await;
 }
 
+fn recovery_point(store: &Site) -> String {
+    format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", store.url())
+}
+
 /// Starts an agent, and waits until its log arrives in the replica. A key there would not show
 /// that: it may have come with the copy of the chain.
 async fn logging_to<'a>(site: &'a Site, replica: &Site) -> Agent<'a> {
     let mut agent = active(site).await;
-    let recovery_point =
-        format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", replica.url());
-    agent.until(&recovery_point, |seconds| seconds > 0.0).await;
+    agent.until(&recovery_point(replica), |seconds| seconds > 0.0).await;
     agent
 }
 
@@ -59,17 +62,23 @@ async fn spool_and_replica_keep_what_a_lost_cluster_wrote_while_the_store_was_aw
     state.assert_restored(&site, &[]).await;
 }
 
-#[tokio::test]
-async fn a_replica_that_is_behind_catches_up_while_the_store_is_away() {
-    let (etcd, first, second) =
-        (Etcd::start(any_etcd()).await, Google::start(1).await, Google::start(2).await);
+/// A prepared vault and its replica, each with a server of its own.
+async fn in_two_stores(etcd: &Etcd) -> [(Google, Site); 2] {
+    let (first, second) = (Google::start(1).await, Google::start(2).await);
     let names = ["REPLICA1_GOOGLE_BASE_URL", "REPLICA1_GOOGLE_SERVICE_ACCOUNT_KEY"];
     let mut environment = first.environment();
     environment.extend(names.into_iter().zip(second.environment().into_iter().map(|one| one.1)));
     let site = Site::in_store("gs://backups/prod", environment);
     let replica = Site::in_store("gs://backups/copy", second.environment());
-    prepare(&site, &etcd).await;
+    prepare(&site, etcd).await;
     configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    [(first, site), (second, replica)]
+}
+
+#[tokio::test]
+async fn a_replica_that_is_behind_catches_up_while_the_store_is_away() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let [(first, site), (second, replica)] = in_two_stores(&etcd).await;
     let (mut agent, client) = (logging_to(&site, &replica).await, etcd.client());
 
     let away = Faults { away: true, ..Faults::default() };
@@ -82,6 +91,42 @@ async fn a_replica_that_is_behind_catches_up_while_the_store_is_away() {
     write(&client, [put("only in the spool", "", 0)]).await;
     until_it_has(&replica, "only in the spool").await;
     State::of(&etcd).await.assert_restored(&replica, &[]).await;
+}
+
+#[tokio::test]
+async fn a_replica_is_not_current_without_the_snapshot_after_a_gap() {
+    let mut etcd = Etcd::start(any_etcd()).await;
+    let [(first, site), (second, replica)] = in_two_stores(&etcd).await;
+    let mut agent = logging_to(&site, &replica).await;
+    let away = Faults { away: true, ..Faults::default() };
+    second.set(away);
+
+    // The restart ends the watch, which would otherwise get the revisions.
+    agent.signal("STOP");
+    etcd.stop().await;
+    etcd.boot().await;
+    let client = etcd.client();
+    for value in ["3", "4", "5"] {
+        write(&client, [put("missed", value, 0)]).await;
+    }
+    contents::compact(&client, 5).await.unwrap();
+    agent.signal("CONT");
+    agent.until("holdfast_snapshot_revision", |revision| revision == 5.0).await;
+    agent.stored(write(&client, [put("after the gap", "", 0)]).await).await;
+
+    let before = agent.metric(&recovery_point(&replica)).unwrap();
+    first.set(away);
+    second.heal();
+    for more in 1..=2 {
+        write(&client, [put("while the store is away", "", 0)]).await;
+        let has_it = || second.count("/log/") >= first.count("/log/") + more;
+        until("the log goes on to the replica", has_it).await;
+    }
+    assert_eq!(agent.metric(&recovery_point(&replica)), Some(before));
+
+    first.heal();
+    agent.until(&recovery_point(&replica), |seconds| seconds > before).await;
+    until_it_has(&replica, "while the store is away").await;
 }
 
 #[tokio::test]
