@@ -27,6 +27,8 @@ programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 export HOLDFAST_BIN=$programs/holdfast
 stamps=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/passed
 seed=${SEED:-$((16#$(git rev-parse --short=7 HEAD 2>/dev/null || echo 1)))}
+[[ $seed =~ ^(0|[1-9][0-9]{0,17})$ ]] ||
+  { echo "check: SEED is $seed; it must be a decimal number of at most 18 digits without leading zeros" >&2; exit 2; }
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
 
 stage_tools() { tests/packages.sh && tests/peers/build.sh && tests/peers/build.sh helm etcd-suites cargo-deny; }
@@ -101,4 +103,7 @@ printf '\ncheck: %d:%02d minutes, SEED=%s\n' $((SECONDS / 60)) $((SECONDS % 60))
 for stage in tools build "${regular[@]}" "${slow[@]}"; do
   printf '  %-11s %s\n' "$stage" "${results[$stage]:-        not run}"
 done
+# After some errors Bash leaves a loop and goes on with the script.
+(($# > 0)) || status=1
+for stage in "$@"; do [ -n "${results[$stage]:-}" ] || status=1; done
 exit "$status"

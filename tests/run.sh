@@ -66,7 +66,8 @@ bundled() {
   : >"$records/again"
   # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
   HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
-  [ "$(total passed "$records/bundled.log")" != 0 ] || echo "tests: all were skipped; \`make test-upstream\` runs them" >&2
+  [ "$(total passed "$records/bundled.log")" != 0 ] ||
+    echo "tests: all were skipped; \`make test-upstream\` runs them, or \`make check-kube\`" >&2
 }
 
 # Whether this machine has what an `ignore` attribute names. A missing program is left to fail its test.
