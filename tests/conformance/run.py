@@ -9,7 +9,8 @@ Each top-level test runs in a process, a network and a temporary folder of its o
 use fixed ports, and after a failure the suite skips whatever follows in the same process.
 
 What must hold: a test that passes on upstream's binary passes on ours. Some tests have deadlines
-that a busy machine misses, so one that fails on ours is repeated alone before it counts.
+that a busy machine misses, so one that fails on ours is repeated alone before it counts, and one
+that fails on both is repeated on upstream's before it is excused.
 """
 
 import argparse
@@ -239,10 +240,15 @@ class Run:
         failed = [leaf for leaf in self.leaves("ours", suite, test, "FAIL") if theirs.get(leaf) == "PASS"]
         return sorted({*missing, *failed})
 
-    def settled(self, suite, test):
-        """The sub tests that passed on ours and need no repetition: no test above them failed by itself."""
-        failed = tuple(leaf + "/" for leaf in self.leaves("ours", suite, test, "FAIL"))
-        return [leaf for leaf in self.leaves("ours", suite, test, "PASS") if not leaf.startswith(failed)]
+    def excused(self, suite, test):
+        """What fails on ours and does not pass on upstream's."""
+        theirs = self.outcomes.get(("upstream", suite, test), Outcome()).verdicts
+        return [leaf for leaf in self.leaves("ours", suite, test, "FAIL") if theirs.get(leaf) != "PASS"]
+
+    def settled(self, side, suite, test):
+        """The sub tests that passed and need no repetition: no test above them failed by itself."""
+        failed = tuple(leaf + "/" for leaf in self.leaves(side, suite, test, "FAIL"))
+        return [leaf for leaf in self.leaves(side, suite, test, "PASS") if not leaf.startswith(failed)]
 
     def all(self):
         """Runs the chosen tests, and returns their names."""
@@ -261,14 +267,15 @@ class Run:
                 if not options.ours_only or self.leaves("ours", *name, "FAIL"):
                     self.test("upstream", *name)
                 elif self.leaves("ours", *name, "SKIP"):
-                    self.test("upstream", *name, self.settled(*name))
+                    self.test("upstream", *name, self.settled("ours", *name))
 
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             list(pool.map(both, wanted))
-        for _ in range(REPEATS):
-            for name in (name for name in wanted if self.differences(*name)):
-                print("once more:", *name, flush=True)
-                self.test("ours", *name, self.settled(*name))
+        for side, in_doubt in (("upstream", self.excused), ("ours", self.differences)):
+            for _ in range(REPEATS):
+                for name in (name for name in wanted if in_doubt(*name)):
+                    print(f"once more on {side}:", *name, flush=True)
+                    self.test(side, *name, self.settled(side, *name))
         return wanted
 
     def count(self, side, suite):
@@ -299,6 +306,9 @@ def main():
         print(f"DIFFERENCE: {name[0]}:{leaf} passes on upstream's and not on ours")
         said = run.outcomes[("ours", *name)].output.get(leaf, [])
         print("\n".join(f"    {line[:300]}" for line in said[-15:]))
+    for suite, test in names:
+        for leaf in run.excused(suite, test):
+            print(f"{suite}:{leaf} fails on ours and does not pass on upstream's")
     for suite in options.suites.split(","):
         for side in ["ours"] if options.ours_only else sides:
             print(f"{suite}, {side}: {run.count(side, suite)}")

@@ -11,8 +11,9 @@ PASSES = {"TestA": "PASS", "TestA/a": "PASS", "TestA/b": "PASS"}
 
 
 def differences(ours, upstream):
-    """The result of `--ours-only` for servers that give these verdicts each time."""
+    """The result of `--ours-only` for servers that give these verdicts: each time, or those of a list in turn."""
     def run_test(_suites, _suite, _test, verdicts, without, _keep):
+        verdicts = verdicts.pop(0) if isinstance(verdicts, list) else verdicts
         outcome = run.Outcome()
         outcome.verdicts = {name: verdict for name, verdict in verdicts.items() if name not in without}
         # What is not run cannot make the test above it fail.
@@ -33,6 +34,11 @@ class Differences(unittest.TestCase):
 
     def test_a_sub_test_fails_only_on_ours(self):
         self.assertEqual(differences({**PASSES, "TestA": "FAIL", "TestA/b": "FAIL"}, PASSES), ["TestA/b"])
+
+    def test_one_failure_of_upstream_does_not_excuse_ours(self):
+        fails = {**PASSES, "TestA": "FAIL", "TestA/b": "FAIL"}
+        for first in (fails, {"TestA": "FAIL"}, {"TestA": "FAIL", "TestA/a": "FAIL", "TestA/b": "SKIP"}):
+            self.assertEqual(differences(fails, [first, PASSES]), ["TestA/b"])
 
     def test_a_test_fails_after_its_sub_tests_passed(self):
         self.assertEqual(differences({**PASSES, "TestA": "FAIL"}, PASSES), ["TestA"])
