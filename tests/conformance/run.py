@@ -241,9 +241,12 @@ class Run:
         return sorted({*missing, *failed})
 
     def excused(self, suite, test):
-        """What fails on ours and does not pass on upstream's."""
+        """What passes on neither, unless both skip it without a failure on upstream's."""
         theirs = self.outcomes.get(("upstream", suite, test), Outcome()).verdicts
-        return [leaf for leaf in self.leaves("ours", suite, test, "FAIL") if theirs.get(leaf) != "PASS"]
+        missed = self.leaves("ours", suite, test, "FAIL")
+        if "FAIL" in theirs.values():
+            missed += self.leaves("ours", suite, test, "SKIP")
+        return [leaf for leaf in missed if theirs.get(leaf) != "PASS"]
 
     def settled(self, side, suite, test):
         """The sub tests that passed and need no repetition: no test above them failed by itself."""
@@ -271,12 +274,18 @@ class Run:
 
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             list(pool.map(both, wanted))
-        for side, in_doubt in (("upstream", self.excused), ("ours", self.differences)):
-            for _ in range(REPEATS):
-                for name in (name for name in wanted if in_doubt(*name)):
-                    print(f"once more on {side}:", *name, flush=True)
-                    self.test(side, *name, self.settled(side, *name))
+        for name in wanted:
+            self.repeat(*name)
         return wanted
+
+    def repeat(self, suite, test):
+        """Repeats a test where its outcome is in doubt. A repetition on one side can raise a doubt on the other."""
+        in_doubt = {"upstream": self.excused, "ours": self.differences}
+        left = dict.fromkeys(in_doubt, REPEATS)
+        while side := next((side for side in left if left[side] and in_doubt[side](suite, test)), None):
+            left[side] -= 1
+            print(f"once more on {side}:", suite, test, flush=True)
+            self.test(side, suite, test, self.settled(side, suite, test))
 
     def count(self, side, suite):
         def total(verdict):
@@ -308,7 +317,7 @@ def main():
         print("\n".join(f"    {line[:300]}" for line in said[-15:]))
     for suite, test in names:
         for leaf in run.excused(suite, test):
-            print(f"{suite}:{leaf} fails on ours and does not pass on upstream's")
+            print(f"{suite}:{leaf} passes neither on ours nor on upstream's")
     for suite in options.suites.split(","):
         for side in ["ours"] if options.ours_only else sides:
             print(f"{suite}, {side}: {run.count(side, suite)}")

@@ -17,7 +17,7 @@ def differences(ours, upstream):
         outcome = run.Outcome()
         outcome.verdicts = {name: verdict for name, verdict in verdicts.items() if name not in without}
         # What is not run cannot make the test above it fail.
-        if list(outcome.verdicts) == ["TestA"] and without:
+        if list(outcome.verdicts) == ["TestA"] != list(verdicts):
             outcome.verdicts["TestA"] = "PASS"
         return outcome
 
@@ -38,7 +38,13 @@ class Differences(unittest.TestCase):
     def test_one_failure_of_upstream_does_not_excuse_ours(self):
         fails = {**PASSES, "TestA": "FAIL", "TestA/b": "FAIL"}
         for first in (fails, {"TestA": "FAIL"}, {"TestA": "FAIL", "TestA/a": "FAIL", "TestA/b": "SKIP"}):
-            self.assertEqual(differences(fails, [first, PASSES]), ["TestA/b"])
+            for ours in (fails, {**PASSES, "TestA/b": "SKIP"}):
+                self.assertEqual(differences(ours, [first, PASSES]), ["TestA/b"])
+
+    def test_upstream_is_repeated_for_a_failure_that_shows_in_a_repetition(self):
+        fails = {**PASSES, "TestA": "FAIL", "TestA/b": "FAIL"}
+        ours = [{"TestA": "FAIL", "TestA/a": "FAIL"}, fails, fails, fails]
+        self.assertEqual(differences(ours, [fails, PASSES]), ["TestA/b"])
 
     def test_a_test_fails_after_its_sub_tests_passed(self):
         self.assertEqual(differences({**PASSES, "TestA": "FAIL"}, PASSES), ["TestA"])
