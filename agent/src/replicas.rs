@@ -12,8 +12,8 @@ use futures::future::join_all;
 use holdfast_vault::copy::{CopyError, CopyMode};
 use holdfast_vault::log::store_verified;
 use holdfast_vault::{Store, StoreError, Vault};
-use std::time::Duration;
-use tokio::sync::watch;
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, watch};
 
 /// Commits of other processes are copied after this time at the latest.
 const COPY_EVERY: Duration = Duration::from_secs(900);
@@ -36,19 +36,27 @@ struct Replica<'a> {
     context: &'a JobContext,
     index: usize,
     ready: watch::Sender<Option<Copied>>,
+    copy_wanted: Notify,
 }
 
-/// A replica's store, with the newest commit that it has.
+/// The last copy of the chain to a replica's store.
 #[derive(Clone)]
 struct Copied {
     store: Store,
     commit: u64,
     epoch: u64,
+    /// When it began; `None`: the vault has lost an object that the replica needs.
+    whole_at: Option<Instant>,
 }
 
 fn all(context: &JobContext) -> Vec<Replica<'_>> {
     (0..context.config.vault.replicas.len())
-        .map(|index| Replica { context, index, ready: watch::Sender::new(None) })
+        .map(|index| Replica {
+            context,
+            index,
+            ready: watch::Sender::new(None),
+            copy_wanted: Notify::new(),
+        })
         .collect()
 }
 
@@ -91,17 +99,25 @@ impl Replica<'_> {
         }
         let mut outage = Outage::new(self.context, self.part("the vault"));
         loop {
-            let _ = tokio::time::timeout(COPY_EVERY, commits.changed()).await;
+            self.until_copy_is_due(&mut commits).await;
             while link.role() != Role::Standby
                 && let Err(error) = self.copy(&mut vault).await
             {
                 outage.failed(&error).await;
                 if matches!(error, ReplicaError::Unavailable(_)) {
                     // Trying again at once would only read the damaged object again.
-                    let _ = tokio::time::timeout(COPY_EVERY, commits.changed()).await;
+                    self.until_copy_is_due(&mut commits).await;
                 }
             }
             outage.ended();
+        }
+    }
+
+    async fn until_copy_is_due(&self, commits: &mut watch::Receiver<u64>) {
+        tokio::select! {
+            _ = commits.changed() => {}
+            () = self.copy_wanted.notified() => {}
+            () = tokio::time::sleep(COPY_EVERY) => {}
         }
     }
 
@@ -117,6 +133,7 @@ impl Replica<'_> {
             Some(vault) => vault,
             None => vault.insert(self.context.open_vault().await?),
         };
+        let began = Instant::now();
         let mut report = vault.copy_to(&store, CopyMode::Mirror).await?;
         tracing::info!(
             replica = store.address(),
@@ -125,7 +142,8 @@ impl Replica<'_> {
             "Replica updated."
         );
         let (commit, epoch) = (vault.head().number, vault.head().epoch);
-        self.ready.send_replace(Some(Copied { store: store.clone(), commit, epoch }));
+        let whole_at = report.unavailable.is_empty().then_some(began);
+        self.ready.send_replace(Some(Copied { store: store.clone(), commit, epoch, whole_at }));
         if let Some(name) = report.unavailable.pop() {
             return Err(ReplicaError::Unavailable(name));
         }
@@ -141,14 +159,14 @@ impl Replica<'_> {
         let (mut sealed, mut ready) =
             (self.context.shared.log.sealed.subscribe(), self.ready.subscribe());
         let mut outage = Outage::new(self.context, self.part("the revision log"));
-        let mut copied = (0, 0);
+        let (mut copied, mut unreported, mut skipped_at) = ((0, 0), None::<Sealed>, None);
         loop {
             let state = sealed.borrow_and_update().clone().zip(ready.borrow_and_update().clone());
-            if let Some((newest, has)) = &state
-                && newest.place == copied
-                && newest.needed_commit <= has.commit
+            if let Some((_, has)) = &state
+                && has.whole_at.is_some_and(|whole_at| skipped_at.is_none_or(|at| at < whole_at))
+                && let Some(end) = unreported.take_if(|end| end.needed_commit <= has.commit)
             {
-                self.context.metrics.log.stored(has.store.address(), newest.complete_ms);
+                self.context.metrics.log.stored(has.store.address(), end.complete_ms);
             }
             let due =
                 state.filter(|(newest, has)| newest.place > copied && newest.place.0 <= has.epoch);
@@ -159,32 +177,44 @@ impl Replica<'_> {
                 }
             };
             let next = (copied.0, copied.1 + 1).max((newest.place.0, 1));
-            if let Err(error) = copy_log(&newest, next, &store).await {
-                outage.failed(error).await;
-                continue;
+            match copy_log(&newest, next, &store).await {
+                Ok(true) => {}
+                // If it has expired, the next copy of the chain brings a later snapshot. If it is
+                // lost, that copy reports it.
+                Ok(false) => {
+                    skipped_at = Some(Instant::now());
+                    self.copy_wanted.notify_one();
+                }
+                Err(error) => {
+                    outage.failed(error).await;
+                    continue;
+                }
             }
             outage.ended();
             copied = next;
+            if copied == newest.place {
+                unreported = Some(newest);
+            }
         }
     }
 }
 
+/// `false`: neither the spool nor the vault has the object.
 async fn copy_log(
     newest: &Sealed,
     (epoch, number): (u64, u64),
     store: &Store,
-) -> Result<(), StoreError> {
+) -> Result<bool, StoreError> {
     let name = newest.access.names().log(epoch, number);
     let bytes = match newest.spool.read((epoch, number)) {
         Some(bytes) => Some(bytes),
-        // It may have expired. If it is lost, the copy of the chain reports that.
         None => match newest.access.store().get_sealed(&name).await {
             Err(error) if error.is_loss() => None,
             read => read?,
         },
     };
     match bytes {
-        Some(bytes) => store_verified(store, &name, &bytes).await,
-        None => Ok(()),
+        Some(bytes) => store_verified(store, &name, &bytes).await.map(|()| true),
+        None => Ok(false),
     }
 }

@@ -106,9 +106,14 @@ impl Google {
         std::mem::take(&mut self.lock().faults)
     }
 
-    /// The number of objects with this text in their name.
-    pub fn count(&self, part: &str) -> usize {
-        self.lock().bucket.names().filter(|name| name.contains(part)).count()
+    /// The objects with this text in their name, in order.
+    pub fn names(&self, part: &str) -> Vec<String> {
+        self.lock().bucket.names().filter(|name| name.contains(part)).cloned().collect()
+    }
+
+    /// Loses an object.
+    pub fn lose(&self, name: &str) {
+        self.lock().bucket.remove(name);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -49,6 +49,10 @@ impl Bucket {
         self.objects.keys()
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        self.objects.remove(name);
+    }
+
     pub(super) fn answer(&mut self, request: &Request<Bytes>) -> Response<Bytes> {
         let query: Query =
             url::form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes())

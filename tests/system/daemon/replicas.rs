@@ -17,6 +17,10 @@ async fn until_it_has(site: &Site, key: &str) {
     .await;
 }
 
+fn seconds_now() -> f64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64()
+}
+
 fn recovery_point(store: &Site) -> String {
     format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", store.url())
 }
@@ -110,23 +114,52 @@ async fn a_replica_is_not_current_without_the_snapshot_after_a_gap() {
         write(&client, [put("missed", value, 0)]).await;
     }
     contents::compact(&client, 5).await.unwrap();
+    let gap_at = seconds_now();
     agent.signal("CONT");
     agent.until("holdfast_snapshot_revision", |revision| revision == 5.0).await;
     agent.stored(write(&client, [put("after the gap", "", 0)]).await).await;
 
-    let before = agent.metric(&recovery_point(&replica)).unwrap();
     first.set(away);
     second.heal();
     for more in 1..=2 {
         write(&client, [put("while the store is away", "", 0)]).await;
-        let has_it = || second.count("/log/") >= first.count("/log/") + more;
+        let has_it = || second.names("/log/").len() >= first.names("/log/").len() + more;
         until("the log goes on to the replica", has_it).await;
     }
-    assert_eq!(agent.metric(&recovery_point(&replica)), Some(before));
+    assert!(agent.metric(&recovery_point(&replica)).unwrap() <= gap_at);
 
     first.heal();
-    agent.until(&recovery_point(&replica), |seconds| seconds > before).await;
+    agent.until(&recovery_point(&replica), |seconds| seconds > gap_at).await;
     until_it_has(&replica, "while the store is away").await;
+}
+
+#[tokio::test]
+async fn a_replica_is_not_current_without_a_log_object_that_the_vault_lost() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let [(first, site), (second, replica)] = in_two_stores(&etcd).await;
+    let (mut agent, client) = (logging_to(&site, &replica).await, etcd.client());
+    second.set(Faults { away: true, ..Faults::default() });
+    // The copy to the replica may hold the first objects in memory, so a later one is lost.
+    for key in ["held", "also held", "lost"] {
+        agent.stored(write(&client, [put(key, "", 0)]).await).await;
+    }
+    first.lose(&first.names("/log/").pop().unwrap());
+    let lost_at = seconds_now();
+    // More than the agent keeps in memory.
+    let (large, mut revision) = ("x".repeat(1 << 20), 0);
+    for _ in 0..14 {
+        revision = write(&client, [put("/registry/secrets/not-compressed", &large, 0)]).await;
+    }
+    agent.stored(revision).await;
+
+    second.heal();
+    agent.logged("is damaged in the vault and cannot be copied").await;
+    for _ in 0..2 {
+        agent.stored(write(&client, [put("later", "", 0)]).await).await;
+        let newest = first.names("/log/").pop().unwrap().replacen("prod/", "copy/", 1);
+        until("the log goes on to the replica", || !second.names(&newest).is_empty()).await;
+    }
+    assert!(agent.metric(&recovery_point(&replica)).unwrap() <= lost_at);
 }
 
 #[tokio::test]
