@@ -11,7 +11,7 @@ use tokio::sync::watch;
 /// How long the last log object may take to be stored. After that it stays in the spool.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// Failures become an alarm when they last longer than a restart of etcd or an election.
-const OUTAGE_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const OUTAGE_AFTER: Duration = Duration::from_secs(30);
 
 /// The running threads.
 pub(crate) struct Background(watch::Sender<()>);
@@ -103,6 +103,10 @@ impl<'a> Outage<'a> {
             (lasted / 20).clamp(Duration::from_millis(200), Duration::from_secs(30)),
         )
         .await;
+    }
+
+    pub(crate) fn is_alarm(&self) -> bool {
+        self.context.shared.lock().state.outages.contains_key(&self.part)
     }
 
     /// Records that it works.

@@ -4,7 +4,7 @@
 //! No store waits for another. Log objects come from the spool while it has them, so they reach a
 //! replica while the vault's own store is away.
 
-use crate::background::Outage;
+use crate::background::{OUTAGE_AFTER, Outage};
 use crate::jobs::JobContext;
 use crate::revision_log::{Role, Sealed};
 use crate::vaults::{OpenError, VaultPlace};
@@ -12,8 +12,8 @@ use futures::future::join_all;
 use holdfast_vault::copy::{CopyError, CopyMode};
 use holdfast_vault::log::store_verified;
 use holdfast_vault::{Store, StoreError, Vault};
-use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use std::time::Duration;
+use tokio::sync::watch;
 
 /// Commits of other processes are copied after this time at the latest.
 const COPY_EVERY: Duration = Duration::from_secs(900);
@@ -36,7 +36,8 @@ struct Replica<'a> {
     context: &'a JobContext,
     index: usize,
     ready: watch::Sender<Option<Copied>>,
-    copy_wanted: Notify,
+    /// Epoch and number of the newest log object that neither the spool nor the vault had.
+    skipped: watch::Sender<Option<(u64, u64)>>,
 }
 
 /// The last copy of the chain to a replica's store.
@@ -45,8 +46,10 @@ struct Copied {
     store: Store,
     commit: u64,
     epoch: u64,
-    /// When it began; `None`: the vault has lost an object that the replica needs.
-    whole_at: Option<Instant>,
+    /// The vault has lost no object that the replica needs.
+    is_whole: bool,
+    /// The skipped log object that it has looked for.
+    skipped: Option<(u64, u64)>,
 }
 
 fn all(context: &JobContext) -> Vec<Replica<'_>> {
@@ -55,7 +58,7 @@ fn all(context: &JobContext) -> Vec<Replica<'_>> {
             context,
             index,
             ready: watch::Sender::new(None),
-            copy_wanted: Notify::new(),
+            skipped: watch::Sender::new(None),
         })
         .collect()
 }
@@ -97,27 +100,28 @@ impl Replica<'_> {
         if *commits.borrow() > 0 {
             commits.mark_changed();
         }
+        let mut skipped = self.skipped.subscribe();
+        let mut until_due = async |longest| {
+            tokio::select! {
+                _ = commits.changed() => {}
+                _ = skipped.changed() => {}
+                () = tokio::time::sleep(longest) => {}
+            }
+        };
         let mut outage = Outage::new(self.context, self.part("the vault"));
         loop {
-            self.until_copy_is_due(&mut commits).await;
+            until_due(COPY_EVERY).await;
             while link.role() != Role::Standby
                 && let Err(error) = self.copy(&mut vault).await
             {
                 outage.failed(&error).await;
                 if matches!(error, ReplicaError::Unavailable(_)) {
-                    // Trying again at once would only read the damaged object again.
-                    self.until_copy_is_due(&mut commits).await;
+                    // Trying again at once would only read the damaged object again. One
+                    // early attempt raises the alarm.
+                    until_due(if outage.is_alarm() { COPY_EVERY } else { OUTAGE_AFTER }).await;
                 }
             }
             outage.ended();
-        }
-    }
-
-    async fn until_copy_is_due(&self, commits: &mut watch::Receiver<u64>) {
-        tokio::select! {
-            _ = commits.changed() => {}
-            () = self.copy_wanted.notified() => {}
-            () = tokio::time::sleep(COPY_EVERY) => {}
         }
     }
 
@@ -133,8 +137,15 @@ impl Replica<'_> {
             Some(vault) => vault,
             None => vault.insert(self.context.open_vault().await?),
         };
-        let began = Instant::now();
+        let skipped = *self.skipped.borrow();
         let mut report = vault.copy_to(&store, CopyMode::Mirror).await?;
+        // The copy cannot see that the last objects of the log are lost.
+        if let Some((epoch, number)) = skipped.filter(|place| !vault.head().has_expired(*place)) {
+            let name = vault.access().names().log(epoch, number);
+            if !store.exists(&name).await? {
+                report.unavailable.push(name);
+            }
+        }
         tracing::info!(
             replica = store.address(),
             commit = vault.head().number,
@@ -142,8 +153,9 @@ impl Replica<'_> {
             "Replica updated."
         );
         let (commit, epoch) = (vault.head().number, vault.head().epoch);
-        let whole_at = report.unavailable.is_empty().then_some(began);
-        self.ready.send_replace(Some(Copied { store: store.clone(), commit, epoch, whole_at }));
+        let is_whole = report.unavailable.is_empty();
+        let copied = Copied { store: store.clone(), commit, epoch, is_whole, skipped };
+        self.ready.send_replace(Some(copied));
         if let Some(name) = report.unavailable.pop() {
             return Err(ReplicaError::Unavailable(name));
         }
@@ -159,11 +171,12 @@ impl Replica<'_> {
         let (mut sealed, mut ready) =
             (self.context.shared.log.sealed.subscribe(), self.ready.subscribe());
         let mut outage = Outage::new(self.context, self.part("the revision log"));
-        let (mut copied, mut unreported, mut skipped_at) = ((0, 0), None::<Sealed>, None);
+        let (mut copied, mut unreported) = ((0, 0), None::<Sealed>);
         loop {
             let state = sealed.borrow_and_update().clone().zip(ready.borrow_and_update().clone());
             if let Some((_, has)) = &state
-                && has.whole_at.is_some_and(|whole_at| skipped_at.is_none_or(|at| at < whole_at))
+                && has.is_whole
+                && has.skipped == *self.skipped.borrow()
                 && let Some(end) = unreported.take_if(|end| end.needed_commit <= has.commit)
             {
                 self.context.metrics.log.stored(has.store.address(), end.complete_ms);
@@ -181,10 +194,7 @@ impl Replica<'_> {
                 Ok(true) => {}
                 // If it has expired, the next copy of the chain brings a later snapshot. If it is
                 // lost, that copy reports it.
-                Ok(false) => {
-                    skipped_at = Some(Instant::now());
-                    self.copy_wanted.notify_one();
-                }
+                Ok(false) => _ = self.skipped.send_replace(Some(next)),
                 Err(error) => {
                     outage.failed(error).await;
                     continue;

@@ -135,6 +135,16 @@ async fn a_replica_is_not_current_without_the_snapshot_after_a_gap() {
 
 #[tokio::test]
 async fn a_replica_is_not_current_without_a_log_object_that_the_vault_lost() {
+    lose_log_objects(1).await;
+}
+
+#[tokio::test]
+async fn a_replica_is_not_current_after_the_vault_lost_the_end_of_the_log() {
+    lose_log_objects(usize::MAX).await;
+}
+
+/// The vault loses at most `count` objects in a row that the replica lacks.
+async fn lose_log_objects(count: usize) {
     let etcd = Etcd::start(any_etcd()).await;
     let [(first, site), (second, replica)] = in_two_stores(&etcd).await;
     let (mut agent, client) = (logging_to(&site, &replica).await, etcd.client());
@@ -143,7 +153,7 @@ async fn a_replica_is_not_current_without_a_log_object_that_the_vault_lost() {
     for key in ["held", "also held", "lost"] {
         agent.stored(write(&client, [put(key, "", 0)]).await).await;
     }
-    first.lose(&first.names("/log/").pop().unwrap());
+    let kept = first.names("/log/").len() - 1;
     let lost_at = seconds_now();
     // More than the agent keeps in memory.
     let (large, mut revision) = ("x".repeat(1 << 20), 0);
@@ -151,6 +161,7 @@ async fn a_replica_is_not_current_without_a_log_object_that_the_vault_lost() {
         revision = write(&client, [put("/registry/secrets/not-compressed", &large, 0)]).await;
     }
     agent.stored(revision).await;
+    first.names("/log/").iter().skip(kept).take(count).for_each(|name| first.lose(name));
 
     second.heal();
     agent.logged("is damaged in the vault and cannot be copied").await;
