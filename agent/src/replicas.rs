@@ -6,7 +6,7 @@
 
 use crate::background::{OUTAGE_AFTER, Outage};
 use crate::jobs::JobContext;
-use crate::revision_log::{Role, Sealed};
+use crate::revision_log::{Place, Role, Sealed};
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_vault::copy::{CopyError, CopyMode};
@@ -26,7 +26,9 @@ enum ReplicaError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Copy(#[from] CopyError),
-    #[error("{0} is damaged in the vault and cannot be copied; run `holdfast vault check`")]
+    #[error(
+        "{0} is missing or damaged in the vault and cannot be copied; run `holdfast vault check`"
+    )]
     Unavailable(String),
     #[error("there is no vault; {0}")]
     NoVault(String),
@@ -36,8 +38,8 @@ struct Replica<'a> {
     context: &'a JobContext,
     index: usize,
     ready: watch::Sender<Option<Copied>>,
-    /// Epoch and number of the newest log object that neither the spool nor the vault had.
-    skipped: watch::Sender<Option<(u64, u64)>>,
+    /// The newest log object that neither the spool nor the vault had.
+    skipped: watch::Sender<Option<Place>>,
 }
 
 /// The last copy of the chain to a replica's store.
@@ -49,7 +51,7 @@ struct Copied {
     /// The vault has lost no object that the replica needs.
     is_whole: bool,
     /// The skipped log object that it has looked for.
-    skipped: Option<(u64, u64)>,
+    skipped: Option<Place>,
 }
 
 fn all(context: &JobContext) -> Vec<Replica<'_>> {
@@ -212,7 +214,7 @@ impl Replica<'_> {
 /// `false`: neither the spool nor the vault has the object.
 async fn copy_log(
     newest: &Sealed,
-    (epoch, number): (u64, u64),
+    (epoch, number): Place,
     store: &Store,
 ) -> Result<bool, StoreError> {
     let name = newest.access.names().log(epoch, number);

@@ -28,6 +28,7 @@ use crate::round::RoundError;
 use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
 use spool::LogSpool;
+pub(crate) use spool::Place;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

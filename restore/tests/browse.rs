@@ -132,6 +132,8 @@ impl Source for ModelSource {
             compact_revision: compacted,
             raft_index: index,
             raft_term: term,
+            // Without it, a store whose few keys were all replaced counts as another cluster.
+            etcd_cluster_id: 1,
             taken_ms: 1,
             ..Facts::default()
         }
@@ -293,6 +295,13 @@ proptest! {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(compare(ops));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_without_a_common_key_match_the_model() {
+    let put = |key: &str| Op::Put(key.into(), 1);
+    let delete = Op::Delete("a".into());
+    compare(vec![put("a"), Op::Snapshot, delete, put("s"), Op::Compact(0)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,8 +54,10 @@ pub(crate) struct Incident {
 #[derive(Debug, Clone)]
 pub(crate) struct Sealed {
     pub(crate) place: Place,
+    /// The recovery point that it gives; 0: none.
     pub(crate) complete_ms: i64,
-    /// In a store without this commit, no snapshot is continued up to this object.
+    /// The commit of the snapshot after the last gap. The recovery point holds only in a store
+    /// that has it.
     pub(crate) needed_commit: u64,
     pub(crate) access: Arc<Access>,
     pub(crate) spool: Arc<LogSpool>,

@@ -154,10 +154,11 @@ impl<'a> Recorder<'a> {
             self.leases.clear();
         }
         // After a gap the log restores nothing until a snapshot follows.
-        let (complete_ms, needed_commit) = match self.log.link().needed_commit() {
-            Some(commit) => (self.object.complete_ms, commit),
-            None => (0, u64::MAX),
-        };
+        let (complete_ms, needed_commit) = self
+            .log
+            .link()
+            .needed_commit()
+            .map_or((0, 0), |commit| (self.object.complete_ms, commit));
         let place = spool.push(sealed, complete_ms);
         context.metrics.log.spool_bytes.set(gauge(spool.bytes()));
         self.log.link().sealed.send_replace(Some(Sealed {

@@ -83,12 +83,10 @@ async fn clock_jumps_of_a_day_lose_nothing() {
     for offset in [90_000.0, -90_000.0, 0.0] {
         set(&format!("{offset:+}"));
         let now = || jiff::Timestamp::now().as_second() as f64;
-        let metric =
-            format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", site.url());
         eventually(async || {
             agent.stored(write(&client, [put("key", "logged", 0)]).await).await;
             agent
-                .metric(&metric)
+                .metric(&recovery_point(&site))
                 .filter(|time| (time - now() - offset).abs() < 3600.0)
                 .ok_or("the old time")
         })

@@ -18,6 +18,10 @@ pub(crate) const INCIDENTS: &str = "holdfast_log_incidents_total";
 pub(crate) const FROM_LOG: &str = "holdfast_log_snapshots_total";
 pub(crate) const STORED: &str = "holdfast_log_revision";
 
+pub(crate) fn recovery_point(store: &Site) -> String {
+    format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", store.url())
+}
+
 /// Creates the vault with a first snapshot, and switches the log on.
 pub(crate) async fn prepare(site: &Site, etcd: &Etcd) {
     write(&etcd.client(), [put("first", "1", 0)]).await;

@@ -21,10 +21,6 @@ fn seconds_now() -> f64 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64()
 }
 
-fn recovery_point(store: &Site) -> String {
-    format!("holdfast_store_recovery_point_timestamp_seconds{{store=\"{}\"}}", store.url())
-}
-
 /// Starts an agent, and waits until its log arrives in the replica. A key there would not show
 /// that: it may have come with the copy of the chain.
 async fn logging_to<'a>(site: &'a Site, replica: &Site) -> Agent<'a> {
@@ -164,7 +160,7 @@ async fn lose_log_objects(count: usize) {
     first.names("/log/").iter().skip(kept).take(count).for_each(|name| first.lose(name));
 
     second.heal();
-    agent.logged("is damaged in the vault and cannot be copied").await;
+    agent.logged("is missing or damaged in the vault and cannot be copied").await;
     for _ in 0..2 {
         agent.stored(write(&client, [put("later", "", 0)]).await).await;
         let newest = first.names("/log/").pop().unwrap().replacen("prod/", "copy/", 1);
