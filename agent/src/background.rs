@@ -82,21 +82,25 @@ pub(crate) struct Outage<'a> {
     context: &'a JobContext,
     part: String,
     since: Option<Instant>,
+    /// Whether the log, and whether the alarm, has the present cause. Each gets only its first
+    /// text, so that hooks report it once.
+    is_logged: bool,
+    is_raised: bool,
 }
 
 impl<'a> Outage<'a> {
     /// `part` says what does not work.
     pub(crate) fn new(context: &'a JobContext, part: impl Into<String>) -> Outage<'a> {
-        Outage { context, part: part.into(), since: None }
+        Outage { context, part: part.into(), since: None, is_logged: false, is_raised: false }
     }
 
     /// Records a failure, and waits before the next attempt.
     pub(crate) async fn failed(&mut self, error: impl Display) {
-        if self.since.is_none() {
+        if !std::mem::replace(&mut self.is_logged, true) {
             tracing::warn!(%error, "Trying again: {}.", self.part);
         }
         let lasted = self.since.get_or_insert_with(Instant::now).elapsed();
-        if lasted >= OUTAGE_AFTER {
+        if lasted >= OUTAGE_AFTER && !std::mem::replace(&mut self.is_raised, true) {
             set_outage(self.context, &self.part, Some(error.to_string()));
         }
         tokio::time::sleep(
@@ -106,11 +110,17 @@ impl<'a> Outage<'a> {
     }
 
     pub(crate) fn is_alarm(&self) -> bool {
-        self.context.shared.lock().state.outages.contains_key(&self.part)
+        self.is_raised
+    }
+
+    /// The next failure has another cause, whose text replaces that of the alarm.
+    pub(crate) fn cause_changed(&mut self) {
+        (self.is_logged, self.is_raised) = (false, false);
     }
 
     /// Records that it works.
     pub(crate) fn ended(&mut self) {
+        self.cause_changed();
         if self.since.take().is_some() {
             set_outage(self.context, &self.part, None);
         }
@@ -123,11 +133,9 @@ impl Drop for Outage<'_> {
     }
 }
 
-/// The first text stays, so that hooks report an outage once.
 fn set_outage(context: &JobContext, part: &str, error: Option<String>) {
     let outages = &mut context.shared.lock().state.outages;
     match error {
-        Some(_) if outages.contains_key(part) => {}
         Some(error) => {
             tracing::error!(alarm = part, error, "Raised an alarm.");
             outages.insert(part.to_owned(), error);

@@ -113,11 +113,19 @@ impl Replica<'_> {
         let mut outage = Outage::new(self.context, self.part("the vault"));
         loop {
             until_due(COPY_EVERY).await;
+            let mut lost = None;
             while link.role() != Role::Standby
                 && let Err(error) = self.copy(&mut vault).await
             {
+                let name = match &error {
+                    ReplicaError::Unavailable(name) => Some(name.clone()),
+                    _ => None,
+                };
+                if std::mem::replace(&mut lost, name) != lost {
+                    outage.cause_changed();
+                }
                 outage.failed(&error).await;
-                if matches!(error, ReplicaError::Unavailable(_)) {
+                if lost.is_some() {
                     // Trying again at once would only read the damaged object again. One
                     // early attempt raises the alarm.
                     until_due(if outage.is_alarm() { COPY_EVERY } else { OUTAGE_AFTER }).await;
