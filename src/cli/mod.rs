@@ -20,6 +20,7 @@ pub(crate) mod logging;
 mod ls;
 mod point;
 mod progress;
+mod replicas;
 mod restore;
 pub(crate) mod server;
 mod snapshots;

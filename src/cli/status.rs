@@ -39,7 +39,7 @@ pub(crate) struct StatusArguments {
 pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let place = arguments.vault.resolve()?;
-        let replicas = stores::replicas(&place)?;
+        let replicas = super::replicas::of(&place)?;
         let vault = place.open().await?;
         let now = now_ms();
         let progress = Progress::reading("Checking", vault.store(), 0);

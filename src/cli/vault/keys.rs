@@ -1,12 +1,16 @@
 //! `holdfast vault keys`, `recovery-key` and `rewrap`.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::replicas;
 use crate::cli::table::table;
 use clap::Args;
 use comfy_table::Cell;
+use holdfast_agent::vaults::VaultPlace;
 use holdfast_restore::text;
+use holdfast_vault::Vault;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::keys::RecoveryKey;
+use holdfast_vault::rewrap::KeyUse;
 use std::process::ExitCode;
 
 /// Arguments of `holdfast vault keys`.
@@ -20,10 +24,13 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     let place = arguments.vault.resolve()?;
     let configured: Vec<String> =
         place.place.providers.names().iter().map(ToString::to_string).collect();
+    let replicas = replicas::of(&place)?;
     let vault = place.open().await?;
+    let uses = vault.key_uses().await?;
+    let needs = ReplicaNeeds::read(&vault, &uses, &replicas).await;
     let mut table =
         table(&["provider", "key id", "opens", "only it opens", "data encrypted with it", ""]);
-    for line in vault.key_uses().await? {
+    for line in uses {
         let provider = match (&*line.provider_kind, &*line.provider_name) {
             (kind, "") => kind.to_owned(),
             (kind, name) => format!("{kind} {name}"),
@@ -31,6 +38,10 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         let remark = match (line.current, line.seeds, line.condemned_wraps) {
             (true, ..) => "in use for new data".to_owned(),
             (_, 1.., _) if &*line.provider_kind == RECOVERY => "on paper".to_owned(),
+            (_, 0, _) if needs.keys.iter().any(|key| is_same_key(key, &line)) => {
+                "still needed by a replica".to_owned()
+            }
+            (_, 0, _) if needs.is_unknown => "keep it until every replica can be read".to_owned(),
             (_, 0, old) => format!(
                 "not needed; {} until the grace period ends",
                 text::count(old, "old wrapped key")
@@ -50,6 +61,9 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         );
     }
     println!("{table}\nConfigured keys, in order: {}", configured.join("; "));
+    for remark in needs.remarks {
+        println!("{remark}");
+    }
     match vault.recovery_only_seeds() {
         0 => {}
         left => println!(
@@ -59,6 +73,50 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         ),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A replica that lacks the commit of a rewrap needs keys that the vault does not.
+#[derive(Default)]
+struct ReplicaNeeds {
+    keys: Vec<KeyUse>,
+    /// A replica could not be read.
+    is_unknown: bool,
+    remarks: Vec<String>,
+}
+
+impl ReplicaNeeds {
+    async fn read(vault: &Vault, uses: &[KeyUse], replicas: &[VaultPlace]) -> ReplicaNeeds {
+        let is_vaults =
+            |key: &KeyUse| uses.iter().any(|own| own.seeds > 0 && is_same_key(own, key));
+        let mut needs = ReplicaNeeds::default();
+        for replica in replicas {
+            let address = &replica.address;
+            match replicas::read(vault, replica, async |copy| Ok(copy.key_uses().await?)).await {
+                Ok(keys) => {
+                    for key in keys.into_iter().filter(|key| key.seeds > 0 && !is_vaults(key)) {
+                        needs.remarks.push(format!(
+                            "The replica {address} is behind and still needs the key {}. `holdfast \
+                             vault copy --to` updates it.",
+                            key.key_id
+                        ));
+                        needs.keys.push(key);
+                    }
+                }
+                Err(error) => {
+                    needs.is_unknown = true;
+                    needs.remarks.push(format!(
+                        "The replica {address} cannot be read, and may need an old key: {error}"
+                    ));
+                }
+            }
+        }
+        needs
+    }
+}
+
+fn is_same_key(a: &KeyUse, b: &KeyUse) -> bool {
+    (&a.provider_kind, &a.provider_name, &a.key_id)
+        == (&b.provider_kind, &b.provider_name, &b.key_id)
 }
 
 const RECOVERY: &str = "recovery";

@@ -6,7 +6,7 @@ use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::{Faults, Google};
-use holdfast_tests::site::Site;
+use holdfast_tests::site::{Provider, Site};
 use holdfast_tests::workload::{eventually, until};
 use serde_json::Value;
 
@@ -167,6 +167,56 @@ async fn lose_log_objects(count: usize) {
         until("the log goes on to the replica", || !second.names(&newest).is_empty()).await;
     }
     assert!(agent.metric(&recovery_point(&replica)).unwrap() <= lost_at);
+}
+
+#[tokio::test]
+async fn the_alarm_about_a_replica_that_was_away_names_what_the_vault_lost_meanwhile() {
+    let (etcd, google, replica) =
+        (Etcd::start(any_etcd()).await, Google::start(1).await, Site::on_disk());
+    let site = Site::in_store("gs://backups/prod", google.environment());
+    prepare(&site, &etcd).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    std::fs::rename(replica.path("vault"), replica.path("disk")).unwrap();
+    let (copied, mut agent) = (google.names("/seg/"), active(&site).await);
+    write(&etcd.client(), [put("not in the replica", "", 0)]).await;
+    site.back_up().await;
+    let says = |agent: &Agent<'_>, text: &str| {
+        agent.page("/healthz").is_some_and(|(_, page)| page.contains(text))
+    };
+    agent.wait("the alarm", |agent| says(agent, "there is no vault")).await;
+
+    let new = google.names("/seg/").into_iter().filter(|name| !copied.contains(name));
+    new.for_each(|name| google.lose(&name));
+    std::fs::rename(replica.path("disk"), replica.path("vault")).unwrap();
+    agent.wait("its new cause", |agent| says(agent, "is missing or damaged in the vault")).await;
+}
+
+#[tokio::test]
+async fn an_old_key_is_needed_until_the_replica_has_the_rewrap() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let [(_first, site), (second, replica)] = in_two_stores(&etcd).await;
+    let config = site.path("agent.yaml").display().to_string();
+    let vault = async |words: &[&str]| {
+        let out = site.succeed(&[&["vault"], words, &["--config", &config]].concat()).await.out;
+        out.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    vault(&["copy", "--to", replica.url()]).await;
+    site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22), ("first", 0x11)])]);
+    vault(&["rewrap"]).await;
+    let behind = vault(&["keys"]).await;
+    assert!(behind.contains("gs://backups/copy is behind and still needs the key"), "{behind}");
+    assert!(!behind.contains("not needed"), "{behind}");
+
+    vault(&["copy", "--to", replica.url()]).await;
+    let updated = vault(&["keys"]).await;
+    assert!(updated.contains("not needed") && !updated.contains("replica"), "{updated}");
+    replica.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22)])]);
+    State::of(&etcd).await.assert_restored(&replica, &[]).await;
+
+    second.set(Faults { away: true, ..Faults::default() });
+    let away = vault(&["keys"]).await;
+    assert!(away.contains("cannot be read") && !away.contains("not needed"), "{away}");
 }
 
 #[tokio::test]

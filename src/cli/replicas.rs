@@ -1,0 +1,44 @@
+//! Reads the replicas of the vault that a command works on.
+
+use super::access::VaultPlace;
+use super::describe;
+use holdfast_agent::vaults;
+use holdfast_vault::{Vault, VaultError, VaultOptions};
+use std::time::Duration;
+
+/// A replica that is away must not hold up the answer.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The replicas, if `place` is the vault of a configuration.
+pub(super) fn of(place: &VaultPlace) -> anyhow::Result<Vec<vaults::VaultPlace>> {
+    let own = place
+        .configured
+        .as_ref()
+        .filter(|vault| vault.store_number(&place.place.address) == Some(0));
+    Ok(own.map(|vault| place.place.replicas(vault)).transpose()?.unwrap_or_default())
+}
+
+/// What `look` finds in a replica of `vault`, or why the replica cannot be read.
+pub(super) async fn read<T>(
+    vault: &Vault,
+    replica: &vaults::VaultPlace,
+    look: impl AsyncFnOnce(&Vault) -> anyhow::Result<T>,
+) -> Result<T, String> {
+    let reading = async { look(&open(vault, replica).await?).await };
+    match tokio::time::timeout(TIMEOUT, reading).await {
+        Ok(found) => found.map_err(|error| describe(&error)),
+        Err(_) => Err("it did not answer in time".to_owned()),
+    }
+}
+
+async fn open(vault: &Vault, replica: &vaults::VaultPlace) -> anyhow::Result<Vault> {
+    let options = VaultOptions { cluster: Some(vault.access().cluster()), ..replica.options()? };
+    let no_vault = || anyhow::anyhow!("there is no vault; {}", replica.first_copy_advice());
+    if replica.is_unused_folder() {
+        return Err(no_vault());
+    }
+    match Vault::open(replica.store(false)?, options).await {
+        Err(VaultError::NoVault { .. }) => Err(no_vault()),
+        opened => Ok(opened?),
+    }
+}
