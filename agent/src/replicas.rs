@@ -34,6 +34,20 @@ enum ReplicaError {
     NoVault(String),
 }
 
+impl ReplicaError {
+    /// What tells one cause from another. Failed calls count as one, since their texts vary.
+    fn cause(&self) -> Option<String> {
+        match self {
+            Self::Open(_)
+            | Self::Store(_)
+            | Self::Copy(CopyError::Chain(_) | CopyError::Store(_)) => None,
+            Self::Copy(CopyError::OtherVault(_) | CopyError::Branch { .. })
+            | Self::Unavailable(_)
+            | Self::NoVault(_) => Some(self.to_string()),
+        }
+    }
+}
+
 struct Replica<'a> {
     context: &'a JobContext,
     index: usize,
@@ -113,19 +127,15 @@ impl Replica<'_> {
         let mut outage = Outage::new(self.context, self.part("the vault"));
         loop {
             until_due(COPY_EVERY).await;
-            let mut lost = None;
+            let mut cause = None;
             while link.role() != Role::Standby
                 && let Err(error) = self.copy(&mut vault).await
             {
-                let name = match &error {
-                    ReplicaError::Unavailable(name) => Some(name.clone()),
-                    _ => None,
-                };
-                if std::mem::replace(&mut lost, name) != lost {
+                if std::mem::replace(&mut cause, error.cause()) != cause {
                     outage.cause_changed();
                 }
                 outage.failed(&error).await;
-                if lost.is_some() {
+                if matches!(error, ReplicaError::Unavailable(_)) {
                     // Trying again at once would only read the damaged object again. One
                     // early attempt raises the alarm.
                     until_due(if outage.is_alarm() { COPY_EVERY } else { OUTAGE_AFTER }).await;

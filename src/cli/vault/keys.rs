@@ -95,8 +95,8 @@ impl ReplicaNeeds {
                 Ok(keys) => {
                     for key in keys.into_iter().filter(|key| key.seeds > 0 && !is_vaults(key)) {
                         needs.remarks.push(format!(
-                            "The replica {address} is behind and still needs the key {}. `holdfast \
-                             vault copy --to` updates it.",
+                            "The replica {address} lacks the rewrap and still needs the key {}. The \
+                             agent updates it, and so does `holdfast vault copy --to {address}`.",
                             key.key_id
                         ));
                         needs.keys.push(key);

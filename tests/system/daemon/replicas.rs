@@ -170,7 +170,7 @@ async fn lose_log_objects(count: usize) {
 }
 
 #[tokio::test]
-async fn the_alarm_about_a_replica_that_was_away_names_what_the_vault_lost_meanwhile() {
+async fn the_alarm_about_a_replica_that_was_away_follows_its_cause() {
     let (etcd, google, replica) =
         (Etcd::start(any_etcd()).await, Google::start(1).await, Site::on_disk());
     let site = Site::in_store("gs://backups/prod", google.environment());
@@ -188,8 +188,14 @@ async fn the_alarm_about_a_replica_that_was_away_names_what_the_vault_lost_meanw
 
     let new = google.names("/seg/").into_iter().filter(|name| !copied.contains(name));
     new.for_each(|name| google.lose(&name));
+    let other = Site::on_disk();
+    other.init().await;
+    std::fs::rename(other.path("vault"), replica.path("vault")).unwrap();
+    agent.wait("a wrong disk", |agent| says(agent, "holds another vault")).await;
+
+    std::fs::rename(replica.path("vault"), other.path("vault")).unwrap();
     std::fs::rename(replica.path("disk"), replica.path("vault")).unwrap();
-    agent.wait("its new cause", |agent| says(agent, "is missing or damaged in the vault")).await;
+    agent.wait("the loss", |agent| says(agent, "is missing or damaged in the vault")).await;
 }
 
 #[tokio::test]
@@ -205,7 +211,7 @@ async fn an_old_key_is_needed_until_the_replica_has_the_rewrap() {
     site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22), ("first", 0x11)])]);
     vault(&["rewrap"]).await;
     let behind = vault(&["keys"]).await;
-    assert!(behind.contains("gs://backups/copy is behind and still needs the key"), "{behind}");
+    assert!(behind.contains("gs://backups/copy lacks the rewrap and still needs"), "{behind}");
     assert!(!behind.contains("not needed"), "{behind}");
 
     vault(&["copy", "--to", replica.url()]).await;
