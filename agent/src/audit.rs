@@ -18,7 +18,7 @@ use checksums::Checksum;
 use holdfast_api::client::ClientError;
 use holdfast_core::compaction::{Liveness, LivenessBuilder, RecordState, ScanError, TombstoneRule};
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::log::{LogCursor, Run};
+use holdfast_vault::log::{Log, LogCursor};
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{LiveTotals, SnapshotError};
 use std::collections::BTreeSet;
@@ -88,8 +88,8 @@ impl History {
         (entry, base): (&CatalogueEntry, Arc<Checksums>),
         revision: i64,
     ) -> Result<History, AuditError> {
-        let runs = Run::of_lineage(chain, &entry.lineage_id).await?;
-        let mut cursor = LogCursor::new(chain.access().clone(), runs, entry.revision);
+        let log = Log::list(chain).await?;
+        let mut cursor = LogCursor::new(&log, &log.route(chain, entry).await?);
         let (mut logged, mut values, mut leases) =
             (new_spool(config)?, new_spool(config)?, KnownLeases::new());
         while let Some((log, records)) = cursor.next_records(revision).await? {
@@ -103,7 +103,7 @@ impl History {
         if cursor.reached() < revision {
             return Err(AuditError::Incomplete(cursor.obstacle().map_or_else(
                 || format!("it ends at revision {}", cursor.reached()),
-                str::to_owned,
+                ToString::to_string,
             )));
         }
         Ok(History {

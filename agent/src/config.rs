@@ -185,6 +185,11 @@ impl Config {
         }
     }
 
+    /// How far back the revision log is kept, if there is one.
+    pub fn log_window_ms(&self) -> Option<i64> {
+        self.revision_log.map(|log| holdfast_policies::duration::millis(log.window))
+    }
+
     /// The schedule of rounds on `machine`. The jitter depends on the vault's address, the
     /// cluster's endpoints and the machine's name, so that agents which all ask 127.0.0.1 start at
     /// different times, too.

@@ -12,7 +12,7 @@
 
 use crate::state::{AgentState, StateError};
 use crate::verify;
-use holdfast_vault::chain::state::StoredObject;
+
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
 use holdfast_vault::format::ObjectId;
@@ -95,7 +95,7 @@ pub fn update(known: &mut Vec<DamagedObject>, chain: &Chain) {
     known.retain_mut(|one| {
         let id: Option<ObjectId> = one.id.parse().ok();
         let extant = id.and_then(|id| objects.get(&id));
-        one.repaired = extant.is_none_or(|extant| !needs(newest, extant));
+        one.repaired = extant.is_none_or(|extant| !extant.is_needed_by(newest));
         extant.is_some()
     });
 }
@@ -133,11 +133,7 @@ pub fn broken(known: &[DamagedObject], chain: &Chain) -> BTreeSet<u64> {
     let objects = chain.state().objects();
     let damaged: Vec<_> = ids(known).into_iter().filter_map(|id| objects.get(&id)).collect();
     let numbers = chain.catalogue().numbers().into_iter();
-    numbers.filter(|number| damaged.iter().any(|extant| needs(*number, extant))).collect()
-}
-
-fn needs(snapshot: u64, extant: &StoredObject) -> bool {
-    (extant.added..extant.removed.unwrap_or(u64::MAX)).contains(&snapshot)
+    numbers.filter(|number| damaged.iter().any(|extant| extant.is_needed_by(*number))).collect()
 }
 
 /// Leaves a note for the agent of this state directory.

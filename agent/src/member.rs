@@ -47,6 +47,8 @@ pub struct MemberStatus {
     pub errors: Vec<String>,
     /// Its server version.
     pub version: String,
+    /// Its quota; 0: it does not say.
+    pub quota_bytes: i64,
 }
 
 /// The answers of all endpoints.

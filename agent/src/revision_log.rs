@@ -8,6 +8,7 @@
 //! etcd is the source of everything that is not stored yet. After any failure the watch goes on
 //! from the last complete revision, and only a compaction beyond it makes a gap.
 
+pub(crate) mod continuity;
 mod election;
 mod events;
 pub(crate) mod leases;
@@ -27,8 +28,10 @@ use crate::jobs::JobContext;
 use crate::round::RoundError;
 use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
+use holdfast_vault::format::ClusterId;
+pub(crate) use holdfast_vault::log::Place;
 use spool::LogSpool;
-pub(crate) use spool::Place;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -54,16 +57,23 @@ pub(crate) async fn run(context: &JobContext, config: RevisionLogConfig, shutdow
     }
 }
 
+/// The log objects in the spool of a state directory.
+pub fn spooled(state_directory: &Path, cluster: ClusterId) -> Vec<Place> {
+    let found = spool::list(&spool_folder(state_directory, cluster)).unwrap_or_default();
+    found.into_iter().map(|(place, _)| place).collect()
+}
+
+fn spool_folder(state_directory: &Path, cluster: ClusterId) -> PathBuf {
+    state_directory.join("log").join(cluster.to_string())
+}
+
 async fn open(context: &JobContext, config: RevisionLogConfig) -> (Vault, LogSpool) {
     let mut outage = Outage::new(context, "cannot begin the revision log");
     loop {
         let opened =
             context.open_vault().await.map_err(|error| error.to_string()).and_then(|vault| {
-                let folder = context
-                    .config
-                    .state_directory
-                    .join("log")
-                    .join(vault.access().cluster().to_string());
+                let folder =
+                    spool_folder(&context.config.state_directory, vault.access().cluster());
                 let spool = LogSpool::open(&folder, config.spool_limit.bytes());
                 Ok((vault, spool.map_err(|error| format!("{}: {error}", folder.display()))?))
             });
@@ -173,8 +183,4 @@ impl Log<'_> {
             pause = schedule.longest_retry.min(pause * 2);
         }
     }
-}
-
-pub(crate) fn milliseconds(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -112,7 +112,13 @@ impl Round<'_> {
         self.timed("store", vault.refresh()).await?;
         self.metrics.store_reachable.set(1);
         let known = vault.head().number;
+        let left_log = self.left_log(vault).await;
         let (mut taken, audit) = match self.audit(vault).await? {
+            _ if left_log.is_some() => {
+                let mut taken = self.take().await?;
+                taken.left_log = left_log;
+                (taken, Audit::NoSnapshot)
+            }
             Audit::Passed(taken) if !self.whole && self.shared.log.incident().is_none() => {
                 (*taken, Audit::NoSnapshot)
             }
@@ -281,7 +287,8 @@ impl Round<'_> {
             .incident
             .clone()
             .filter(|open| open.left_lineage == lineage)
-            .map(|open| open.text);
+            .map(|open| open.text)
+            .or_else(|| taken.left_log.clone());
         let mut options = SnapshotOptions {
             left_log,
             segment: SegmentSettings {

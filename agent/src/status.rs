@@ -5,7 +5,8 @@
 
 use crate::health::overdue_at;
 use crate::jobs::{CurrentState, JobContext};
-use crate::revision_log::{Role, milliseconds};
+use crate::revision_log::Role;
+use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, Status};
@@ -130,8 +131,7 @@ impl StatusWriter {
             return;
         }
         let mut status = status(&current, &context.config.rounds(&context.machine), plan, now);
-        status.log_overdue_ms =
-            context.config.revision_log.map_or(0, |log| milliseconds(log.overdue()));
+        status.log_overdue_ms = context.config.revision_log.map_or(0, |log| millis(log.overdue()));
         drop(current);
         self.pending.send_if_modified(|known| {
             if known.as_ref().is_some_and(|(_, known)| *known == status) {

@@ -9,7 +9,7 @@ use crate::config::EtcdConfig;
 use crate::member::{self, MemberStatus, Probe, Survey};
 use futures::future::join_all;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
-use holdfast_api::etcdserverpb::{RangeRequest, ResponseHeader, StatusResponse};
+use holdfast_api::etcdserverpb::StatusResponse;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -69,7 +69,9 @@ pub(crate) fn connect_with_limit(
 
 /// Asks all members.
 pub async fn survey(client: &Client) -> Survey {
-    let quorum_revision = quorum_revision(client).await;
+    let quorum_revision = client.serving().await.map(|(_, header)| header.revision);
+    let quorum_revision =
+        quorum_revision.inspect_err(|error| tracing::debug!(%error, "There is no quorum.")).ok();
     // Asked after the read, because the member that answered it has applied everything that was
     // committed before.
     let statuses = join_all(client.members().iter().map(Member::status)).await;
@@ -95,22 +97,6 @@ fn member_status(status: StatusResponse) -> MemberStatus {
         learner: status.is_learner,
         errors: status.errors,
         version: status.version,
+        quota_bytes: status.db_size_quota.max(0),
     }
-}
-
-/// The revision of a linearizable read, from the first member that answers one. A learner does not.
-async fn quorum_revision(client: &Client) -> Option<i64> {
-    for member in client.members() {
-        match linearizable_header(member).await {
-            Ok(header) => return Some(header.revision),
-            Err(error) => tracing::debug!(%error, "This member answers no linearizable read."),
-        }
-    }
-    None
-}
-
-/// The header of a linearizable read.
-pub(crate) async fn linearizable_header(member: &Member) -> Result<ResponseHeader, ClientError> {
-    let request = RangeRequest { key: b"\0".to_vec(), count_only: true, ..RangeRequest::default() };
-    Ok(member.check("Range", member.kv().range(request).await)?.header.unwrap_or_default())
 }

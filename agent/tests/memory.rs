@@ -42,6 +42,7 @@ impl Drill for FakeDrill {
         Ok(DrillReport {
             id: String::new(),
             snapshot,
+            revision: 0,
             started_ms: 1,
             finished_ms: 2,
             level: passes.then_some(Level::L6),

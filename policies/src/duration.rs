@@ -85,7 +85,7 @@ pub fn text(duration: Duration) -> String {
 }
 
 /// The milliseconds of a duration, capped at `i64::MAX`.
-pub(crate) fn millis(duration: Duration) -> i64 {
+pub fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 

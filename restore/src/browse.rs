@@ -7,13 +7,15 @@ pub mod diff;
 mod get;
 mod hint;
 mod history;
+mod lifecycle;
 mod list;
 mod logged;
 mod sorted;
 
 pub use get::get;
 pub use hint::value_hint;
-pub use history::{KeyChange, KeyHistory};
+pub use history::{KeyChange, KeyHistory, Keys};
+pub use lifecycle::Lifecycle;
 pub use list::{Listing, Values, list};
 
 use holdfast_core::record::KeyValue;

@@ -13,8 +13,9 @@ use holdfast_vault::proto::HashKv;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader, VerifiedSnapshot};
 
 use crate::export::Export;
-use crate::fetch::{FetchError, blocking, copy_records, small_buckets};
+use crate::fetch::{FetchError, blocking};
 use crate::restore::source_hash;
+use crate::state::StateReader;
 
 /// A database that cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +72,7 @@ pub struct SnapshotCheck {
 /// The snapshot cannot be read, or the file cannot be written. Faults in the database are not
 /// errors; they are in the result.
 pub async fn check_snapshot(
-    reader: &SnapshotReader,
+    reader: SnapshotReader,
     folder: &Path,
     options: ReadOptions,
 ) -> Result<SnapshotCheck, CheckError> {
@@ -79,11 +80,12 @@ pub async fn check_snapshot(
     let sandbox = tempfile::Builder::new().prefix("holdfast-check-").tempdir_in(folder);
     let sandbox = sandbox.map_err(in_folder)?;
     let file = sandbox.path().join("snapshot.db");
-    let begun = Export::begin(&file, small_buckets(reader).await?, None);
+    let state = StateReader::new(reader, None).await?;
+    let begun = Export::begin(&file, state.small_buckets().await?, None);
     let mut export = begun.map_err(FetchError::from)?;
-    let stream = reader.records(options);
+    let records = state.records(options);
     let check = blocking(move || {
-        let verified = copy_records(stream, &mut export)?;
+        let verified = records.copy_to(&mut export)?.verified;
         export.finish().map_err(FetchError::from)?;
         let db = open_database(&file)?;
         let hash_equal = match source_hash(&verified.facts) {

@@ -1,17 +1,18 @@
-//! Tests a snapshot by restoring it in a private directory, without using the network, and reports
-//! the result with times.
+//! Tests a state by restoring it in a private directory, without using the network, and reports the
+//! result with times. It is selected and written as in a restore.
 //!
 //! | step | level | what is verified |
 //! |---|---|---|
 //! | open | L0 | every object that the restore needs exists and has the right size |
 //! | rebuild | L1, L2 | frames have the right digests, decrypt and decompress; data is correct |
 //! | check | L3 | bolt structure, etcd's schema, WAL and .snap |
+//! | log | L4 | the revision log gave every revision after the snapshot that it should |
 //! | hash | L5 | HashKV of the restored database equals the source's |
 //! | boot | L6 | a server starts on it and answers a linearizable read |
 //! | compare | L5 | the server's HashKV, key count, and a sample of records read through its API |
-//! | serve | L6 | a write is accepted and can be read |
+//! | serve | L6 | a write is accepted, under the source's quota if that is known |
 //!
-//! L4 is about the log, which the vault format only reserves. L7 needs an API server. Frames
+//! L7 needs an API server. Frames
 //! without live records are not read; `vault check` reads them. A drill needs neither the source
 //! cluster nor its machines, and writes only the report into the vault. A failed level is part of
 //! the report; an error means that the drill could not run. The server runs without authentication,
@@ -28,14 +29,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use holdfast_core::disk::free_bytes;
+use holdfast_policies::duration;
 use holdfast_vault::format::ReportId;
-use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
+use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
 pub use report::{DrillReport, DrillStep, Failure, Level, Recorded};
 use sandbox::Sandbox;
 
+use crate::select::Selected;
 use crate::server::{ServerError, ServerProgram, ServerVersion, version_of};
+use crate::state::StateReader;
 
 /// The member's name in the sandbox.
 const NAME: &str = "drill";
@@ -43,8 +47,8 @@ const NAME: &str = "drill";
 /// Options of a drill.
 #[derive(Debug, Clone)]
 pub struct DrillRequest {
-    /// The snapshot's number.
-    pub snapshot: u64,
+    /// What to restore.
+    pub selected: Selected,
     /// The etcd to start.
     pub server: ServerProgram,
     /// The parent directory of the sandbox, which holds the whole database unencrypted.
@@ -62,11 +66,11 @@ pub struct DrillRequest {
 }
 
 impl DrillRequest {
-    /// A drill with the defaults: 500 records compared, a time limit of five minutes, report
+    /// A drill of a snapshot with the defaults: 500 records compared, a time limit of five minutes, report
     /// recorded.
     pub fn new(snapshot: u64, server: impl Into<ServerProgram>, parent: &Path) -> DrillRequest {
         DrillRequest {
-            snapshot,
+            selected: Selected { number: snapshot, ..Selected::default() },
             server: server.into(),
             parent: parent.to_owned(),
             sample: 500,
@@ -122,8 +126,8 @@ pub enum DrillError {
 /// See [`DrillError`]. A snapshot that fails is not an error: see [`DrillReport::failure`].
 #[holdfast_vault::boxed]
 pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillReport, DrillError> {
-    if vault.chain().catalogue().get(request.snapshot).is_none() {
-        return Err(DrillError::NoSnapshot(request.snapshot));
+    if vault.chain().catalogue().get(request.selected.number).is_none() {
+        return Err(DrillError::NoSnapshot(request.selected.number));
     }
     let version = version_of(&request.server).await?;
     version.version.check_target()?;
@@ -138,7 +142,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
         report: empty_report(id, request, vault.access().clock().now_ms(), &version),
     };
     if let Err(failure) = run.test_levels(vault).await? {
-        tracing::error!(snapshot = request.snapshot, %failure, "the drill failed");
+        tracing::error!(snapshot = request.selected.number, %failure, "the drill failed");
         run.report.failure = Some(failure);
     }
     let mut report = run.report;
@@ -177,16 +181,17 @@ impl DrillRun<'_> {
         Ok(self.verify(&reader).await)
     }
 
-    async fn verify(&mut self, reader: &SnapshotReader) -> LevelResult {
+    async fn verify(&mut self, reader: &StateReader) -> LevelResult {
         let built = self.rebuild(reader).await?;
         let rebuilt_ms = self.elapsed_ms();
-        self.check(&built).await?;
+        self.check(reader, &built).await?;
+        self.log(reader)?;
         let offline = self.hash(&built).await?;
         let boot_began = Instant::now();
-        let server = self.boot().await?;
+        let server = self.boot(reader).await?;
         let boot_ms = millis(boot_began.elapsed());
         self.report.recovery_ms = Some(rebuilt_ms.saturating_add(boot_ms));
-        let result = self.compare(reader, &built, &server, offline).await;
+        let result = self.compare(&built, &server, offline).await;
         let log = server.log_tail();
         self.began = Instant::now();
         let graceful = server.stop(Duration::from_secs(20)).await;
@@ -200,8 +205,8 @@ impl DrillRun<'_> {
         result
     }
 
-    fn check_space(&self, reader: &SnapshotReader) -> Result<(), DrillError> {
-        let need = crate::plan::need_bytes(&reader.facts());
+    fn check_space(&self, reader: &StateReader) -> Result<(), DrillError> {
+        let need = crate::plan::need_bytes(&reader.size());
         match free_bytes(&self.request.parent) {
             Some(free) if free < need => Err(DrillError::Space {
                 parent: self.request.parent.clone(),
@@ -243,7 +248,8 @@ fn empty_report(
     let host = rustix::system::uname();
     DrillReport {
         id: id.to_string(),
-        snapshot: request.snapshot,
+        snapshot: request.selected.number,
+        revision: 0,
         started_ms,
         finished_ms: started_ms,
         level: None,
@@ -256,7 +262,7 @@ fn empty_report(
         sampled: 0,
         host: host.nodename().to_string_lossy().into_owned(),
         opened_by: Vec::new(),
-        notes: vec!["L4 is not verified: this vault has no log".to_owned()],
+        notes: Vec::new(),
         recorded: Recorded::No,
     }
 }
@@ -266,5 +272,5 @@ fn fail(level: Level, reason: impl std::fmt::Display) -> Failure {
 }
 
 fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+    duration::millis(span).unsigned_abs()
 }

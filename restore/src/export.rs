@@ -15,9 +15,10 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_bolt::{BuildOptions, Builder, Disk, DiskError, FileDisk, sync_directory};
-use holdfast_core::buckets::{KEY, SmallBuckets};
-use holdfast_core::meta::CompactionMarks;
+use holdfast_core::buckets::{KEY, META, SmallBuckets};
+use holdfast_core::meta::{CompactionMarks, SCHEDULED_COMPACT_REV};
 use holdfast_core::record::Record;
+use holdfast_core::revision::{BucketKey, Revision};
 use holdfast_vault::format::hex;
 
 use crate::rebuild::{Counts, RebuildError, RecordSink, SourceRecord};
@@ -32,6 +33,7 @@ pub struct Export {
     small: SmallBuckets,
     counts: Counts,
     trim_to: Option<i64>,
+    bump_to: Option<i64>,
     to: PathBuf,
     partial: PathBuf,
 }
@@ -141,9 +143,17 @@ impl Export {
             small,
             counts: Counts::default(),
             trim_to,
+            bump_to: None,
             to,
             partial,
         })
+    }
+
+    /// Makes it raise the revision at the end, as a restore does.
+    #[must_use]
+    pub fn raised_to(mut self, bump_to: Option<i64>) -> Export {
+        self.bump_to = bump_to;
+        self
     }
 
     /// Finishes the file and gives it its name.
@@ -183,6 +193,11 @@ impl Export {
 
     fn complete(&mut self) -> Result<FileDisk, ExportError> {
         let mut builder = self.builder.take().expect("it is taken only once, at the end");
+        if let Some(bump_to) = self.bump_to {
+            let raised = Revision::new(bump_to, 0);
+            builder.push(&BucketKey::put(raised).encode(), b"").map_err(RebuildError::from)?;
+            self.small.put(META, SCHEDULED_COMPACT_REV, raised.encode());
+        }
         builder.end_bucket().map_err(RebuildError::from)?;
         self.small.write(&mut builder).map_err(RebuildError::from)?;
         Ok(builder.finish().map_err(RebuildError::from)?.0)

@@ -1,18 +1,17 @@
 //! Copies a snapshot from the vault into a rebuild or an export.
 //!
-//! The result is valid only after the reader has verified the whole snapshot
-//! ([`VerifiedSnapshot`]). The reader's threads fetch and decrypt ahead; this thread writes.
+//! The result is valid only after the reader has verified the whole snapshot. The reader's threads fetch and decrypt ahead; this thread writes.
 
 use holdfast_core::buckets::{KEY, LEASE, Lease, SmallBuckets};
+use holdfast_core::compaction::ScanError;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::CatalogueEntry;
-use holdfast_vault::snapshot::{
-    ReadOptions, RecordStream, SnapshotError, SnapshotReader, VerifiedSnapshot,
-};
+use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SnapshotReader};
 
 use crate::export::{Export, ExportError, Exported};
-use crate::rebuild::{RebuildError, RecordSink, SourceRecord};
+use crate::rebuild::RebuildError;
 use crate::select::{Candidate, SelectError, Selected, Selector, select};
+use crate::state::StateReader;
 
 /// A snapshot that could not be copied.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +22,9 @@ pub enum FetchError {
     /// Rebuilding the database failed.
     #[error(transparent)]
     Rebuild(#[from] RebuildError),
+    /// There are too many records.
+    #[error(transparent)]
+    Scan(#[from] ScanError),
     /// Writing the export failed.
     #[error(transparent)]
     Export(#[from] ExportError),
@@ -50,7 +52,7 @@ pub fn candidate(entry: &CatalogueEntry) -> Candidate {
         lineage: <[u8; 16]>::try_from(&entry.lineage_id[..]).unwrap_or_default(),
         revision: entry.revision,
         compact_revision: entry.compact_revision,
-        taken_ms: if entry.taken_ms > 0 { entry.taken_ms } else { entry.time_ms },
+        taken_ms: entry.moment_ms(),
         proven_level: entry.proven_level.checked_sub(1),
         contested: entry.contested,
     }
@@ -63,11 +65,6 @@ pub fn candidate(entry: &CatalogueEntry) -> Candidate {
 pub fn select_in(chain: &Chain, selector: Selector) -> Result<Selected, SelectError> {
     let candidates: Vec<Candidate> = chain.catalogue().entries().map(candidate).collect();
     select(&candidates, selector, chain.access().clock().now_ms())
-}
-
-/// The highest revision known to have been served, from the chain's head; 0 if unknown.
-pub fn high_water(chain: &Chain) -> i64 {
-    chain.head().high_water.as_ref().map_or(0, |mark| mark.revision)
 }
 
 /// Reads all buckets of a snapshot except `key`, with the leases at the end of its log.
@@ -99,21 +96,6 @@ pub async fn small_buckets(reader: &SnapshotReader) -> Result<SmallBuckets, Fetc
     Ok(small)
 }
 
-/// Copies all records to `sink`. Must run on a thread that may block.
-///
-/// # Errors
-/// Errors of the reader, such as a snapshot that differs from what was backed up, and of the sink.
-pub fn copy_records(
-    mut stream: RecordStream,
-    sink: &mut dyn RecordSink,
-) -> Result<VerifiedSnapshot, FetchError> {
-    while let Some(record) = stream.next()? {
-        let (main, sub, tombstone) = (record.main, record.sub, record.tombstone);
-        sink.push(&SourceRecord { main, sub, tombstone, value: record.value })?;
-    }
-    Ok(stream.finish()?)
-}
-
 /// Runs `work` on a thread that may block.
 pub(crate) async fn blocking<T, E>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
@@ -133,15 +115,15 @@ where
 /// # Errors
 /// See [`FetchError`]; no file is left behind.
 pub async fn export(
-    reader: &SnapshotReader,
+    state: &StateReader,
     to: &std::path::Path,
-    trim_to: Option<i64>,
-    options: ReadOptions,
+    bump_to: Option<i64>,
 ) -> Result<Exported, FetchError> {
-    let mut export = Export::begin(to, small_buckets(reader).await?, trim_to)?;
-    let stream = reader.records(options);
+    let mut export =
+        Export::begin(to, state.small_buckets().await?, state.trim_to)?.raised_to(bump_to);
+    let records = state.records(ReadOptions::default());
     blocking(move || {
-        copy_records(stream, &mut export)?;
+        records.copy_to(&mut export)?;
         Ok(export.finish()?)
     })
     .await
@@ -153,15 +135,16 @@ pub async fn export(
 /// # Errors
 /// See [`FetchError`].
 pub async fn export_into(
-    reader: &SnapshotReader,
+    state: &StateReader,
     folder: &std::path::Path,
     mut out: std::fs::File,
-    trim_to: Option<i64>,
+    bump_to: Option<i64>,
 ) -> Result<Exported, FetchError> {
-    let mut export = Export::begin_stream(folder, small_buckets(reader).await?, trim_to)?;
-    let stream = reader.records(ReadOptions::default());
+    let mut export = Export::begin_stream(folder, state.small_buckets().await?, state.trim_to)?
+        .raised_to(bump_to);
+    let records = state.records(ReadOptions::default());
     blocking(move || {
-        copy_records(stream, &mut export)?;
+        records.copy_to(&mut export)?;
         Ok(export.finish_into(&mut out)?)
     })
     .await

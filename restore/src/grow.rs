@@ -20,6 +20,7 @@ use holdfast_api::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
 };
 use holdfast_core::ids;
+use holdfast_policies::duration;
 use tokio::time::{Instant, sleep};
 
 pub use health::{EqualHash, ReachableMember};
@@ -167,7 +168,7 @@ pub async fn grow<S: Starter>(
     for step in plan.steps.iter().filter(|step| step.stage != Stage::Voter) {
         let began = Instant::now();
         equal_hash = Some(work.join(&step.member).await?);
-        let elapsed = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let elapsed = duration::millis(began.elapsed()).unsigned_abs();
         joined_ms.push((step.member.name.clone(), elapsed));
     }
     let hash = match equal_hash {

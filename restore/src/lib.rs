@@ -2,7 +2,7 @@
 //!
 //! In the order of a restore: [`select`] chooses a snapshot, [`point`] adds the revision log,
 //! [`plan`] decides what to do and prints
-//! it, [`fetch`] reads the records from the vault, [`rebuild`] writes them into a member's
+//! it, [`state`] reads the records from the vault, [`rebuild`] writes them into a member's
 //! database, [`restore`] carries out the plan, [`swap`] puts the data directory in place and can
 //! undo that, [`server`] starts etcd on it, [`grow`] adds the other members. [`drill`] does all of
 //! this in a sandbox and reports the result. [`export`] writes a plain snapshot file, [`check`]
@@ -11,6 +11,7 @@
 
 pub mod browse;
 pub mod check;
+mod compaction;
 pub mod drill;
 pub mod export;
 pub mod fetch;
@@ -26,6 +27,7 @@ mod sample;
 pub mod select;
 pub mod server;
 pub mod start;
+pub mod state;
 pub mod swap;
 pub mod text;
 

@@ -13,6 +13,7 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
+use crate::plan::shell_line;
 use crate::start::TlsFiles;
 
 pub use manifest::{BadManifest, EtcdManifest};
@@ -86,13 +87,17 @@ impl Embedded {
     }
 
     /// The steps to restore it from a snapshot file. It must create its data directory itself.
-    pub fn steps(&self) -> String {
+    /// `export_flags` choose the state, and raise its revision.
+    pub fn steps(&self, export_flags: &[String]) -> String {
+        let export =
+            ["holdfast", "vault", "export", "--to", "/root/snapshot.db"].map(str::to_owned);
+        let export = shell_line(&[&export, export_flags].concat());
         let Embedded { program, data_dir } = self;
         let service = if *program == "rke2" { "rke2-server" } else { "k3s" };
         let database = data_dir.parent().unwrap_or(data_dir).display();
         format!(
             "{program}, which creates its data directory itself from a snapshot file:\n  \
-             holdfast vault export --to /root/snapshot.db   (with --from and --keys as here)\n  \
+             {export}   (with --from and --keys as here)\n  \
              systemctl stop {service}\n  \
              {program} server --cluster-reset --cluster-reset-restore-path=/root/snapshot.db\n  \
              systemctl start {service}\n\

@@ -7,6 +7,7 @@
 mod bump;
 mod joining;
 mod print;
+mod quota;
 
 use std::path::PathBuf;
 
@@ -15,13 +16,13 @@ use holdfast_core::ids;
 use holdfast_core::membership::{Founding, InitialClusterError};
 use holdfast_core::versions::{EtcdVersion, VersionError};
 use holdfast_vault::format::hex;
-use holdfast_vault::log::LogTail;
-use holdfast_vault::proto::Facts;
+use holdfast_vault::proto::{Facts, HighWater};
 use serde::Serialize;
 
 use crate::node::EtcdManifest;
 use crate::select::Selected;
 use crate::start::{Start, TlsFiles, default_client_urls};
+use crate::state::StateSize;
 use crate::swap::Place;
 use crate::text;
 
@@ -29,11 +30,10 @@ pub use bump::{BUMP_MARGIN, BumpChoice, BumpDecision, InvalidBump};
 pub use joining::Joining;
 pub(crate) use joining::joining_flags;
 pub use print::shell_line;
+pub use quota::Quota;
 
 /// Space for the log: one preallocated WAL segment, and as much again for the first minutes.
 const LOG_BYTES: u64 = 2 * 64_000_000;
-/// Overhead of a record in the database (page, element header, bucket key), rounded up.
-const RECORD_OVERHEAD_BYTES: u64 = 48;
 
 /// The operator's options.
 #[derive(Debug, Clone, Default)]
@@ -62,6 +62,8 @@ pub struct RestoreRequest {
     pub prove_hash: bool,
     /// Time to live of created leases in seconds; 0 for [`crate::rebuild::CREATED_TTL_SECONDS`].
     pub made_up_ttl_seconds: i64,
+    /// The flags with which `vault export` gives the same state.
+    pub export_flags: Vec<String>,
 }
 
 /// The state of this host, and a random token.
@@ -87,7 +89,9 @@ pub struct PlannedSnapshot<'a> {
     /// Facts about the source.
     pub facts: &'a Facts,
     /// The highest revision known to have been served.
-    pub high_water: i64,
+    pub high_water: HighWater,
+    /// The size of the selected state.
+    pub size: StateSize,
 }
 
 /// All decisions for a restore.
@@ -124,6 +128,10 @@ pub struct RestorePlan {
     pub prove_hash: bool,
     /// Time to live of created leases in seconds.
     pub made_up_ttl_seconds: i64,
+    /// About how large the database will be, in bytes.
+    pub database_bytes: u64,
+    /// The quota that it must fit into.
+    pub quota: Quota,
     /// Upper estimate of the disk space that is needed, in bytes.
     pub need_bytes: u64,
     /// Free disk space in bytes.
@@ -238,32 +246,29 @@ impl RestorePlan {
         request: &RestoreRequest,
         host: &Host,
     ) -> Result<RestorePlan, PlanError> {
-        let PlannedSnapshot { vault, selected, facts, high_water } = snapshot;
+        let PlannedSnapshot { vault, selected, facts, high_water, size } = snapshot;
         let target = target(request, facts)?;
         let founding = founding(request, host)?;
         let revision = selected.revision(facts.revision);
-        let bump = BumpDecision::decide(request.bump, revision, *high_water, facts.kubernetes)?;
-        let need_bytes = need_bytes(facts) + selected.log.as_ref().map_or(0, tail_bytes);
+        let bump = BumpDecision::decide(
+            request.bump,
+            revision,
+            (high_water, host.now_ms),
+            facts.kubernetes,
+        )?;
+        let (need_bytes, quota) = (need_bytes(size), Quota::of(request.manifest.as_ref(), facts));
         let place = host.place.clone();
         // The least space that is certainly needed. The plan shows `need_bytes`, an upper estimate.
-        let least_bytes = if selected.trim_to.is_some() { 0 } else { facts.live_bytes };
+        let least_bytes = size.database_bytes / 2;
         if let Some(free) = host.free_bytes.filter(|free| *free < least_bytes) {
             let (free, need) = (text::bytes(free), text::bytes(need_bytes));
             return Err(PlanError::Space { data_dir: place.data_dir, free, need });
         }
-        let member = PlannedMember {
-            name: request.name.clone(),
-            id: ids::hex(founding.local().id),
-            peer_urls: founding.local().peer_urls.clone(),
-            client_urls: match &request.client_urls[..] {
-                [] => default_client_urls(&founding.local().peer_urls),
-                urls => urls.to_vec(),
-            },
-            cluster_id: ids::hex(founding.cluster_id()),
-            token: founding.token().to_owned(),
-        };
-        let command = start_command("etcd", &member, &place, &request.tls);
+        let member = PlannedMember::of(request, &founding);
+        let mut command = start_command("etcd", &member, &place, &request.tls);
+        command.extend(quota.flag().into_iter().flatten());
         let mut notes = selected.notes.clone();
+        notes.extend(quota.warning(size.database_bytes));
         notes.extend(print::startup_problems(&member, &place, request));
         notes.extend(print::warnings(snapshot, &bump, revision, request));
         if host.free_bytes.is_some_and(|free| free < need_bytes) {
@@ -290,9 +295,11 @@ impl RestorePlan {
                 ttl if ttl > 0 => ttl,
                 _ => crate::rebuild::CREATED_TTL_SECONDS,
             },
+            database_bytes: size.database_bytes,
+            quota,
             need_bytes,
             free_bytes: host.free_bytes,
-            carried: print::carried(facts),
+            carried: print::carried(facts, size),
             rewritten: print::rewritten(&bump),
             dropped: print::dropped(facts),
             bump,
@@ -309,6 +316,22 @@ impl RestorePlan {
     /// Never for a plan from [`RestorePlan::make`].
     pub fn founding(&self) -> Result<Founding, InitialClusterError> {
         Founding::single(&self.member.name, &self.member.peer_urls, &self.member.token)
+    }
+}
+
+impl PlannedMember {
+    fn of(request: &RestoreRequest, founding: &Founding) -> PlannedMember {
+        PlannedMember {
+            name: request.name.clone(),
+            id: ids::hex(founding.local().id),
+            peer_urls: founding.local().peer_urls.clone(),
+            client_urls: match &request.client_urls[..] {
+                [] => default_client_urls(&founding.local().peer_urls),
+                urls => urls.to_vec(),
+            },
+            cluster_id: ids::hex(founding.cluster_id()),
+            token: founding.token().to_owned(),
+        }
     }
 }
 
@@ -353,21 +376,9 @@ fn founding(request: &RestoreRequest, host: &Host) -> Result<Founding, PlanError
     Ok(Founding::single(&request.name, &request.peer_urls, token)?)
 }
 
-/// Upper estimate for a defragmented database with pages filled to 90 %, and for the log.
-pub(crate) fn need_bytes(facts: &Facts) -> u64 {
-    let records = facts.record_count.saturating_mul(RECORD_OVERHEAD_BYTES);
-    let leases = facts.lease_count.saturating_mul(2 * RECORD_OVERHEAD_BYTES);
-    let live = facts.live_bytes.saturating_add(records).saturating_add(leases);
-    // Pages stay partly empty where the next record does not fit.
-    let pages = live.saturating_add(live / 4);
-    let built =
-        if facts.source_bytes > 0 { pages.min(facts.source_bytes.max(live)) } else { pages };
-    built.saturating_add(LOG_BYTES)
-}
-
-/// The same for the records that the revision log adds.
-fn tail_bytes(tail: &LogTail) -> u64 {
-    (tail.record_bytes + tail.record_count * RECORD_OVERHEAD_BYTES) / 4 * 5
+/// Upper estimate for the database and the write-ahead log.
+pub(crate) fn need_bytes(size: &StateSize) -> u64 {
+    size.database_bytes + size.database_bytes / 4 + LOG_BYTES
 }
 
 fn as_text<S: serde::Serializer>(value: &EtcdVersion, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,16 +1,19 @@
 //! Selects a point in a cluster's history: a snapshot, and the part of the revision log after it.
 //!
 //! Without a log this is [`crate::select`]. The log comes before a later snapshot that is cut back,
-//! because it knows the leases of that moment. If a restore ends earlier than it was asked to, or
-//! uses revisions whose audit failed, a note that begins with [`WARNING`] says so.
+//! because it knows the leases of that moment. If a restore may give less than was asked for, or
+//! than the vault holds, a note that begins with [`WARNING`] says so.
+
+mod deletion;
 
 use holdfast_vault::Vault;
-use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::log::{self, LogTail, Until};
-use holdfast_vault::proto::CatalogueEntry;
+use holdfast_vault::chain::Chain;
+use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
+use holdfast_vault::proto::{CatalogueEntry, HighWater};
+use holdfast_vault::restorable::Restorable;
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
-use crate::browse::{BrowseError, KeyHistory};
+use crate::browse::BrowseError;
 use crate::fetch::{self, select_in};
 use crate::select::{SelectError, Selected, Selector};
 use crate::text;
@@ -26,7 +29,7 @@ pub enum PointError {
     Select(#[from] SelectError),
     /// The log cannot be read.
     #[error("cannot read the revision log: {0}; `--snapshot latest` does without it")]
-    Log(#[from] ChainError),
+    Log(#[from] SnapshotError),
     /// A key's history cannot be read.
     #[error(transparent)]
     History(#[from] BrowseError),
@@ -42,63 +45,51 @@ pub enum PointError {
         /// Why it ends there.
         end: String,
     },
-    /// The vault knows no deletion of the key.
-    #[error("the vault holds no deletion of this key; `holdfast log` lists its changes")]
-    NotDeleted,
+    /// The vault knows no deletion of the key. It may be hidden for this reason.
+    #[error(
+        "the vault holds no deletion of this key{}; `holdfast log` lists its changes",
+        .0.as_ref().map(|reason| format!(", but {reason}")).unwrap_or_default()
+    )]
+    NotDeleted(Option<String>),
+    /// The state before a deletion cannot be restored.
+    #[error("{what}, but {source}")]
+    BeforeDeletion {
+        /// The deletion.
+        what: String,
+        /// Why not.
+        source: Box<PointError>,
+    },
 }
 
-/// The newest state that the vault holds.
+/// The points of a vault that can be selected.
+#[derive(Debug)]
+pub struct Points<'a> {
+    chain: &'a Chain,
+    /// What the vault holds.
+    pub restorable: Restorable,
+}
+
+/// The state that `selector` names; `None`: the newest. Only a snapshot does without the log.
 ///
 /// # Errors
 /// See [`PointError`].
-pub async fn newest(chain: &Chain) -> Result<Selected, PointError> {
-    let selected = select_in(chain, Selector::Latest)?;
-    let Some(base) = chain.catalogue().get(selected.number) else { return Ok(selected) };
-    let tail = LogTail::find(chain, base, Until::End).await?;
-    Ok(with_tail(chain, selected, base, tail))
-}
-
-/// The state that `selector` names. Only revisions and times reach into the log.
-///
-/// # Errors
-/// See [`PointError`].
-#[holdfast_vault::boxed]
-pub async fn select(chain: &Chain, selector: Selector) -> Result<Selected, PointError> {
+pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selected, PointError> {
     match selector {
-        _ if chain.head().log_epochs().is_empty() => Ok(select_in(chain, selector)?),
-        Selector::Latest | Selector::Number(_) => Ok(select_in(chain, selector)?),
-        Selector::Revision(revision) => at_revision(chain, revision, None).await,
-        Selector::Time(time_ms) => at_time(chain, time_ms).await,
-    }
-}
-
-/// The state just before the newest deletion of `key`.
-///
-/// # Errors
-/// See [`PointError`].
-#[holdfast_vault::boxed]
-pub async fn before_delete(chain: &Chain, key: &[u8]) -> Result<Selected, PointError> {
-    let mut history = KeyHistory::new(chain, key);
-    while let Some(change) = history.next().await? {
-        if change.deleted {
-            let revision = change.entry.mod_revision;
-            let mut selected = at_revision(chain, revision - 1, Some(&change.lineage)).await?;
-            selected.reason =
-                format!("the key was deleted in revision {revision}; {}", selected.reason);
-            let unknown = history.unknown().iter().filter(|(first, _)| *first > revision);
-            selected.notes.extend(unknown.take(1).map(|(first, last)| {
-                format!(
-                    "{WARNING}the vault lacks the revisions {first} to {last}; a later \
-                     deletion may be among them"
-                )
-            }));
-            return Ok(selected);
+        _ if chain.head().log_epochs().is_empty() => {
+            Ok(select_in(chain, selector.unwrap_or_default())?)
         }
+        Some(snapshot @ (Selector::Latest | Selector::Number(_))) => {
+            Ok(select_in(chain, snapshot)?)
+        }
+        None => Points::find(chain).await?.newest().await,
+        Some(Selector::Revision(revision)) => {
+            Points::find(chain).await?.at_revision(revision, None).await
+        }
+        Some(Selector::Time(time_ms)) => Points::find(chain).await?.at_time(time_ms).await,
     }
-    Err(PointError::NotDeleted)
 }
 
-/// Opens what was selected.
+/// Opens what was selected, with all records of the log.
 ///
 /// # Errors
 /// The snapshot cannot be read.
@@ -106,121 +97,230 @@ pub async fn open(vault: &mut Vault, selected: &Selected) -> Result<SnapshotRead
     Ok(vault.reader(selected.number).await?.with_tail(selected.log.clone()))
 }
 
-/// The highest revision known to have been served, by the chain and by the log.
-pub async fn high_water(chain: &Chain) -> i64 {
+/// The highest revision known to have been served, by the chain and by the log, and when the chain
+/// last recorded one.
+pub async fn high_water(chain: &Chain, selected: &Selected) -> HighWater {
+    let last = match &selected.log {
+        Some(tail) => tail.log().newest().await,
+        None => async { Log::list(chain).await?.newest().await }.await,
+    };
     // A log that cannot be read must not prevent the restore of a snapshot.
-    let last = log::newest(chain).await.unwrap_or_else(|error| {
+    let last = last.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the high-water mark of the revision log");
         None
     });
-    fetch::high_water(chain).max(last.map_or(0, |last| last.message.served_revision))
+    let mark = chain.head().high_water.unwrap_or_default();
+    HighWater {
+        revision: last.map_or(0, |last| last.message.served_revision).max(mark.revision),
+        ..mark
+    }
 }
 
-async fn at_revision(
-    chain: &Chain,
-    revision: i64,
-    only: Option<&[u8]>,
-) -> Result<Selected, PointError> {
-    let entries = chain
-        .catalogue()
-        .entries()
-        .rev()
-        .filter(|entry| only.is_none_or(|only| entry.lineage_id == only));
-    let entries: Vec<&CatalogueEntry> = entries.collect();
-    let candidates: Vec<_> = entries.iter().copied().map(fetch::candidate).collect();
-    let contained = crate::select::select(
-        &candidates,
-        Selector::Revision(revision),
-        chain.access().clock().now_ms(),
-    );
-    let mut short = None;
-    for lineage in entries.chunk_by(|a, b| a.lineage_id == b.lineage_id) {
-        let is_contained = lineage.iter().any(|entry| fetch::candidate(entry).contains(revision));
-        if let Some(base) = lineage.iter().find(|entry| entry.revision <= revision)
-            && base.revision < revision
-            && !(is_contained
-                && chain.head().has_failed_audit(&base.lineage_id, base.revision, revision))
-        {
-            let tail = LogTail::find(chain, base, Until::Revision(revision)).await?;
-            if tail.through == revision {
-                return from_snapshot_before(chain, base, tail);
+impl<'a> Points<'a> {
+    /// Finds out what the vault holds.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    #[holdfast_vault::boxed]
+    pub async fn find(chain: &'a Chain) -> Result<Points<'a>, PointError> {
+        let log = async { Ok(Log::list(chain).await?.caching()) };
+        Ok(Points { chain, restorable: Restorable::with_log(chain, log).await? })
+    }
+
+    /// The newest state.
+    ///
+    /// # Errors
+    /// See [`PointError`].
+    #[holdfast_vault::boxed]
+    pub async fn newest(&self) -> Result<Selected, PointError> {
+        let latest = select_in(self.chain, Selector::Latest)?;
+        let Some(span) = &self.restorable.newest else { return Ok(latest) };
+        let (base, tail) = (&span.base, self.tail(&span.base, Until::End).await?);
+        let Some(reason) = self.restorable.broken.get(&latest.number) else {
+            return Ok(self.with_tail(latest, base, tail));
+        };
+        let mut selected = self.with_earlier(base, tail)?;
+        selected.warn_of_loss(format!("snapshot {} is broken: {reason}", latest.number));
+        Ok(selected)
+    }
+
+    /// The state at a revision, in the newest lineage that has it or in the `only` one.
+    ///
+    /// # Errors
+    /// See [`PointError`].
+    #[holdfast_vault::boxed]
+    pub async fn at_revision(
+        &self,
+        revision: i64,
+        only: Option<&[u8]>,
+    ) -> Result<Selected, PointError> {
+        let chain = self.chain;
+        let entries = chain.catalogue().entries().rev();
+        let entries = entries.filter(|entry| only.is_none_or(|only| entry.lineage_id == only));
+        let (sound, broken): (Vec<_>, Vec<_>) =
+            entries.partition(|entry| !self.restorable.broken.contains_key(&entry.number));
+        let among = |entries: &[&CatalogueEntry]| {
+            let candidates: Vec<_> = entries.iter().copied().map(fetch::candidate).collect();
+            crate::select::select(
+                &candidates,
+                Selector::Revision(revision),
+                chain.access().clock().now_ms(),
+            )
+        };
+        let mut short: Option<LogTail> = None;
+        let mut selected = None;
+        for lineage in sound.chunk_by(|a, b| a.lineage_id == b.lineage_id) {
+            let is_contained =
+                lineage.iter().any(|entry| fetch::candidate(entry).contains(revision));
+            if let Some(base) = lineage.iter().find(|entry| entry.revision <= revision)
+                && base.revision < revision
+                && !(is_contained
+                    && chain.head().has_failed_audit(&base.lineage_id, base.revision, revision))
+            {
+                let tail = self.tail(base, Until::Revision(revision)).await?;
+                if tail.through == revision {
+                    selected = Some(self.with_earlier(base, tail)?);
+                    break;
+                }
+                short.get_or_insert(tail);
             }
-            short.get_or_insert(tail);
+            if is_contained {
+                break;
+            }
         }
-        if is_contained {
-            break;
+        // Opening a broken snapshot says best what is wrong with it.
+        let contained = || among(&sound).or_else(|error| among(&broken).map_err(|_| error));
+        let mut selected =
+            selected.map_or_else(contained, Ok).map_err(|snapshots| match short {
+                Some(tail) => PointError::Unreached {
+                    snapshots,
+                    reached: tail.through,
+                    end: tail.obstacle.map_or("it ends there".to_owned(), |end| end.to_string()),
+                },
+                None => snapshots.into(),
+            })?;
+        let lineage = |number| chain.catalogue().get(number).map(|entry| &entry.lineage_id);
+        let newest = chain.catalogue().latest().map(|entry| &entry.lineage_id);
+        if only.is_none() && lineage(selected.number) != newest {
+            selected.notes.push(format!(
+                "{WARNING}this is revision {revision} of an earlier history; the cluster's present one does not give it"
+            ));
         }
+        Ok(selected)
     }
-    contained.map_err(|snapshots| match short {
-        Some(tail) => PointError::Unreached {
-            snapshots,
-            reached: tail.through,
-            end: tail.obstacle.unwrap_or_else(|| "it ends there".to_owned()),
-        },
-        None => snapshots.into(),
-    })
-}
 
-async fn at_time(chain: &Chain, time_ms: i64) -> Result<Selected, PointError> {
-    let selected = select_in(chain, Selector::Time(time_ms))?;
-    let mut entries =
-        chain.catalogue().entries().rev().skip_while(|entry| entry.number > selected.number);
-    let Some(base) = entries.next() else { return Ok(selected) };
-    let tail = LogTail::find(chain, base, Until::Time(time_ms)).await?;
-    // A snapshot has the time at which its round began, and revisions from a little later.
-    if tail.through == tail.after
-        && time_ms < base.time_ms
-        && let Some(before) = entries.next().filter(|entry| entry.lineage_id == base.lineage_id)
-    {
-        let earlier = LogTail::find(chain, before, Until::Time(time_ms)).await?;
-        if earlier.continues && earlier.after < earlier.through && earlier.through < base.revision {
-            return from_snapshot_before(chain, before, earlier);
+    #[holdfast_vault::boxed]
+    async fn at_time(&self, time_ms: i64) -> Result<Selected, PointError> {
+        let selected = select_in(self.chain, Selector::Time(time_ms))?;
+        let mut entries = self
+            .chain
+            .catalogue()
+            .entries()
+            .rev()
+            .skip_while(|entry| entry.number > selected.number);
+        let Some(base) = entries.next() else { return Ok(selected) };
+        let is_broken = self.restorable.broken.contains_key(&base.number);
+        let tail =
+            if is_broken { None } else { Some(self.tail(base, Until::Time(time_ms)).await?) };
+        let mut before = entries.take_while(|entry| entry.lineage_id == base.lineage_id);
+        // A snapshot has the time at which its round began, and revisions from a little later.
+        if tail.as_ref().is_none_or(|tail| tail.through == tail.after && time_ms < base.time_ms)
+            && let Some(before) =
+                before.find(|entry| !self.restorable.broken.contains_key(&entry.number))
+        {
+            let earlier = self.tail(before, Until::Time(time_ms)).await?;
+            let is_exact = earlier.continues && earlier.doubt.is_none();
+            let is_useful = earlier.through < base.revision || is_broken;
+            if is_exact && is_useful || is_broken && earlier.through >= base.revision {
+                let doubts = time_doubts(before, &earlier, time_ms);
+                return Ok(self.with_earlier(before, earlier)?.with_warnings(doubts));
+            }
         }
+        let Some(tail) = tail else { return Ok(selected) };
+        let doubts = time_doubts(base, &tail, time_ms);
+        Ok(self.with_tail(selected, base, tail).with_warnings(doubts))
     }
-    Ok(with_tail(chain, selected, base, tail))
-}
 
-fn from_snapshot_before(
-    chain: &Chain,
-    base: &CatalogueEntry,
-    tail: LogTail,
-) -> Result<Selected, PointError> {
-    let selected = Selected {
-        reason: "the nearest earlier snapshot".to_owned(),
-        ..select_in(chain, Selector::Number(base.number))?
-    };
-    Ok(with_tail(chain, selected, base, tail))
-}
+    async fn tail(&self, base: &CatalogueEntry, until: Until) -> Result<LogTail, SnapshotError> {
+        LogTail::find(&self.restorable.log, self.chain, base, until).await
+    }
 
-fn with_tail(
-    chain: &Chain,
-    mut selected: Selected,
-    base: &CatalogueEntry,
-    tail: LogTail,
-) -> Selected {
-    let LogTail { after, through, .. } = tail;
-    if let Some(obstacle) = &tail.obstacle {
+    fn with_earlier(&self, base: &CatalogueEntry, tail: LogTail) -> Result<Selected, PointError> {
+        let selected = Selected {
+            reason: "the nearest earlier snapshot".to_owned(),
+            ..select_in(self.chain, Selector::Number(base.number))?
+        };
+        Ok(self.with_tail(selected, base, tail))
+    }
+
+    fn with_tail(&self, mut selected: Selected, base: &CatalogueEntry, tail: LogTail) -> Selected {
+        let LogTail { after, through, .. } = tail;
+        if let Some(obstacle) = &tail.obstacle {
+            let text = format!("the revision log leads only to revision {through}: {obstacle}");
+            match obstacle {
+                Obstacle::OtherHistory(_) => selected.notes.push(format!("{WARNING}{text}")),
+                Obstacle::Lost(_) | Obstacle::Gap(_) => selected.warn_of_loss(text),
+            }
+        }
+        if through == after {
+            return selected;
+        }
+        if self.chain.head().has_failed_audit(&base.lineage_id, after, through) {
+            selected.warn_of_loss(format!(
+                "the log after revision {after} did not give etcd's HashKV, so changes may be \
+                 missing in it; prefer a snapshot"
+            ));
+        }
+        selected.reason = format!(
+            "{}, and the log up to revision {through} ({})",
+            selected.reason,
+            text::time(tail.time_ms)
+        );
         selected.notes.push(format!(
-            "{WARNING}the revision log leads only to revision {through}: {obstacle}"
+            "the log adds {}; users, roles and the counts above are those of revision {after}",
+            text::count(through - after, "revision")
+        ));
+        Selected { log: Some(tail), ..selected }
+    }
+}
+
+impl Selected {
+    fn warn_of_loss(&mut self, text: String) {
+        self.notes.push(format!("{WARNING}{text}"));
+        self.loss.get_or_insert(text);
+    }
+
+    fn with_warnings(mut self, warnings: Vec<String>) -> Selected {
+        self.notes.extend(warnings.into_iter().map(|text| format!("{WARNING}{text}")));
+        self
+    }
+}
+
+/// Why the end of `tail` may not be the state at that time.
+fn time_doubts(base: &CatalogueEntry, tail: &LogTail, time_ms: i64) -> Vec<String> {
+    let mut doubts = Vec::from_iter(tail.doubt.map(|doubt| match doubt {
+        TimeDoubt::Unfollowed { since_ms, until_ms, through } => format!(
+            "no agent followed etcd from {} to {}. Revisions {} to {through} were written in \
+             between and are left out; `--revision` chooses among them",
+            text::time(since_ms),
+            text::time(until_ms),
+            tail.through + 1
+        ),
+        TimeDoubt::ClockStep { revision, from_ms, to_ms } => format!(
+            "the agent's clock went back from {} to {} before revision {revision}, so times are \
+             ambiguous; check the result, or choose by `--revision`",
+            text::time(from_ms),
+            text::time(to_ms)
+        ),
+    }));
+    let complete_ms = tail.complete_ms.max(tail.time_ms).max(base.moment_ms());
+    // Printed times are rounded up to seconds.
+    if !tail.continues && tail.obstacle.is_none() && time_ms - complete_ms >= 1000 {
+        doubts.push(format!(
+            "the vault knows the state at {}, {} before the requested time; later changes are missing",
+            text::time(complete_ms),
+            text::span(time_ms - complete_ms)
         ));
     }
-    if through == after {
-        return selected;
-    }
-    if chain.head().has_failed_audit(&base.lineage_id, after, through) {
-        selected.notes.push(format!(
-            "{WARNING}the log after revision {after} did not give etcd's HashKV, so changes may \
-             be missing in it; prefer a snapshot"
-        ));
-    }
-    selected.reason = format!(
-        "{}, and the log up to revision {through} ({})",
-        selected.reason,
-        text::time(tail.time_ms)
-    );
-    selected.notes.push(format!(
-        "the log adds {}; users, roles and the counts above are those of revision {after}",
-        text::count(through - after, "revision")
-    ));
-    Selected { log: Some(tail), ..selected }
+    doubts
 }

@@ -1,7 +1,7 @@
 //! Tells whether a recovery would work now, from the state of a vault and of its agent.
 //!
-//! Reads the chain of commits, the newest snapshot's body, one or two drill reports and the agent's
-//! status, but no frame and no index. A vault is recoverable if the newest snapshot's body can be
+//! Reads what `holdfast_vault::restorable` reads, the newest snapshot's body, one or two drill
+//! reports and the agent's status. A vault is recoverable if the newest snapshot's body can be
 //! decrypted and the keys for all its objects are available. The agent's status is shown with its
 //! age; if it cannot be read, it counts as unknown. The evaluation is a pure function of the
 //! findings and the time.
@@ -9,10 +9,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::StreamExt;
+use holdfast_policies::duration;
 use holdfast_vault::Vault;
+use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
-use holdfast_vault::log::RecoveryPoint;
 use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report, Status};
+use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
+use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::status::AgentStatus;
 
@@ -49,7 +53,7 @@ pub struct Findings {
     pub status_unknown: String,
     /// Missing parts of the chain.
     pub gaps: Vec<String>,
-    /// The vault's store and its replicas; the caller adds them.
+    /// The vault's store, and the replicas that the caller adds.
     pub stores: Vec<StorePoint>,
 }
 
@@ -58,21 +62,54 @@ pub struct Findings {
 pub struct StorePoint {
     /// Its address.
     pub address: String,
-    /// Its newest state, or why it cannot be read.
-    pub point: Result<Option<RecoveryPoint>, String>,
+    /// What can be restored from it, or why it cannot be read.
+    pub holdings: Result<Holdings, String>,
+}
+
+/// What can be restored from a store.
+#[derive(Debug, Clone, Default)]
+pub struct Holdings {
+    /// Its newest state.
+    pub point: Option<RecoveryPoint>,
+    /// What hides a newer one.
+    pub problem: Option<String>,
+    /// All revisions, oldest first.
+    pub intervals: Vec<Interval>,
+    /// The bytes of the revision log.
+    pub log_bytes: u64,
+}
+
+impl Holdings {
+    /// Looks into a store.
+    ///
+    /// # Errors
+    /// It cannot be read, or the keys do not open its newest state.
+    pub async fn find(chain: &Chain) -> Result<Holdings, SnapshotError> {
+        let found = Restorable::find(chain).await?;
+        found.check_keys(chain).await?;
+        let (point, intervals, log_bytes) =
+            (found.recovery_point(), found.intervals(), found.log.bytes());
+        Ok(Holdings { point, problem: found.problem, intervals, log_bytes })
+    }
 }
 
 impl StorePoint {
     /// Its newest state, if that is known.
     pub fn known(&self) -> Option<RecoveryPoint> {
-        *self.point.as_ref().ok()?
+        self.holdings.as_ref().ok()?.point
     }
 
     /// `limit_ms`: how old the state may be; 0: no limit.
     fn problem(&self, now_ms: i64, limit_ms: i64) -> Option<String> {
         let address = &self.address;
-        if let Err(error) = &self.point {
-            return Some(format!("the recovery point of {address} is unknown: {error}"));
+        match &self.holdings {
+            Err(error) => {
+                return Some(format!("the recovery point of {address} is unknown: {error}"));
+            }
+            Ok(Holdings { problem: Some(problem), .. }) => {
+                return Some(format!("in {address}, {problem}"));
+            }
+            Ok(_) => {}
         }
         let age_ms = now_ms - self.known()?.time_ms;
         (0 < limit_ms && limit_ms < age_ms)
@@ -118,15 +155,22 @@ impl Findings {
             gaps: chain.gaps().iter().map(|gap| format!("{}: {}", gap.name, gap.detail)).collect(),
             ..Findings::default()
         };
-        findings.try_keys(vault).await;
-        if let Some(newest) = &newest
-            && let Err(error) = SnapshotView::open(chain, newest.number).await
-        {
-            findings.unreadable = Some(error.to_string());
-        }
+        let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };
+        let (holdings, unreadable, reports, status, ()) = futures::join!(
+            Holdings::find(chain),
+            view,
+            last_reports(vault),
+            vault.read_status(),
+            findings.try_keys(vault)
+        );
+        findings.space_bytes += holdings.as_ref().map_or(0, |holdings| holdings.log_bytes);
+        let (address, holdings) =
+            (vault.store().address().to_owned(), holdings.map_err(|error| error.to_string()));
+        findings.stores.push(StorePoint { address, holdings });
+        findings.unreadable = unreadable.map(|error| error.to_string());
         findings.newest = newest;
-        findings.read_reports(vault).await;
-        match vault.read_status().await {
+        (findings.proven, findings.failed) = reports;
+        match status {
             AgentStatus::Known(status) => findings.status = Some(*status),
             AgentStatus::Unknown { reason } => findings.status_unknown = reason,
         }
@@ -146,10 +190,15 @@ impl Findings {
                 }
             }
         }
-        for seed in vault.head().seeds.iter().filter(|seed| used.contains(&seed.seed_id)) {
+        let seeds = vault.head().seeds.iter().filter(|seed| used.contains(&seed.seed_id));
+        let seeds = seeds.filter_map(|seed| Some((seed, SeedId::from_bytes(&seed.seed_id).ok()?)));
+        let tries: Vec<_> = seeds
+            .map(|(seed, id)| async move { (seed, id, vault.access().ensure_seed(id).await) })
+            .collect();
+        let mut tries = futures::stream::iter(tries).buffered(16);
+        while let Some((seed, id, opened)) = tries.next().await {
             self.seeds += 1;
-            let Ok(id) = SeedId::from_bytes(&seed.seed_id) else { continue };
-            if let Err(error) = vault.access().ensure_seed(id).await {
+            if let Err(error) = opened {
                 tracing::info!(seed = %id, %error, "the available keys do not open this seed");
                 let wraps = seed.wraps.iter();
                 self.locked.extend(wraps.map(|wrap| match wrap.provider_name.as_str() {
@@ -161,35 +210,17 @@ impl Findings {
         }
     }
 
-    /// Reads the reports of the newest drill and the newest successful drill.
-    async fn read_reports(&mut self, vault: &Vault) {
-        let live = vault.chain().state().live().map(|(_, extant)| extant);
-        let mut reports: Vec<_> =
-            live.filter(|extant| extant.object.kind() == ObjectKind::Report).collect();
-        reports.sort_by_key(|extant| std::cmp::Reverse(extant.added));
-        for extant in reports {
-            match vault.access().read_message::<Report>(&extant.object).await {
-                Ok((report, _)) if report.passed => {
-                    self.proven = Some(report);
-                    return;
-                }
-                Ok((report, _)) => drop(self.failed.get_or_insert(report)),
-                Err(error) => tracing::warn!(%error, "cannot read a drill's report"),
-            }
-        }
-    }
-
     /// The time from which the newest snapshot is too old: `max_age` after it was taken, or as the
     /// agent's schedule says.
     pub fn overdue_ms(&self, max_age: Option<Duration>) -> Option<i64> {
         let taken_ms = candidate(self.newest.as_ref()?).taken_ms;
-        let allowed = |max_age: Duration| i64::try_from(max_age.as_millis()).unwrap_or(i64::MAX);
+
         if let Some(max_age) = max_age {
-            return Some(taken_ms.saturating_add(allowed(max_age)));
+            return Some(taken_ms.saturating_add(duration::millis(max_age)));
         }
         let status = self.status.as_ref().filter(|status| status.overdue_ms > 0);
         let Some(status) = status else {
-            return Some(taken_ms.saturating_add(allowed(DEFAULT_AGE)));
+            return Some(taken_ms.saturating_add(duration::millis(DEFAULT_AGE)));
         };
         // For a snapshot that is newer than the status, the limit moves by the difference.
         let newer = taken_ms.saturating_sub(status.written_ms).max(0);
@@ -214,7 +245,10 @@ impl Findings {
                 add(format!("snapshot {} cannot be opened: {reason}", newest.number), 0);
                 false
             }
-            (Some(_), None) => !self.newest_is_locked,
+            (Some(_), None) => {
+                !self.newest_is_locked
+                    && self.stores.first().is_none_or(|own| own.known().is_some())
+            }
         };
         if !self.locked.is_empty() {
             let keys: Vec<&str> = self.locked.iter().map(String::as_str).collect();
@@ -237,8 +271,10 @@ impl Findings {
         }
         self.gaps.iter().for_each(|gap| add(gap.clone(), 0));
         let limit_ms = self.status.as_ref().map_or(0, |status| status.log_overdue_ms);
+        // The vault's own store is left out if the reason was given above.
         self.stores
             .iter()
+            .skip(usize::from(self.newest_is_locked || self.unreadable.is_some()))
             .filter_map(|store| store.problem(now_ms, limit_ms))
             .for_each(|text| add(text, 0));
         for problem in self.status.iter().flat_map(|status| &status.problems) {
@@ -274,6 +310,23 @@ impl Findings {
         };
         (failed.ended_ms > passed_ms).then_some((text, failed.ended_ms))
     }
+}
+
+/// The report of the newest drill that passed, and that of the newest drill if it failed.
+async fn last_reports(vault: &Vault) -> (Option<Report>, Option<Report>) {
+    let live = vault.chain().state().live().map(|(_, extant)| extant);
+    let mut reports: Vec<_> =
+        live.filter(|extant| extant.object.kind() == ObjectKind::Report).collect();
+    reports.sort_by_key(|extant| std::cmp::Reverse(extant.added));
+    let mut failed = None;
+    for extant in reports {
+        match vault.access().read_message::<Report>(&extant.object).await {
+            Ok((report, _)) if report.passed => return (Some(report), failed),
+            Ok((report, _)) => drop(failed.get_or_insert(report)),
+            Err(error) => tracing::warn!(%error, "cannot read a drill's report"),
+        }
+    }
+    (None, failed)
 }
 
 #[cfg(test)]

@@ -14,14 +14,16 @@ use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::hashkv::HashScope;
 use holdfast_core::rebuilt::{Change, ChangeKind};
+use holdfast_policies::duration;
 use holdfast_vault::proto::{Facts, HashKv};
-use holdfast_vault::snapshot::{ReadOptions, SnapshotReader, VerifiedSnapshot};
+use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
 use crate::check::{OpenError, hashkv_of, open_database};
-use crate::fetch::{FetchError, blocking, copy_records, small_buckets};
+use crate::fetch::{FetchError, blocking};
 use crate::plan::{Joining, RestorePlan, shell_line};
 use crate::rebuild::{Counts, Rebuild, RebuildError, RebuildSpec, Rebuilt};
+use crate::state::{Copied, StateReader};
 use crate::swap::{DurableOps, Recovered, SwapError, Workspace, recover};
 use crate::text;
 
@@ -34,6 +36,8 @@ pub struct RestoreReport {
     pub moved_aside: Option<PathBuf>,
     /// Size of the database in bytes.
     pub size_bytes: u64,
+    /// Set if that is near the quota of etcd.
+    pub quota_warning: Option<String>,
     /// Counts of records.
     pub counts: Counts,
     /// The restored revision.
@@ -81,8 +85,8 @@ pub struct BuiltMember {
     pub database: PathBuf,
     /// The contents of the database.
     pub rebuilt: Rebuilt,
-    /// What the reader verified.
-    pub verified: VerifiedSnapshot,
+    /// What is known of its records.
+    pub copied: Copied,
 }
 
 /// A failed restore. The existing data directory is unchanged.
@@ -141,7 +145,7 @@ impl Steps {
     pub(crate) fn done(&mut self, name: &'static str) {
         let now = Instant::now();
         let elapsed = now.duration_since(std::mem::replace(&mut self.began, now));
-        self.all.push((name, u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)));
+        self.all.push((name, duration::millis(elapsed).unsigned_abs()));
     }
 }
 
@@ -150,7 +154,7 @@ impl Steps {
 /// # Errors
 /// See [`RestoreError`].
 pub async fn restore(
-    reader: &SnapshotReader,
+    state: &StateReader,
     plan: &RestorePlan,
     options: ReadOptions,
     now_ms: i64,
@@ -158,7 +162,7 @@ pub async fn restore(
     let mut steps = Steps::begin();
     let recovered = recover(&plan.place, &mut DurableOps)?;
     let workspace = Workspace::prepare(&plan.place, &mut DurableOps)?;
-    let built = build_and_verify(reader, plan, options, &workspace, &mut steps).await;
+    let built = build_and_verify(state, plan, options, &workspace, &mut steps).await;
     let (built, hash) = match built {
         Ok(built) => built,
         Err(error) => {
@@ -171,11 +175,12 @@ pub async fn restore(
     };
     let moved_aside = workspace.swap_in(&mut DurableOps, now_ms)?;
     steps.done("put in place");
-    let BuiltMember { rebuilt, verified, .. } = built;
+    let BuiltMember { rebuilt, copied: Copied { verified, .. }, .. } = built;
     Ok(RestoreReport {
         data_dir: plan.place.data_dir.clone(),
         moved_aside,
         size_bytes: rebuilt.summary.size_bytes,
+        quota_warning: plan.quota.warning(rebuilt.summary.size_bytes),
         counts: rebuilt.counts,
         revision: rebuilt.revision,
         served_revision: rebuilt.served_revision,
@@ -193,25 +198,20 @@ pub async fn restore(
 }
 
 async fn build_and_verify(
-    reader: &SnapshotReader,
+    state: &StateReader,
     plan: &RestorePlan,
     options: ReadOptions,
     workspace: &Workspace,
     steps: &mut Steps,
 ) -> Result<(BuiltMember, Option<MatchingHash>), RestoreError> {
     let spec = RebuildSpec {
-        trim_to: plan.trim_to,
         bump_to: plan.bump.to,
         made_up_ttl_seconds: plan.made_up_ttl_seconds,
         ..RebuildSpec::new(plan.founding()?, plan.target)
     };
-    let built = build_member(reader, workspace.build_dir(), spec, options).await?;
+    let built = build_member(state, workspace.build_dir(), spec, options).await?;
     steps.done("rebuild");
-    let expected = source_hash(&built.verified.facts);
-    let hash = match expected.filter(|_| plan.prove_hash && plan.trim_to.is_none()) {
-        Some(expected) => Some(compare_hash(&built.database, expected).await?),
-        None => None,
-    };
+    let hash = if plan.prove_hash { built.compare_hash().await? } else { None };
     if hash.is_some() {
         steps.done("compare HashKV");
     }
@@ -225,13 +225,14 @@ async fn build_and_verify(
 /// See [`RestoreError`]. Discard the directory after an error.
 #[holdfast_vault::boxed]
 pub async fn build_member(
-    reader: &SnapshotReader,
+    state: &StateReader,
     data_dir: &Path,
     spec: RebuildSpec,
     options: ReadOptions,
 ) -> Result<BuiltMember, RestoreError> {
-    let small = small_buckets(reader).await?;
-    let stream = reader.records(options);
+    let (small, spec) =
+        (state.small_buckets().await?, RebuildSpec { trim_to: state.trim_to, ..spec });
+    let records = state.records(options);
     let data_dir = data_dir.to_owned();
     blocking(move || {
         datadir::create_dirs(&FileSystem, &data_dir)?;
@@ -241,11 +242,11 @@ pub async fn build_member(
         })?;
         let founding = spec.founding.clone();
         let mut rebuild = Rebuild::new(disk, small, spec)?;
-        let verified = copy_records(stream, &mut rebuild)?;
+        let copied = records.copy_to(&mut rebuild)?;
         let (disk, rebuilt) = rebuild.finish()?;
         drop(disk);
         datadir::write_member(&FileSystem, &data_dir, &founding)?;
-        Ok(BuiltMember { database, rebuilt, verified })
+        Ok(BuiltMember { database, rebuilt, copied })
     })
     .await
 }
@@ -259,23 +260,41 @@ pub fn source_hash(facts: &Facts) -> Option<HashKv> {
     facts.restored_hash_kv.or(facts.hash_kv)
 }
 
-/// Computes HashKV of a new database and compares it with the source's. A raised revision has no
-/// effect on it, because its record is above the hashed revision.
-///
-/// # Errors
-/// [`RestoreError::HashDiffers`], or the file cannot be read.
-pub async fn compare_hash(database: &Path, expected: HashKv) -> Result<MatchingHash, RestoreError> {
-    let database = database.to_owned();
-    let HashKv { revision, compact_revision, hash } = expected;
-    let found = blocking(move || {
-        let db = open_database(&database)?;
-        Ok::<_, RestoreError>(hashkv_of(&db, HashScope { revision, compact_revision })?)
-    })
-    .await?;
-    if found == hash {
-        Ok(MatchingHash { revision, compact_revision, hash })
-    } else {
-        Err(RestoreError::HashDiffers { revision, expected: hash, found })
+impl BuiltMember {
+    /// Compares HashKV with the source's; `None`: that is unknown. A raised revision has no effect on
+    /// it, because its record is above the hashed revision.
+    ///
+    /// If the database lacks records of the snapshot, the snapshot is compared with the source, and the
+    /// database with the records that were written.
+    ///
+    /// # Errors
+    /// [`RestoreError::HashDiffers`], or the file cannot be read.
+    pub async fn compare_hash(&self) -> Result<Option<MatchingHash>, RestoreError> {
+        let Some(source) = source_hash(&self.copied.verified.facts) else { return Ok(None) };
+        let equal = |expected: HashKv, found| match found == expected.hash {
+            true => Ok(()),
+            false => Err(RestoreError::HashDiffers {
+                revision: expected.revision,
+                expected: expected.hash,
+                found,
+            }),
+        };
+        let hashes = self.copied.hashes;
+        hashes.and_then(|hashes| hashes.snapshot).map_or(Ok(()), |found| equal(source, found))?;
+        let expected = hashes.map_or(source, |hashes| hashes.written);
+        equal(expected, self.hash(expected.revision, expected.compact_revision).await?)?;
+        let HashKv { revision, compact_revision, hash } = source;
+        Ok(Some(MatchingHash { revision, compact_revision, hash }))
+    }
+
+    /// HashKV of the database.
+    pub(crate) async fn hash(
+        &self,
+        revision: i64,
+        compact_revision: i64,
+    ) -> Result<u32, RestoreError> {
+        let (database, scope) = (self.database.clone(), HashScope { revision, compact_revision });
+        blocking(move || Ok(hashkv_of(&open_database(&database)?, scope)?)).await
     }
 }
 
@@ -302,6 +321,9 @@ impl fmt::Display for RestoreReport {
             text::bytes(self.size_bytes),
             self.data_dir.display()
         )?;
+        if let Some(warning) = &self.quota_warning {
+            writeln!(f, "  {warning}")?;
+        }
         if trimmed > 0 {
             let dropped = text::count(trimmed, "record");
             writeln!(f, "  dropped {dropped} above revision {}", self.revision)?;
@@ -362,6 +384,7 @@ mod tests {
     fn report(data_dir: &str, moved_aside: Option<&str>) -> RestoreReport {
         RestoreReport {
             from_log: false,
+            quota_warning: None,
             data_dir: data_dir.into(),
             moved_aside: moved_aside.map(PathBuf::from),
             size_bytes: 0,

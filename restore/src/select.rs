@@ -12,6 +12,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::point::WARNING;
 use crate::text;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_vault::log::LogTail;
@@ -53,7 +54,7 @@ pub struct Candidate {
 }
 
 /// The selected snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct Selected {
     /// The snapshot's number.
     pub number: u64,
@@ -61,6 +62,8 @@ pub struct Selected {
     pub trim_to: Option<i64>,
     /// The revisions that the log adds to it.
     pub log: Option<LogTail>,
+    /// Set if the vault has lost something that this state needs or would contain.
+    pub loss: Option<String>,
     /// Why it was selected.
     pub reason: String,
     /// What the operator should know before a restore.
@@ -236,7 +239,7 @@ fn latest(newest_first: &[&Candidate], now_ms: i64) -> Result<Selected, SelectEr
             listed(&skipped)
         )],
     };
-    Ok(Selected { number: chosen.number, trim_to: None, log: None, reason, notes })
+    Ok(Selected { number: chosen.number, reason, notes, ..Selected::default() })
 }
 
 fn numbered(
@@ -254,10 +257,9 @@ fn numbered(
     }
     Ok(Selected {
         number,
-        trim_to: None,
-        log: None,
         reason: "selected by its number".to_owned(),
         notes,
+        ..Selected::default()
     })
 }
 
@@ -275,13 +277,7 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
     };
     if chosen.revision == revision {
         let reason = format!("taken at exactly revision {revision}");
-        return Ok(Selected {
-            number: chosen.number,
-            trim_to: None,
-            log: None,
-            reason,
-            notes: Vec::new(),
-        });
+        return Ok(Selected { number: chosen.number, reason, ..Selected::default() });
     }
     let reason = format!(
         "the nearest snapshot that contains revision {revision}; it has the revisions from {} to {}",
@@ -292,7 +288,13 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
          revision {}",
         chosen.revision
     )];
-    Ok(Selected { number: chosen.number, trim_to: Some(revision), log: None, reason, notes })
+    Ok(Selected {
+        number: chosen.number,
+        trim_to: Some(revision),
+        reason,
+        notes,
+        ..Selected::default()
+    })
 }
 
 fn at_time(
@@ -325,12 +327,18 @@ fn at_time(
             others[0]
         ));
     }
+    let is_later = |one: &&&Candidate| {
+        one.number < chosen.number && one.taken_ms > time_ms && !one.is_future(now_ms)
+    };
+    if let Some(earlier) = newest_first.iter().find(is_later) {
+        notes.push(format!("{WARNING}a clock was set back: snapshot {earlier} is older than snapshot {}, so times are ambiguous", chosen.number));
+    }
     let reason = format!(
         "the newest one taken at or before {} ({} earlier)",
         text::time(time_ms),
         text::span(time_ms.saturating_sub(chosen.taken_ms))
     );
-    Ok(Selected { number: chosen.number, trim_to: None, log: None, reason, notes })
+    Ok(Selected { number: chosen.number, reason, notes, ..Selected::default() })
 }
 
 /// The newest snapshots, for error messages.

@@ -77,7 +77,7 @@ impl Fixture {
 }
 
 /// Level L3 of a snapshot, without a server.
-async fn checked(reader: &SnapshotReader, folder: &Path) -> SnapshotCheck {
+async fn checked(reader: SnapshotReader, folder: &Path) -> SnapshotCheck {
     check_snapshot(reader, folder, ReadOptions::default()).await.unwrap()
 }
 
@@ -86,7 +86,7 @@ async fn checked(reader: &SnapshotReader, folder: &Path) -> SnapshotCheck {
 async fn sound_snapshot_passes_a_drill_on_every_etcd_version() {
     let mut fixture = Fixture::new().await;
     let reader = fixture.vault.reader(fixture.number).await.unwrap();
-    let check = checked(&reader, fixture.root.path()).await;
+    let check = checked(reader, fixture.root.path()).await;
     assert!(check.findings.is_sound() && check.hash_equal == Some(true), "{check:?}");
     for version in ["3.5", "3.6", "3.7"] {
         let server = program("etcd", version);
@@ -207,7 +207,7 @@ async fn wrong_data_and_broken_servers_fail_at_l3_l5_and_l6() {
     let report = fixture.drill(&mut vault, number, &server).await;
     assert_eq!((level(&report), report.level), (Some(Level::L3), Some(Level::L2)), "{report}");
     let reader = vault.reader(number).await.unwrap();
-    let check = checked(&reader, fixture.root.path()).await;
+    let check = checked(reader, fixture.root.path()).await;
     assert!(faults_line(&check.findings).is_some_and(|faults| faults.contains("lease/")));
     assert_eq!(check.hash_equal, Some(true));
 
@@ -215,7 +215,7 @@ async fn wrong_data_and_broken_servers_fail_at_l3_l5_and_l6() {
     wrong_hash.facts.hash_kv.as_mut().unwrap().hash ^= 1;
     let (mut vault, number) = fixture.of("l5", &wrong_hash).await;
     let reader = vault.reader(number).await.unwrap();
-    let check = checked(&reader, fixture.root.path()).await;
+    let check = checked(reader, fixture.root.path()).await;
     assert!(check.findings.is_sound() && check.hash_equal == Some(false), "{check:?}");
     let report = fixture.drill(&mut vault, number, &server).await;
     assert_eq!((level(&report), report.level), (Some(Level::L5), Some(Level::L3)), "{report}");

@@ -6,11 +6,13 @@ use std::path::Path;
 
 use holdfast_core::versions::EtcdVersion;
 use holdfast_peers::any_etcd;
-use holdfast_restore::fetch::{export, high_water, select_in};
+use holdfast_restore::fetch::{export, select_in};
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
+use holdfast_restore::point::high_water;
 use holdfast_restore::restore::{RestoreError, RestoreReport, restore};
 use holdfast_restore::select::Selector;
 use holdfast_restore::server::Ports;
+use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::{DurableOps, Place, SwapError, undo};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
@@ -29,7 +31,7 @@ pub(crate) async fn restored(
     (target, bump): (&str, BumpChoice),
 ) -> Result<RestoreReport, RestoreError> {
     let selected = select_in(vault.chain(), selector).unwrap();
-    let high_water = high_water(vault.chain());
+    let high_water = high_water(vault.chain(), &selected).await;
     let reader = vault.reader(selected.number).await.unwrap();
     let request = RestoreRequest {
         name: "m1".to_owned(),
@@ -42,11 +44,17 @@ pub(crate) async fn restored(
     let place = Place::inspect(data_dir).unwrap();
     let host = Host::inspect(place, NOW).unwrap();
     let facts = reader.facts();
-    let snapshot =
-        PlannedSnapshot { vault: "test", selected: &selected, facts: &facts, high_water };
+    let state = StateReader::new(reader, selected.trim_to).await?;
+    let snapshot = PlannedSnapshot {
+        vault: "test",
+        selected: &selected,
+        facts: &facts,
+        high_water,
+        size: state.size(),
+    };
     let plan = RestorePlan::make(&snapshot, &request, &host).unwrap();
     assert!(plan.to_string().contains("m1"));
-    restore(&reader, &plan, ReadOptions::default(), NOW).await
+    restore(&state, &plan, ReadOptions::default(), NOW).await
 }
 
 /// Restores a source version for every target version and compares hash, keys, leases and users.
@@ -180,14 +188,14 @@ async fn etcdutl_restores_an_export() {
     let mut vault = vault(&root.path().join("vault")).await;
     let snapshot = FileSource::open(&saved, Some(hash));
     let number = store(&mut vault, &snapshot).await;
-    let reader = vault.reader(number).await.unwrap();
+    let state = StateReader::new(vault.reader(number).await.unwrap(), None).await.unwrap();
     let to = root.path().join("export.db");
-    let exported = export(&reader, &to, None, ReadOptions::default()).await.unwrap();
+    let exported = export(&state, &to, None).await.unwrap();
     assert_eq!(exported.counts.records, snapshot.records.len() as u64);
     assert_eq!(fs::metadata(&to).unwrap().len() % 512, 32);
     let (records, small, _) = canonical(&to);
     assert_eq!((records, small), ((*snapshot.records).clone(), snapshot.small.clone()));
-    assert!(export(&reader, &to, None, ReadOptions::default()).await.is_err(), "never replaced");
+    assert!(export(&state, &to, None).await.is_err(), "never replaced");
     let names: Vec<_> =
         fs::read_dir(root.path()).unwrap().map(|one| one.unwrap().file_name()).collect();
     assert!(!names.iter().any(|name| name.to_string_lossy().contains("partial")), "{names:?}");

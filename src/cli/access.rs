@@ -164,13 +164,39 @@ pub(crate) fn connect() -> ConnectKms {
 
 impl VaultPlace {
     /// Opens the vault.
-    pub(crate) async fn open(self) -> anyhow::Result<Vault> {
+    pub(crate) async fn open(&self) -> anyhow::Result<Vault> {
         self.open_with(|_| {}).await
+    }
+
+    /// Opens the vault for a command that commits.
+    pub(crate) async fn open_to_write(&self) -> anyhow::Result<Vault> {
+        let vault = self.open().await?;
+        if self.is_replica(&vault).await? {
+            bail!(
+                "{} is a replica, and a commit of its own would end its updates. Run this on the vault, and the agent copies the result. If the replica is to become the vault, name it as vault.url in the agent's configuration",
+                self.place.address
+            );
+        }
+        Ok(vault)
+    }
+
+    /// Whether the configuration names it as a replica or, if it does not name it, an agent has marked it as one.
+    pub(crate) async fn is_replica(&self, vault: &Vault) -> anyhow::Result<bool> {
+        Ok(
+            match self
+                .configured
+                .as_ref()
+                .and_then(|config| config.store_number(&self.place.address))
+            {
+                Some(number) => number > 0,
+                None => vault.store().exists(&vault.access().names().replica()).await?,
+            },
+        )
     }
 
     /// Opens the vault with changed options.
     pub(crate) async fn open_with(
-        self,
+        &self,
         configure: impl FnOnce(&mut VaultOptions),
     ) -> anyhow::Result<Vault> {
         let mut options = self.place.options()?;

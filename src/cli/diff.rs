@@ -70,7 +70,7 @@ fn compare(arguments: &DiffArguments) -> anyhow::Result<bool> {
     runtime()?.block_on(async {
         let vault = arguments.vault.resolve()?.open().await?;
         let select = async |selector| -> anyhow::Result<(Selected, i64)> {
-            let selected = point::select(vault.chain(), selector).await?;
+            let selected = point::select(vault.chain(), Some(selector)).await?;
 super::point::print_warnings(&selected);
             let revision = revision(&vault, &selected);
             Ok((selected, revision))

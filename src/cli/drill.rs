@@ -8,6 +8,7 @@ use super::store::Output;
 use clap::Args;
 use holdfast_agent::socket::notify_of_drill;
 use holdfast_restore::drill::{DrillRequest, Recorded, drill};
+use holdfast_restore::point;
 use holdfast_restore::server::ServerProgram;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -47,18 +48,26 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let place = arguments.vault.resolve()?;
         let agent = place.config.as_ref().map(|config| config.state_directory.clone());
         let mut vault = place.open().await?;
+        let is_replica = place.is_replica(&vault).await?;
         let selected = arguments.which.select(vault.chain()).await?;
         let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
         let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
+        let number = selected.number;
         let request = DrillRequest {
+            selected,
             sample: arguments.sample,
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
-            record: !arguments.no_record,
-            ..DrillRequest::new(selected.number, server, &parent)
+            record: !arguments.no_record && !is_replica,
+            ..DrillRequest::new(number, server, &parent)
         };
-        let total = vault.reader(selected.number).await.map_or(0, |reader| reader.fetch_bytes());
+        let total = point::open(&mut vault, &request.selected)
+            .await
+            .map_or(0, |reader| reader.fetch_bytes());
         let progress = Progress::reading("Restoring", vault.store(), total);
-        let report = drill(&mut vault, &request).await?;
+        let mut report = drill(&mut vault, &request).await?;
+        report.notes.extend(
+            is_replica.then(|| "this store is a replica, to which nothing is written".to_owned()),
+        );
         drop(progress);
         if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
             // Without this, the agent notices the report a little later.

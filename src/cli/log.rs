@@ -5,9 +5,10 @@ use super::browse::{printable, written};
 use super::runtime;
 use super::store::Output;
 use clap::Args;
-use holdfast_restore::browse::{KeyChange, KeyHistory};
+use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
+use holdfast_vault::restorable::Restorable;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::io::{Write, stdout};
@@ -33,7 +34,8 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let (vault, key) =
             (arguments.vault.resolve()?.open().await?, arguments.key.as_encoded_bytes());
-        let mut history = KeyHistory::new(vault.chain(), key);
+        let restorable = Restorable::find(vault.chain()).await?;
+        let mut history = KeyHistory::new(vault.chain(), &restorable, Keys::Exact(key.to_vec()));
         let mut previous = None;
         for _ in 0..arguments.limit.map_or(u64::MAX, NonZeroU64::get) {
             let Some(change) = history.next().await? else { break };
@@ -42,6 +44,9 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
         }
         if arguments.output == Output::Json {
             written(writeln!(stdout(), "{}]", if previous.is_some() { "\n" } else { "[" }))?;
+        }
+        for obstacle in history.obstacles() {
+            eprintln!("WARNING: changes may be missing: {obstacle}");
         }
         if let Some((_, last)) = history.unknown().first() {
             eprintln!(

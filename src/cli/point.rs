@@ -3,9 +3,11 @@
 use super::progress::Progress;
 use clap::Args;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
-use holdfast_restore::point;
+use holdfast_restore::browse::Keys;
+use holdfast_restore::point::{self, Points};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_vault::chain::Chain;
+use holdfast_vault::restorable::RecoveryPoint;
 use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 
@@ -28,9 +30,14 @@ pub(crate) struct PointArguments {
         conflicts_with_all = ["snapshot", "revision"]
     )]
     time: Option<Moment>,
-    /// Choose the state just before this key was last deleted
+    /// Choose the state just before this key was last deleted; for a Kubernetes object, before it
+    /// got its deletionTimestamp
     #[arg(long, value_name = "KEY", conflicts_with_all = ["snapshot", "revision", "time"])]
     before_delete: Option<OsString>,
+    /// The same for the last deletions of keys with this prefix; those that are at most a minute
+    /// apart count as one
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["snapshot", "revision", "time", "before_delete"])]
+    before_delete_prefix: Option<OsString>,
 }
 
 impl PointArguments {
@@ -47,20 +54,51 @@ impl PointArguments {
         })
     }
 
+    fn deleted_keys(&self) -> Option<Keys> {
+        let bytes = |text: &OsString| text.as_encoded_bytes().to_vec();
+        let exact = self.before_delete.as_ref().map(bytes).map(Keys::Exact);
+        exact.or_else(|| self.before_delete_prefix.as_ref().map(bytes).map(Keys::Prefix))
+    }
+
+    /// Whether a newer state than the vault's would be chosen.
+    pub(crate) fn reaches_beyond(&self, newest: RecoveryPoint) -> bool {
+        match (self.revision, &self.time) {
+            (Some(revision), _) => revision > newest.revision,
+            (_, Some(time)) => time.timestamp().as_millisecond() > newest.time_ms,
+            _ => self.snapshot.is_none() && self.deleted_keys().is_none(),
+        }
+    }
+
+    /// The same choice as flags of another command, also at a later time.
+    pub(crate) fn flags(&self, selected: &Selected) -> Vec<String> {
+        let text = |key: &OsString| key.to_string_lossy().into_owned();
+        let flags = [
+            ("--snapshot", self.snapshot.as_ref().map(|_| selected.number.to_string())),
+            ("--revision", self.revision.map(|revision| revision.to_string())),
+            ("--time", self.time.as_ref().map(|time| time.timestamp().to_string())),
+            ("--before-delete", self.before_delete.as_ref().map(text)),
+            ("--before-delete-prefix", self.before_delete_prefix.as_ref().map(text)),
+        ];
+        flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some([flag.to_owned(), value?]))
+            .flatten()
+            .collect()
+    }
+
     /// Selects the state. Prints which one, unless the options name it.
     pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Selected> {
         let selector = self.selector()?;
         let has_log = !chain.head().log_epochs().is_empty();
         let progress =
             has_log.then(|| Progress::reading("Reading the log", chain.access().store(), 0));
-        let selected = match (&self.before_delete, selector) {
-            (Some(key), _) => point::before_delete(chain, key.as_encoded_bytes()).await?,
-            (None, Some(selector)) => point::select(chain, selector).await?,
-            (None, None) => point::newest(chain).await?,
+        let selected = match self.deleted_keys() {
+            Some(keys) => Points::find(chain).await?.before_delete(keys).await?,
+            None => point::select(chain, selector).await?,
         };
         drop(progress);
         print_warnings(&selected);
-        if self.time.is_some() || self.before_delete.is_some() {
+        if self.time.is_some() || self.deleted_keys().is_some() {
             eprintln!("  selected snapshot {}: {}", selected.number, selected.reason);
         }
         Ok(selected)

@@ -3,6 +3,7 @@
 pub(crate) mod member;
 
 use super::access::VaultArguments;
+use super::newer::Elsewhere;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::{now_ms, runtime};
@@ -12,7 +13,9 @@ use holdfast_restore::node::{EtcdManifest, Node};
 use holdfast_restore::plan::{BumpChoice, Host, PlannedSnapshot, RestorePlan, RestoreRequest};
 use holdfast_restore::point;
 use holdfast_restore::restore::restore;
+use holdfast_restore::select::Selected;
 use holdfast_restore::server::{ServerProgram, version_of};
+use holdfast_restore::state::StateReader;
 use holdfast_restore::swap::{self, DurableOps, Place};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -124,9 +127,10 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
     if let Some(manifest) = member.manifest.as_ref().filter(|_| !member.from_manifest.is_empty()) {
         eprintln!("Taken from {}: {}", manifest.path.display(), member.from_manifest.join(" "));
     }
+    member.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     runtime()?.block_on(async {
         let place = arguments.vault.resolve()?;
-        let fingerprint = arguments.fingerprint.clone();
+        let (fingerprint, elsewhere) = (arguments.fingerprint.clone(), Elsewhere::of(&place)?);
         let mut vault = place.open_with(|options| options.fingerprint = fingerprint).await?;
         if arguments.fingerprint.is_none() {
             eprintln!(
@@ -139,27 +143,33 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
             at_least.check(vault.chain()).await?;
         }
         eprintln!("{}", head(&vault, now_ms()));
-        let selected = arguments.which.select(vault.chain()).await?;
-        let reader = point::open(&mut vault, &selected).await?;
+        let which = &arguments.which;
+        let (selected, newer) =
+            tokio::join!(which.select(vault.chain()), elsewhere.warn(&vault, which));
+        let mut selected = selected?;
+        selected.notes.extend(newer.into_iter().chain(member.warnings.iter().cloned()));
+        let state = StateReader::open(&mut vault, &selected).await?;
         let mut place = Place::inspect(&member.data_dir)?;
         if let Some(wal_dir) = &member.wal_dir {
             place = place.with_log_dir(wal_dir)?;
         }
         let host = Host::inspect(place, now_ms())?;
-        let facts = reader.facts();
+        let facts = state.reader.facts();
         let snapshot = PlannedSnapshot {
             vault: vault.store().address(),
             selected: &selected,
             facts: &facts,
-            high_water: point::high_water(vault.chain()).await,
+            high_water: point::high_water(vault.chain(), &selected).await,
+            size: state.size(),
         };
-        let plan = RestorePlan::make(&snapshot, &request(arguments, member).await?, &host)?;
+        let plan =
+            RestorePlan::make(&snapshot, &request(arguments, member, &selected).await?, &host)?;
         println!("{plan}\n");
         if arguments.plan_only {
             return Ok(ExitCode::SUCCESS);
         }
-        let progress = Progress::reading("Restoring", vault.store(), reader.fetch_bytes());
-        let report = restore(&reader, &plan, ReadOptions::default(), host.now_ms).await?;
+        let progress = Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());
+        let report = restore(&state, &plan, ReadOptions::default(), host.now_ms).await?;
         drop(progress);
         println!("{report}");
         Ok(ExitCode::SUCCESS)
@@ -178,7 +188,13 @@ pub(super) fn head(vault: &Vault, now_ms: i64) -> String {
     )
 }
 
-async fn request(arguments: &RestoreArguments, member: Member) -> anyhow::Result<RestoreRequest> {
+async fn request(
+    arguments: &RestoreArguments,
+    member: Member,
+    selected: &Selected,
+) -> anyhow::Result<RestoreRequest> {
+    let mut export_flags = arguments.which.flags(selected);
+    export_flags.extend(["--bump".to_owned(), arguments.bump.to_string()]);
     let image_version = member.manifest.as_ref().and_then(EtcdManifest::version);
     let image_version = image_version.filter(|version| version.check_target().is_ok());
     let target = match &arguments.server {
@@ -197,6 +213,7 @@ async fn request(arguments: &RestoreArguments, member: Member) -> anyhow::Result
         bump: arguments.bump,
         prove_hash: !arguments.skip_hash,
         made_up_ttl_seconds: 0,
+        export_flags,
     })
 }
 

@@ -2,12 +2,13 @@
 
 use super::access::VaultArguments;
 use super::store::Output;
-use super::{runtime, table::table};
+use super::{intervals, runtime, table::table};
 use clap::Args;
 use comfy_table::{Cell, CellAlignment};
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::proto::CatalogueEntry;
+use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -27,7 +28,17 @@ pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
         let vault = arguments.vault.resolve()?.open().await?;
         match arguments.output {
             Output::Json => println!("{}", serde_json::to_string_pretty(&as_json(&vault))?),
-            Output::Table => print(&vault),
+            Output::Table => {
+                print(&vault);
+                if !vault.head().log_epochs().is_empty() {
+                    let found = Restorable::find(vault.chain()).await;
+                    let lines = found.map_or_else(
+                        |error| vec![format!("unknown: {error}")],
+                        |found| intervals::lines(&found.intervals()),
+                    );
+                    lines.iter().for_each(|line| println!("Restorable: {line}"));
+                }
+            }
         }
         Ok(ExitCode::SUCCESS)
     })

@@ -1,16 +1,15 @@
 //! `holdfast status`: whether a recovery would work now.
 
-mod stores;
-
 use super::access::VaultArguments;
 use super::progress::Progress;
 use super::store::Output;
-use super::{now_ms, runtime};
+use super::{intervals, now_ms, replicas, runtime};
 use clap::Args;
-use holdfast_restore::readiness::{Findings, Readiness};
+use futures::future::join_all;
+use holdfast_restore::readiness::{Findings, Holdings, Readiness, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::CatalogueEntry;
+
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -39,12 +38,18 @@ pub(crate) struct StatusArguments {
 pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let place = arguments.vault.resolve()?;
-        let replicas = super::replicas::of(&place)?;
+        let replicas = replicas::of(&place)?;
         let vault = place.open().await?;
         let now = now_ms();
         let progress = Progress::reading("Checking", vault.store(), 0);
-        let mut findings = Findings::gather(&vault, now).await;
-        findings.stores = stores::points(&vault, &replicas).await;
+        let in_replica = async |replica| {
+            let look = async |copy: &Vault| Ok(Holdings::find(copy.chain()).await?);
+            let holdings = replicas::read(&vault, replica, look).await;
+            StorePoint { address: replica.address.to_string(), holdings }
+        };
+        let (mut findings, others) =
+            tokio::join!(Findings::gather(&vault, now), join_all(replicas.iter().map(in_replica)));
+        findings.stores.extend(others);
         drop(progress);
         let readiness = findings.evaluate(now, arguments.max_age);
         match arguments.output {
@@ -53,10 +58,6 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         }
         Ok(if readiness.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
-}
-
-fn taken_ms(entry: &CatalogueEntry) -> i64 {
-    if entry.taken_ms > 0 { entry.taken_ms } else { entry.time_ms }
 }
 
 fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -> Value {
@@ -73,7 +74,7 @@ fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) 
         "last_backup": findings.newest.as_ref().map(|newest| json!({
             "snapshot": newest.number,
             "revision": newest.revision,
-            "taken_ms": taken_ms(newest),
+            "taken_ms": newest.moment_ms(),
             "age_seconds": findings.age_ms(now) / 1000,
         })),
         "last_proven_restore": findings.proven.as_ref().map(|report| json!({
@@ -94,7 +95,9 @@ fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) 
             "address": store.address,
             "revision": store.known().map(|point| point.revision),
             "recovery_point_ms": store.known().map(|point| point.time_ms),
-            "error": store.point.as_ref().err(),
+            "error": store.holdings.as_ref().err(),
+            "restorable": store.holdings.as_ref().ok().map(|found| intervals::as_json(&found.intervals)),
+            "log_bytes": store.holdings.as_ref().ok().map(|found| found.log_bytes),
         })).collect::<Vec<_>>(),
         "snapshots": findings.snapshots,
         "space_bytes": findings.space_bytes,
@@ -117,7 +120,7 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
         &match &findings.newest {
             Some(newest) => {
                 let (number, revision) = (newest.number, newest.revision);
-                format!("{}, snapshot {number}, revision {revision}", at(taken_ms(newest)))
+                format!("{}, snapshot {number}, revision {revision}", at(newest.moment_ms()))
             }
             None => "none".to_owned(),
         },
@@ -125,6 +128,8 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
     if findings.stores.len() > 1 || !vault.head().log_epochs().is_empty() {
         recovery_points(&mut out, findings, now);
     }
+    let own = findings.stores.first().and_then(|own| own.holdings.as_ref().ok());
+    out.fields("Restorable", &own.map(|own| intervals::lines(&own.intervals)).unwrap_or_default());
     out.field("Next backup", &next_backup(findings, now));
     out.field(
         "Proven restore",
@@ -153,7 +158,10 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
         },
     );
     let (count, space) = (findings.snapshots, text::bytes(findings.space_bytes));
-    out.field("Space used", &format!("{space} for {}", text::count(count, "snapshot")));
+    let log = own.map(|own| own.log_bytes).filter(|bytes| *bytes > 0);
+    let log =
+        log.map(|bytes| format!(" and {} of revision log", text::bytes(bytes))).unwrap_or_default();
+    out.field("Space used", &format!("{space} for {}{log}", text::count(count, "snapshot")));
     let keys =
         if findings.locked.is_empty() { "open everything" } else { "do not open everything" };
     out.field("Keys at hand", keys);
@@ -245,6 +253,12 @@ impl Screen {
     fn field(&mut self, name: &str, value: &str) {
         _ = write!(self.text, "{name:<INDENT$}");
         self.wrap(INDENT, INDENT, value);
+    }
+
+    fn fields(&mut self, name: &str, values: &[String]) {
+        for (at, value) in values.iter().enumerate() {
+            self.field(if at == 0 { name } else { "" }, value);
+        }
     }
 
     fn paragraph(&mut self, indent: usize, value: &str) {

@@ -156,7 +156,7 @@ fn parse_future_time(text: &str) -> Result<Moment, MomentError> {
 }
 
 async fn pin(arguments: &PinArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments.vault.resolve()?.open().await?;
+    let mut vault = arguments.vault.resolve()?.open_to_write().await?;
     let until = arguments.until.as_ref().map_or(0, |until| until.timestamp().as_millisecond());
     let number = vault.pin(arguments.snapshot, &arguments.reason, until).await?;
     let end = arguments.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
@@ -174,7 +174,7 @@ pub(crate) struct UnpinArguments {
 }
 
 async fn unpin(arguments: &UnpinArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments.vault.resolve()?.open().await?;
+    let mut vault = arguments.vault.resolve()?.open_to_write().await?;
     let number = vault.unpin(arguments.snapshot).await?;
     println!("Unpinned snapshot {} (commit {number})", arguments.snapshot);
     Ok(ExitCode::SUCCESS)

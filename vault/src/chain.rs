@@ -168,7 +168,7 @@ pub enum ChainError {
 
 impl ChainError {
     /// Whether an object is missing or damaged, so that trying again doesn't help.
-    pub(crate) fn is_loss(&self) -> bool {
+    pub fn is_loss(&self) -> bool {
         match self {
             ChainError::Damaged { .. } => true,
             ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)) => {

@@ -13,6 +13,7 @@ mod stream;
 
 use crate::chain::ChainError;
 use crate::format::ObjectId;
+use crate::log::Log;
 use crate::vault::Vault;
 use body::BodyEntry;
 use bytes::Bytes;
@@ -60,6 +61,8 @@ pub struct CheckReport {
     pub read_bytes: u64,
     /// Snapshots without any problem.
     pub sound: Vec<u64>,
+    /// The log, with the damage that was found in it; `None`: only snapshots were checked.
+    pub log: Option<Log>,
 }
 
 impl Vault {
@@ -84,7 +87,9 @@ impl Vault {
             checker.root().await?;
             checker.wraps().await?;
             checker.commits().await?;
-            checker.log().await?;
+            let log = Log::list(checker.vault.chain()).await?;
+            checker.log(&log).await?;
+            checker.report.log = Some(log);
         }
         checker.gaps();
         checker.objects(&chosen, options.snapshots.is_empty()).await?;

@@ -8,13 +8,14 @@ mod transfer;
 
 use crate::chain::{Chain, ChainError};
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
+use crate::log::Log;
 use crate::prune::unnamed;
 use crate::status::STATUS_LIMIT_BYTES;
 use crate::store::{ObjectInfo, Store, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
 use futures::StreamExt;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use transfer::{Item, Proof, Transferred};
 
 const MAX_NAMES: usize = 8_000_000;
@@ -22,7 +23,7 @@ const MAX_NAMES: usize = 8_000_000;
 /// What a copy is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyMode {
-    /// Adds the names that the target lacks, and deletes what the source has pruned.
+    /// Adds what the target lacks or has with another length, and deletes what the source has pruned.
     Mirror,
     /// Also reads the target's objects and replaces damaged ones. Deletes nothing, and the target
     /// may be ahead.
@@ -82,12 +83,18 @@ impl Vault {
         chain.check_writable()?;
         let root = missing_root(chain, target).await?;
         check_same_chain(chain, target, &listed, mode).await?;
-        let present: BTreeSet<&str> = listed.iter().map(|item| item.name.as_str()).collect();
+        let present: BTreeMap<&str, u64> =
+            listed.iter().map(|item| (item.name.as_str(), item.size_bytes)).collect();
+        // Read before the log is listed, so that it names no log object that the target lacks.
+        let status_name = chain.access().names().status();
+        let status = source.get(&status_name, STATUS_LIMIT_BYTES).await;
+        let sizes = small_sizes(chain).await?;
         let mut report = CopyReport::default();
-        for (items, at_once) in [(objects(chain), 1), (log(chain).await?, 4), (commits(chain), 1)] {
-            let wanted = items
-                .iter()
-                .filter(|item| mode == CopyMode::Heal || !present.contains(item.name.as_str()));
+        for (items, at_once) in
+            [(objects(chain, &sizes), 1), (log(chain).await?, 4), (commits(chain, &sizes), 1)]
+        {
+            let wanted =
+                items.iter().filter(|item| mode == CopyMode::Heal || !item.is_in(&present));
             let transfer = |item| transfer::transfer(item, source, target, &present);
             let mut transfers = futures::stream::iter(wanted).map(transfer).buffered(at_once);
             while let Some(transferred) = transfers.next().await {
@@ -106,9 +113,8 @@ impl Vault {
         }
         if mode == CopyMode::Mirror && report.unavailable.is_empty() {
             report.deleted = delete_pruned(chain, target, &listed).await?;
-            let status = chain.access().names().status();
-            if let Ok(bytes) = source.get(&status, STATUS_LIMIT_BYTES).await {
-                target.put(&status, bytes).await?;
+            if let Ok(bytes) = status {
+                target.put(&status_name, bytes).await?;
             }
         }
         Ok(report)
@@ -159,39 +165,57 @@ async fn check_same_chain(
     Ok(())
 }
 
+/// The lengths of the wraps and commits, which the chain does not record.
+async fn small_sizes(chain: &Chain) -> Result<BTreeMap<String, u64>, StoreError> {
+    let (access, mut sizes) = (chain.access(), BTreeMap::new());
+    for folder in access.names().keys().into_iter().chain([access.names().commits()]) {
+        let listed = access.store().list_all(&folder, MAX_NAMES).await?;
+        sizes.extend(listed.into_iter().map(|item| (item.name, item.size_bytes)));
+    }
+    Ok(sizes)
+}
+
 /// The wraps and the objects that the chain names.
-fn objects(chain: &Chain) -> Vec<Item> {
+fn objects(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
     let (access, mut items) = (chain.access(), Vec::new());
     for seed in &chain.head().seeds {
         for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
             for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
                 let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
-                items.push(Item { name, proof: Proof::Digest(wrap.sha256.clone()), needed });
+                let (proof, size_bytes) =
+                    (Proof::Digest(wrap.sha256.clone()), sizes.get(&name).copied());
+                items.push(Item { name, proof, size_bytes, needed });
             }
         }
     }
     items.extend(chain.state().objects().iter().map(|(id, stored)| Item {
         name: access.names().object(stored.object.kind(), *id),
         proof: Proof::Digest(stored.object.sha256.clone()),
+        size_bytes: Some(stored.object.size_bytes),
         needed: stored.condemned.is_none(),
     }));
     items
 }
 
 async fn log(chain: &Chain) -> Result<Vec<Item>, ChainError> {
-    let mut items = Vec::new();
-    for epoch in chain.head().log_epochs() {
-        let run = crate::log::Run::find(chain.access(), epoch).await?;
-        items.extend(
-            run.numbers.map(|number| Item::sealed(chain.access().names().log(run.epoch, number))),
-        );
+    let (log, names, mut items) = (Log::list(chain).await?, chain.access().names(), Vec::new());
+    for run in log.runs() {
+        let item =
+            |number| Item::sealed(names.log(run.epoch(), number), run.sizes.get(&number).copied());
+        items.extend(run.numbers.clone().map(item));
     }
+    let lost = log.lost_ends(chain).await?.into_iter();
+    items.extend(lost.map(|((epoch, number), _)| Item::sealed(names.log(epoch, number), None)));
     Ok(items)
 }
 
-fn commits(chain: &Chain) -> Vec<Item> {
+fn commits(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
     let (head, names) = (chain.head(), chain.access().names());
-    (head.floor..=head.number).map(|number| Item::sealed(names.commit(head.era, number))).collect()
+    let item = |name: String| {
+        let size = sizes.get(&name).copied();
+        Item::sealed(name, size)
+    };
+    (head.floor..=head.number).map(|number| item(names.commit(head.era, number))).collect()
 }
 
 /// Deletes what the chain has let go of. What is merely missing in the source stays.

@@ -16,6 +16,7 @@ mod error;
 mod frame;
 mod header;
 mod ids;
+mod key_index;
 mod log;
 mod names;
 mod open;
@@ -48,6 +49,7 @@ pub use ids::{
     ClusterId, HoldId, LineageId, ObjectId, ReportId, SeedId, StoreId, VaultId, WrapId, WriterId,
     hex,
 };
+pub use key_index::{BLOCK_OBJECTS, ChangedKeys, block_bit};
 pub use log::{LogRecords, MAX_LOG_BYTES, OpenedLog, open_log, seal_log};
 pub use names::{
     ROOT_NAME, cluster_prefix, commit_name, commit_prefix, hint_name, object_name,

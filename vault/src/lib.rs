@@ -14,6 +14,7 @@
 //!   buckets.
 //! - [`Vault::plan_prune`] and [`Vault::prune`], [`Vault::check`], [`Vault::pin`], [`Vault::hold`],
 //!   [`Vault::report`], [`Vault::key_uses`], [`Vault::rewrap`].
+//! - [`restorable`] says which revisions and times a store can restore.
 //! - [`log`] holds the revisions between snapshots; [`Vault::copy_to`] keeps replicas.
 //! - [`Vault::write_status`] and [`Vault::read_status`]: the agent's next run and its problems.
 //! - [`Vault::witness`] is the part of the head that an agent's state file keeps; an open with
@@ -40,6 +41,7 @@ pub mod log;
 pub mod ownership;
 pub mod prune;
 pub mod relief;
+pub mod restorable;
 pub mod rewrap;
 mod root;
 pub mod snapshot;

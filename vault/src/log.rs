@@ -1,28 +1,47 @@
 //! The revision log: every record between snapshots, in small objects.
 //!
 //! A writer takes over with a commit that raises the epoch, and then stores numbered objects under
-//! that epoch without further commits. No two writers share a name. Epochs may overlap: a revision
-//! has the same records whoever received it, so what a replaced writer stores late does no harm,
-//! and may fill a gap. Readers follow revisions and change the epoch where one ends.
+//! that epoch without further commits. No two writers share a name. Epochs may overlap, so what a
+//! replaced writer stores late does no harm, and may fill a gap.
+//!
+//! Equal revision numbers do not make one history: etcd may have been rolled back. So a reader
+//! enters an epoch only if that has the same last record as the state which it continues.
 
+mod backward;
+mod cache;
 mod cursor;
 pub(crate) mod expiry;
-mod run;
+mod listing;
+mod objects;
+mod route;
 mod tail;
+mod times;
 mod writer;
 
+pub use backward::KeyFilter;
 pub use cursor::LogCursor;
-pub use run::Run;
+pub use listing::Run;
+pub use objects::{Log, LogEnd, LogSummary};
+pub use route::{Obstacle, Route};
 pub(crate) use tail::TailRecords;
 pub use tail::{LogTail, Until};
+pub use times::TimeDoubt;
 pub use writer::{LogWriter, NewEpoch, SealedLog, store_verified};
 
-use crate::chain::{Chain, ChainError};
-use crate::format::OpenedLog;
+use crate::access::sha256;
 use crate::proto::{Commit, Facts, LogEpoch};
+use bytes::Bytes;
 
 /// `Facts.disappearance_rule` of a snapshot that was made from the log.
 pub const FROM_LOG: &str = "log";
+
+/// Epoch and number of a log object.
+pub type Place = (u64, u64);
+
+/// The digest of a record's value, by which histories are compared.
+pub fn record_digest(value: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&sha256(value)[..8])
+}
 
 impl Facts {
     /// Whether the snapshot was made from the log. Then HashKV proves it instead of a digest.
@@ -38,7 +57,7 @@ impl Commit {
     }
 
     /// Whether a log object has expired. One of an epoch after this commit has not.
-    pub fn has_expired(&self, (epoch, number): (u64, u64)) -> bool {
+    pub fn has_expired(&self, (epoch, number): Place) -> bool {
         let listed = self.log_epochs().iter().find(|one| one.epoch == epoch);
         listed.map_or(epoch <= self.epoch, |one| number < one.first_number)
     }
@@ -52,42 +71,4 @@ impl Commit {
                 && after < one.through_revision
         })
     }
-}
-
-/// The last readable object of the newest epoch that has one.
-#[crate::boxed]
-pub async fn newest(chain: &Chain) -> Result<Option<OpenedLog>, ChainError> {
-    for epoch in chain.head().log_epochs().iter().rev() {
-        let run = Run::find(chain.access(), epoch).await?;
-        if let Some(last) = run.first_readable(chain.access(), run.numbers.clone().rev()).await? {
-            return Ok(Some(last));
-        }
-    }
-    Ok(None)
-}
-
-/// The newest state that a store holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecoveryPoint {
-    /// Its revision.
-    pub revision: i64,
-    /// It contains everything that etcd had acknowledged at this time.
-    pub time_ms: i64,
-}
-
-/// The end of the log if that continues the newest snapshot, else the snapshot. Only the last log
-/// object is read; `vault check` finds lost ones before it.
-pub async fn recovery_point(chain: &Chain) -> Result<Option<RecoveryPoint>, ChainError> {
-    let Some(entry) = chain.catalogue().latest() else { return Ok(None) };
-    let mut point = RecoveryPoint { revision: entry.revision, time_ms: entry.taken_ms };
-    if let Some(last) = newest(chain).await?
-        && last.position.lineage_id == entry.lineage_id
-        && (last.message.unbroken_after..=last.through()).contains(&entry.revision)
-    {
-        point = RecoveryPoint {
-            revision: last.through(),
-            time_ms: last.message.complete_ms.max(point.time_ms),
-        };
-    }
-    Ok(Some(point))
 }

@@ -17,7 +17,8 @@ mod sweep;
 pub use agent_policy::AgentPolicy;
 pub(crate) use sweep::unnamed;
 
-use crate::chain::ChainError;
+use crate::chain::{Chain, ChainError};
+use crate::log::Log;
 use crate::log::expiry::Expiry;
 use crate::store::{ABANDONED_MS, ObjectInfo, StoreError};
 use crate::vault::Vault;
@@ -44,13 +45,22 @@ pub struct PruneOptions {
     pub orphans: bool,
     /// Snapshots that a check found to be broken. They don't count as kept by a retention rule.
     pub broken: BTreeSet<u64>,
+    /// How far back the revision log is kept; `None`: as the head says.
+    pub log_window_ms: Option<i64>,
 }
 
 impl PruneOptions {
     /// The default grace, UTC, and no search for orphans.
     pub fn new(policy: RetentionPolicy) -> PruneOptions {
         let (zone, grace) = (Zone::utc(), Grace::default());
-        PruneOptions { policy, zone, grace, orphans: false, broken: BTreeSet::new() }
+        PruneOptions {
+            policy,
+            zone,
+            grace,
+            orphans: false,
+            broken: BTreeSet::new(),
+            log_window_ms: None,
+        }
     }
 }
 
@@ -65,6 +75,10 @@ pub struct Plan {
     pub objects: PrunePlan,
     /// This machine's and the store's clock.
     pub clocks: Clocks,
+    /// The number and the bytes of the revision log's objects.
+    pub log: (usize, u64),
+    /// The same for those that expire.
+    pub expiring_log: (usize, u64),
 }
 
 /// The result of a prune.
@@ -74,6 +88,8 @@ pub struct PruneReport {
     pub forgotten: Vec<u64>,
     /// How many objects were condemned.
     pub condemned: usize,
+    /// How many log objects expired. The next prune deletes them.
+    pub expired: usize,
     /// How many objects, wraps and commits were deleted.
     pub swept: usize,
     /// Bytes that were freed.
@@ -125,7 +141,17 @@ impl Vault {
         let all: Vec<u64> = self.chain().catalogue().numbers().into_iter().collect();
         let pinned = pinned_bytes(&all, &facts.objects);
         let objects = plan(facts.chain(self.chain(), &kept, &commits), options.grace, clocks);
-        Ok(Plan { verdicts, pinned, objects, clocks })
+        let log = Log::list(self.chain()).await?;
+        let expiring = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?.objects;
+        let expiring_log = (expiring.len(), expiring.iter().map(|(_, size)| size).sum());
+        Ok(Plan {
+            verdicts,
+            pinned,
+            objects,
+            clocks,
+            log: (log.objects(), log.bytes()),
+            expiring_log,
+        })
     }
 
     /// Sweeps what is due, then forgets and condemns in one commit.
@@ -147,21 +173,22 @@ impl Vault {
             report.stopped = Some(skew.to_string());
             return Ok(report);
         }
+        let log = Log::list(self.chain()).await?;
+        let expiry = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?;
         // Before anything is deleted: a newer version may forbid this one to write.
-        match self.prepare_to_write().await {
-            // Deleting works on a full store, and frees the space for the commit.
-            Err(ChainError::Store(full @ StoreError::Full { .. })) => {
-                let waiting = due.waiting.len();
-                if due.sweep.is_empty() {
-                    return Err(ChainError::NothingDue { full, waiting });
-                }
-                sweeper.objects(self, &due).await?;
-                self.prepare_to_write().await?;
+        let full = match self.prepare_to_write().await {
+            Err(ChainError::Store(full @ StoreError::Full { .. })) => Some(full),
+            ready => ready.map(|()| None)?,
+        };
+        sweeper.objects(self, &due).await?;
+        sweeper.log(self).await?;
+        // Deleting works on a full store, and frees the space for the commit.
+        if let Some(full) = full {
+            sweeper.expiring_log(self, &expiry).await?;
+            if sweeper.swept == 0 {
+                return Err(ChainError::NothingDue { full, waiting: due.waiting.len() });
             }
-            ready => {
-                ready?;
-                sweeper.objects(self, &due).await?;
-            }
+            self.prepare_to_write().await?;
         }
         self.access().repair_wraps(&self.head().seeds).await;
         sweeper.wraps(self, options, clocks.now_ms()).await?;
@@ -172,19 +199,25 @@ impl Vault {
             sweeper.commits(self, &commits).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
-        sweeper.log(self).await?;
-        let expiry = Expiry::find(self.chain(), clocks.now_ms(), &options.broken).await?;
+
         let swept = sweeper.ids.clone();
         let wraps = sweeper.wrap_ids.clone();
         let mut done = (Vec::new(), 0);
-        let recorded = self
-            .small_commit(|chain| {
-                let draft = record(chain, options, clocks, (&swept, &wraps, &commits), &expiry);
-                let forgotten = draft.catalogue.forget.iter().copied().collect();
-                done = (forgotten, draft.condemned.len());
-                Ok(Some(draft).filter(|draft| !draft.actions.is_empty()))
-            })
-            .await;
+        let mut draft = |chain: &Chain| {
+            let draft = record(chain, options, clocks, (&swept, &wraps, &commits), &expiry);
+            let forgotten = draft.catalogue.forget.iter().copied().collect();
+            done = (forgotten, draft.condemned.len());
+            Ok(Some(draft).filter(|draft| !draft.actions.is_empty()))
+        };
+        let mut recorded = self.small_commit(&mut draft).await;
+        // The store had room for the probe, but has none for the commit.
+        if matches!(recorded, Err(ChainError::Store(StoreError::Full { .. })))
+            && !expiry.objects.is_empty()
+        {
+            sweeper.expiring_log(self, &expiry).await?;
+            recorded = self.small_commit(&mut draft).await;
+        }
+        report.expired = expiry.objects.len();
         report.number = match recorded {
             Err(ChainError::Store(full @ StoreError::Full { .. })) if sweeper.swept == 0 => {
                 return Err(ChainError::NothingDue { full, waiting: due.waiting.len() });

@@ -12,6 +12,7 @@ use crate::chain::ChainError;
 use crate::chain::draft::Draft;
 use crate::format::SeedId;
 use crate::keys::IndexSeed;
+use crate::log::Log;
 use crate::proto::action::Kind;
 use crate::proto::{Seed, SeedKind, WrapRef};
 use crate::vault::Vault;
@@ -129,13 +130,17 @@ impl Renewal {
 impl Vault {
     /// How much each key id still opens. Call `refresh` first.
     pub async fn key_uses(&self) -> Result<Vec<KeyUse>, ChainError> {
-        let mut sealed: BTreeMap<&Bytes, (usize, u64)> = BTreeMap::new();
+        let mut sealed: BTreeMap<Bytes, (usize, u64)> = BTreeMap::new();
         for extant in self.chain().state().objects().values() {
             for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
-                let entry = sealed.entry(seed).or_default();
+                let entry = sealed.entry(seed.clone()).or_default();
                 entry.0 += 1;
                 entry.1 += extant.object.size_bytes;
             }
+        }
+        for run in Log::list(self.chain()).await?.runs() {
+            let entry = sealed.entry(run.listed.data_seed_id.clone()).or_default();
+            *entry = (entry.0 + run.sizes.len(), entry.1 + run.bytes());
         }
         let mut uses: BTreeMap<(String, String, String), KeyUse> = BTreeMap::new();
         for seed in &self.head().seeds {

@@ -117,7 +117,7 @@ pub enum SnapshotError {
 
 impl SnapshotError {
     /// Whether an object is missing or damaged, so that trying again doesn't help.
-    pub(crate) fn is_loss(&self) -> bool {
+    pub fn is_loss(&self) -> bool {
         match self {
             // `NoWrap` is no loss: only a listing shows no wrap for the seed. The listing may be
             // out of date, and the round is tried again.

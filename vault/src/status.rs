@@ -53,7 +53,7 @@ impl Vault {
 
     /// Reads what the agent last wrote.
     pub async fn read_status(&self) -> AgentStatus {
-        match self.try_read_status().await {
+        match read(self.access()).await {
             Ok(status) => AgentStatus::Known(Box::new(status)),
             Err(AccessError::Store(StoreError::NotFound { .. })) => {
                 let reason = "no agent has written a status into this vault yet".to_owned();
@@ -71,15 +71,14 @@ impl Vault {
             Err(error) => AgentStatus::Unknown { reason: error.to_string() },
         }
     }
+}
 
-    async fn try_read_status(&self) -> Result<Status, AccessError> {
-        let access = self.access();
-        let bytes = access.store().get(&access.names().status(), STATUS_LIMIT_BYTES).await?;
-        let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
-        access.ensure_seed(header.index_seed).await?;
-        let expected = access.expected(ObjectKind::Status, None);
-        Ok(open_message(&bytes, &expected, &access.keyring())?.0)
-    }
+pub(crate) async fn read(access: &Access) -> Result<Status, AccessError> {
+    let bytes = access.store().get(&access.names().status(), STATUS_LIMIT_BYTES).await?;
+    let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
+    access.ensure_seed(header.index_seed).await?;
+    let expected = access.expected(ObjectKind::Status, None);
+    Ok(open_message(&bytes, &expected, &access.keyring())?.0)
 }
 
 /// Like [`Vault::write_status`], for use while another task holds the vault.

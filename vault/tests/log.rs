@@ -4,7 +4,7 @@ use crate::support::*;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};
-use holdfast_vault::log::{self, LogTail, LogWriter, NewEpoch, Until, store_verified};
+use holdfast_vault::log::{Log, LogTail, LogWriter, NewEpoch, Until, store_verified};
 use holdfast_vault::proto::{LeaseList, LogLease, LogObject};
 use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
 use std::sync::Arc;
@@ -51,12 +51,17 @@ async fn append_with(
 ) -> Result<(), ChainError> {
     let (after, mut records) = (writer.last().through_revision, LogRecords::default());
     for Plain { rev: (main, sub), tombstone, value } in between(etcd, after, through) {
-        records.push(&Record { main, sub, tombstone, value: &value }, main % 3 == 0);
+        records.push(&Record { main, sub, tombstone, value: &value }, &key_of(main), main % 3 == 0);
         message.time_deltas_ms.push(if main == after + 1 { main } else { 1 });
     }
     let sealed = writer.seal(LogObject { after_revision: after, ..message }, &records, 1)?;
     let name = vault.access().names().log(sealed.position.epoch, sealed.position.number);
     Ok(store_verified(vault.store(), &name, &sealed.bytes).await?)
+}
+
+/// The key that the log's index has for a revision.
+pub fn key_of(revision: i64) -> Vec<u8> {
+    format!("key {}", revision % 97).into_bytes()
 }
 
 pub fn between(etcd: &Etcd, after: i64, through: i64) -> Vec<Plain> {
@@ -70,8 +75,9 @@ pub fn between(etcd: &Etcd, after: i64, through: i64) -> Vec<Plain> {
 
 /// The log after the oldest snapshot.
 pub async fn follow(vault: &Vault, until: Until) -> (LogTail, Vec<Plain>) {
-    let tail = LogTail::find(vault.chain(), &vault.snapshots()[0], until).await.unwrap();
-    let (mut cursor, mut found) = (tail.cursor(vault.access(), tail.after), Vec::new());
+    let log = Log::list(vault.chain()).await.unwrap();
+    let tail = LogTail::find(&log, vault.chain(), &vault.snapshots()[0], until).await.unwrap();
+    let (mut cursor, mut found) = (tail.cursor(), Vec::new());
     while let Some((_, records)) = cursor.next_records(tail.through).await.unwrap() {
         found.extend(records.iter().map(|record| plain(&record.as_record())));
     }
@@ -145,7 +151,7 @@ async fn the_end_of_a_long_epoch_is_found_behind_lost_objects() {
 /// Goes on after the log's end, as an agent does, and notes what was acknowledged.
 async fn term(vault: &mut Vault, etcd: &Etcd, acknowledged: &mut i64) -> Result<(), ChainError> {
     vault.refresh().await?;
-    let end = log::newest(vault.chain()).await?.map_or(5, |last| last.through());
+    let end = Log::list(vault.chain()).await?.newest().await?.map_or(5, |last| last.through());
     let mut writer = begin(vault, end).await?;
     for through in [end + 2, end + 4] {
         append(vault, &mut writer, etcd, through).await?;

@@ -72,6 +72,7 @@ impl Worker {
         let since_ms = now_ms.saturating_sub(current.state.last_orphans_ms);
         PruneOptions {
             zone: policy.zone,
+            log_window_ms: config.log_window_ms(),
             grace: Grace {
                 configured: policy.grace,
                 longest_restore: (longest_ms > 0).then(|| Duration::from_millis(longest_ms)),

@@ -20,10 +20,8 @@ pub(super) const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// The lease, which is renewed until it is dropped.
 pub(super) struct Lease {
-    client: Client,
+    pub(super) client: Client,
     id: i64,
-    /// The id of the etcd cluster that granted it.
-    pub(super) etcd_cluster_id: u64,
     renewing: JoinHandle<()>,
 }
 
@@ -37,16 +35,11 @@ pub(super) async fn try_acquire(
     let answer =
         client.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await;
     let answer = client.check("LeaseTimeToLive", answer)?;
-    let etcd_cluster_id = answer.header.unwrap_or_default().cluster_id;
+
     if answer.granted_ttl > 0 || !grant(client, id).await? {
         return Ok(None);
     }
-    Ok(Some(Lease {
-        client: client.clone(),
-        id,
-        etcd_cluster_id,
-        renewing: tokio::spawn(keep(client.clone(), id)),
-    }))
+    Ok(Some(Lease { client: client.clone(), id, renewing: tokio::spawn(keep(client.clone(), id)) }))
 }
 
 async fn grant(client: &Client, id: i64) -> Result<bool, ClientError> {
@@ -58,17 +51,21 @@ async fn grant(client: &Client, id: i64) -> Result<bool, ClientError> {
 
 /// Ends when another agent has the lease. While etcd does not answer, nobody can take it.
 async fn keep(client: Client, id: i64) {
-    for member in client.members().iter().cycle() {
-        loop {
-            tokio::time::sleep(RENEW_EVERY).await;
-            let renew = async {
-                let request = futures::stream::iter([LeaseKeepAliveRequest { id }]);
-                member.lease().lease_keep_alive(request).await?.into_inner().message().await
-            };
-            let Ok(Ok(Some(renewed))) = timeout(RENEW_EVERY, renew).await else { break };
-            if renewed.ttl <= 0 && matches!(grant(&client, id).await, Ok(false)) {
+    loop {
+        tokio::time::sleep(RENEW_EVERY).await;
+        let renew = async {
+            let request = futures::stream::iter([LeaseKeepAliveRequest { id }]);
+            client.lease().lease_keep_alive(request).await?.into_inner().message().await
+        };
+        match timeout(RENEW_EVERY, renew).await {
+            Ok(Ok(Some(renewed)))
+                if renewed.ttl <= 0 && matches!(grant(&client, id).await, Ok(false)) =>
+            {
                 return;
             }
+            Ok(Ok(_)) => {}
+            // The member may have sent its headers and then lost its leader. This chooses another one.
+            _ => drop(timeout(RENEW_EVERY, client.serving()).await),
         }
     }
 }

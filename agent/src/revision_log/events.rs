@@ -56,7 +56,7 @@ impl Assembler {
             if found != self.open.main {
                 return Err(WatchFault::Order { expected: self.open.main, found });
             }
-            self.open_bytes += size_of::<Event>() + prost::Message::encoded_len(&event);
+            self.open_bytes += prost::Message::encoded_len(&event);
             if self.open_bytes > MAX_REVISION_BYTES {
                 return Err(WatchFault::TooLarge(found));
             }
@@ -83,7 +83,7 @@ impl Assembler {
     }
 }
 
-pub(super) fn revision_of(event: &Event) -> i64 {
+fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 

@@ -1,7 +1,6 @@
 //! Asks etcd about leases, which a watch does not show. A granted time to live never changes, so
 //! each lease is asked for once.
 
-use crate::survey::linearizable_header;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_api::client::{ClientError, Member};
 use holdfast_api::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
@@ -37,12 +36,12 @@ pub(crate) async fn list(
     member: &Member,
     known: &mut KnownLeases,
 ) -> Result<LeaseList, ClientError> {
-    let from_revision = linearizable_header(member).await?.revision;
+    let from_revision = member.linearizable_header().await?.revision;
     let listed =
         member.check("LeaseLeases", member.lease().lease_leases(LeaseLeasesRequest {}).await)?;
     let ids: BTreeSet<i64> = listed.leases.iter().map(|lease| lease.id).collect();
     learn(member, known, ids.iter().copied()).await?;
     known.retain(|id, lease| ids.contains(id) && lease.ttl_seconds > 0);
-    let to_revision = linearizable_header(member).await?.revision;
+    let to_revision = member.linearizable_header().await?.revision;
     Ok(LeaseList { from_revision, to_revision, leases: known.values().copied().collect() })
 }

@@ -1,7 +1,8 @@
 //! What the revision log, the rounds and the replicas tell each other. None of it is saved: a new
 //! process finds the same in the vault and in etcd.
 
-use super::spool::{LogSpool, Place};
+use super::Place;
+use super::spool::LogSpool;
 use crate::alarm::{Alarm, AlarmId};
 use crate::audit::Checksums;
 use bytes::Bytes;

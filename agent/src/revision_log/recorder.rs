@@ -1,12 +1,12 @@
 //! Collects revisions into the next log object, and seals it into the spool.
 
+use super::continuity::{HistoryEnd, RECORDS};
 use super::events::{Revision, stored};
 use super::leases::KnownLeases;
 use super::{Incident, Log, Sealed};
 use crate::encryption_keys::is_sensitive;
 use crate::metrics::gauge;
-use bytes::Bytes;
-use holdfast_vault::access::sha256;
+
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::log::LogWriter;
@@ -24,6 +24,8 @@ pub(super) struct Recorder<'a> {
     pub(super) log: &'a Log<'a>,
     pub(super) writer: LogWriter,
     pub(super) object: LogObject,
+    /// The last revision that it has.
+    pub(super) end: HistoryEnd,
     pub(super) leases: KnownLeases,
     /// The leases that the object's records name, each with its first revision.
     pub(super) used_leases: BTreeMap<i64, i64>,
@@ -37,30 +39,33 @@ pub(super) struct Recorder<'a> {
     sensitive_prefixes: Vec<Vec<u8>>,
 }
 
-/// What shows that etcd still has the same last record.
-pub(super) fn digest(value: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(&sha256(value)[..8])
-}
-
 /// An empty object with what each one takes over from the one before.
-fn following(before: &LogObject, after_revision: i64) -> LogObject {
+fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
     LogObject {
-        after_revision,
+        after_revision: end.revision,
+        after_record_digest: end.digest(),
         complete_ms: before.complete_ms,
         served_revision: before.served_revision,
         unbroken_after: before.unbroken_after,
-        last_record_digest: before.last_record_digest.clone(),
-        etcd_cluster_id: before.etcd_cluster_id,
+        compact_revision: before.compact_revision,
+        late_through: before.late_through,
+        late_since_ms: before.late_since_ms,
         ..LogObject::default()
     }
 }
 
 impl<'a> Recorder<'a> {
-    pub(super) fn new(log: &'a Log<'a>, writer: LogWriter, start: &LogObject) -> Recorder<'a> {
+    pub(super) fn new(
+        log: &'a Log<'a>,
+        writer: LogWriter,
+        start: &LogObject,
+        end: HistoryEnd,
+    ) -> Recorder<'a> {
         Recorder {
             log,
             writer,
-            object: following(start, start.after_revision),
+            object: following(start, &end),
+            end,
             leases: KnownLeases::new(),
             used_leases: BTreeMap::new(),
             unsealed_since: None,
@@ -74,7 +79,7 @@ impl<'a> Recorder<'a> {
 
     /// The last revision that it has.
     pub(super) fn through(&self) -> i64 {
-        self.object.after_revision.saturating_add_unsigned(self.object.time_deltas_ms.len() as u64)
+        self.end.revision
     }
 
     pub(super) fn has_news(&self) -> bool {
@@ -88,22 +93,37 @@ impl<'a> Recorder<'a> {
     /// Adds the next revision.
     pub(super) fn add(&mut self, revision: &Revision, now_ms: i64) {
         assert_eq!(revision.main, self.through() + 1, "revisions are contiguous");
-        let mut value = Vec::new();
+        let (mut value, mut left) = (Vec::new(), revision.events.len());
         for (sub, event) in (0..).zip(&revision.events) {
             let content = stored(event);
             value.clear();
             content.encode(&mut value);
             let record =
                 Record { main: revision.main, sub, tombstone: event.is_delete(), value: &value };
-            self.records
-                .push(&record, is_sensitive(content.key, content.value, &self.sensitive_prefixes));
+            self.records.push(
+                &record,
+                content.key,
+                is_sensitive(content.key, content.value, &self.sensitive_prefixes),
+            );
+            left -= 1;
+            if left < usize::from(RECORDS) {
+                self.end.add(&record);
+            }
             if content.lease != 0 {
                 self.used_leases.entry(content.lease).or_insert(revision.main);
             }
         }
-        self.object.last_record_digest = digest(&value);
+
         self.object.time_deltas_ms.push(now_ms - std::mem::replace(&mut self.last_time_ms, now_ms));
         self.unsealed_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Records that the revisions up to this one are received some unknown time after etcd served them.
+    pub(super) fn late_through(&mut self, revision: i64) {
+        if self.object.late_through <= self.through() && self.through() < revision {
+            self.object.late_since_ms = self.object.complete_ms;
+        }
+        self.object.late_through = self.object.late_through.max(revision);
     }
 
     /// Takes a list of leases that differs from the one before.
@@ -122,12 +142,8 @@ impl<'a> Recorder<'a> {
             after_revision + 1
         );
         let gap = Some(LogGap { after_revision, before_revision: last + 1, reason });
-        self.object = LogObject {
-            gap,
-            unbroken_after: last,
-            last_record_digest: Bytes::new(),
-            ..following(&self.object, last)
-        };
+        self.end.skip_to(last);
+        self.object = LogObject { gap, unbroken_after: last, ..following(&self.object, &self.end) };
         self.log.report(Incident::until(last, text));
         self.seal()
     }
@@ -144,10 +160,16 @@ impl<'a> Recorder<'a> {
         };
         let used_leases = self.used_leases.iter().filter_map(known).collect();
         let lease_list = self.lease_list.take_if(|list| list.to_revision <= through);
-        let message = LogObject { used_leases, lease_list, ..self.object.clone() };
+        let message = LogObject {
+            used_leases,
+            lease_list,
+            last_record_digest: self.end.digest(),
+            etcd_cluster_id: self.end.cluster_id,
+            ..self.object.clone()
+        };
         let sealed =
             self.writer.seal(message, &self.records, context.config.vault.compression_level)?;
-        (self.object, self.records) = (following(&self.object, through), LogRecords::default());
+        (self.object, self.records) = (following(&self.object, &self.end), LogRecords::default());
         (self.last_time_ms, self.unsealed_since, self.sealed_at) = (0, None, Instant::now());
         self.used_leases.clear();
         if self.leases.len() > KNOWN_LEASES {

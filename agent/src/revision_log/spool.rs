@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use holdfast_vault::format::{MAX_LOG_BYTES, has_sound_trailer};
-use holdfast_vault::log::SealedLog;
+use holdfast_vault::log::{Place, SealedLog};
 use holdfast_vault::ownership::{adopt, create_private_folders};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,9 +21,6 @@ const BLOCK_BYTES: u64 = 4096;
 
 /// How much of the stored log stays in memory.
 const KEPT_BYTES: u64 = 8 << 20;
-
-/// Epoch and number of a log object.
-pub(crate) type Place = (u64, u64);
 
 /// An object that is not stored yet.
 #[derive(Debug, Clone, Default)]
@@ -50,21 +47,29 @@ pub(crate) struct LogSpool {
     queue: watch::Sender<Queue>,
 }
 
+/// The objects in a spool's folder, with their lengths.
+pub(super) fn list(folder: &Path) -> io::Result<Vec<(Place, u64)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let parts = name.to_str().and_then(|name| name.split_once('-'));
+        if let Some(place) =
+            parts.and_then(|(epoch, number)| epoch.parse().ok().zip(number.parse().ok()))
+        {
+            found.push((place, entry.metadata()?.len()));
+        }
+    }
+    Ok(found)
+}
+
 impl LogSpool {
     /// Finds what earlier processes have left.
     pub(super) fn open(folder: &Path, limit: u64) -> io::Result<LogSpool> {
         create_private_folders(folder)?;
         let spool = LogSpool { folder: folder.to_owned(), limit, queue: watch::Sender::default() };
-        for entry in fs::read_dir(folder)? {
-            let entry = entry?;
-            let name = entry.file_name();
-            let parts = name.to_str().and_then(|name| name.split_once('-'));
-            if let Some(place) =
-                parts.and_then(|(epoch, number)| epoch.parse().ok().zip(number.parse().ok()))
-            {
-                spool
-                    .insert(place, Waiting { size: entry.metadata()?.len(), ..Waiting::default() });
-            }
+        for (place, size) in list(folder)? {
+            spool.insert(place, Waiting { size, ..Waiting::default() });
         }
         Ok(spool)
     }

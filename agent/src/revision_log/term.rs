@@ -1,11 +1,12 @@
 //! One term of the elected agent: takes over in the vault, records, and hands over.
 
+use super::continuity::{Continuity, HistoryEnd};
 use super::election::Lease;
 use super::recorder::Recorder;
-use super::watch::other_cluster;
-use super::{Incident, Log, Role, milliseconds};
+use super::{Incident, Log, Role};
 use crate::background::Outage;
 use crate::round::RoundError;
+use holdfast_policies::duration::millis;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
@@ -68,30 +69,21 @@ impl Log<'_> {
     ) -> Result<Option<Recorder<'_>>, RoundError> {
         vault.refresh().await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let last = log::newest(vault.chain()).await?;
-        let served_revision = last.as_ref().map_or(0, |last| last.message.served_revision);
-        let start = match last.filter(|last| last.position.lineage_id == latest.lineage_id) {
-            Some(last) => LogObject { after_revision: last.through(), ..last.message },
-            None => {
-                let etcd_cluster_id = vault.newest_facts().await?.etcd_cluster_id;
-                LogObject {
-                    after_revision: latest.revision,
-                    unbroken_after: latest.revision,
-                    etcd_cluster_id,
-                    ..LogObject::default()
-                }
-            }
-        };
+        let stored = log::Log::list(vault.chain()).await?;
+        let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
+        let (end, last) = HistoryEnd::of(vault, &stored).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
-        if let Some(reason) = other_cluster(start.etcd_cluster_id, lease.etcd_cluster_id) {
+        if let Continuity::Differs(reason) = end.ask(lease.client.serving().await?.0).await? {
             self.leave_lineage(latest.lineage_id, &reason).await;
             return Ok(None);
         }
+        let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
+        let start = last.map_or(from_snapshot, |last| last.message.clone());
         let new = NewEpoch {
             lineage_id: latest.lineage_id,
-            after_revision: start.after_revision,
+            after_revision: end.revision,
             served_revision,
-            window_ms: milliseconds(self.config.window),
+            window_ms: millis(self.config.window),
             host: self.context.machine.to_string(),
         };
         let writer = vault.begin_epoch(&new).await?;
@@ -107,7 +99,7 @@ impl Log<'_> {
         }
         self.link().stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
-        Ok(Some(Recorder::new(self, writer, &start)))
+        Ok(Some(Recorder::new(self, writer, &start, end)))
     }
 
     /// Ends when the chain ends the epoch. While the store is away, nothing can.

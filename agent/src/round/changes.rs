@@ -12,6 +12,7 @@ use crate::reader::ReaderError;
 use crate::stop::Stop;
 use holdfast_core::database::{DatabaseError, DatabaseFacts, KeyFacts};
 use holdfast_core::revision::Revision;
+use holdfast_policies::duration;
 use holdfast_vault::proto::{Facts, HashKv};
 use holdfast_vault::vault::Vault;
 use std::sync::Arc;
@@ -77,7 +78,7 @@ impl Round<'_> {
             bytes: answer.received_bytes,
             sha256: answer.sha256,
             storage_version: answer.header.storage_version.clone(),
-            milliseconds: i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX),
+            milliseconds: duration::millis(elapsed),
             taken_ms: self.now_ms,
         };
         let asked =

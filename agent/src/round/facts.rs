@@ -6,6 +6,7 @@
 use crate::member::Choice;
 use crate::source::Received;
 use holdfast_core::database::DatabaseFacts;
+use holdfast_policies::duration;
 use holdfast_vault::proto::{Facts, Member};
 
 /// The rule by which tombstones count as alive, as docs/FORMAT.md names it.
@@ -37,7 +38,7 @@ impl StreamFacts {
             bytes: received.spool.size_bytes() + received.sha256.len() as u64,
             sha256: received.sha256,
             storage_version: received.storage_version.clone(),
-            milliseconds: i64::try_from(received.elapsed.as_millis()).unwrap_or(i64::MAX),
+            milliseconds: duration::millis(received.elapsed),
             taken_ms,
         }
     }
@@ -66,6 +67,7 @@ pub(super) fn facts(choice: &Choice, counted: &DatabaseCounts<'_>, stream: &Stre
         key_count: counted.key_count,
         source_bytes: counted.source_bytes,
         server_version: answer.version.clone(),
+        quota_bytes: answer.quota_bytes,
         cluster_version: database.cluster_version.clone().unwrap_or_default(),
         storage_version,
         taken_ms: stream.taken_ms,

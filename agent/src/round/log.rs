@@ -11,11 +11,13 @@ use super::{Round, RoundError, RoundReport};
 use crate::alarm::{Alarm, AlarmId};
 use crate::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::revision_log::Role;
+use crate::revision_log::continuity::{Continuity, HistoryEnd};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
 use holdfast_api::client::Member;
 use holdfast_api::etcdserverpb::HashKvRequest;
 use holdfast_vault::format::ObjectId;
+use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
 use holdfast_vault::snapshot::{Differences, ReadOptions};
 use holdfast_vault::{SnapshotReader, Vault};
@@ -40,6 +42,33 @@ pub(super) struct Mismatch {
 }
 
 impl Round<'_> {
+    /// Why etcd does not continue the log after the newest snapshot. The active agent's watch finds that out itself.
+    pub(super) async fn left_log(&self, vault: &Vault) -> Option<String> {
+        let latest = vault.chain().catalogue().latest()?;
+        if self.shared.log.role() == Role::Active || vault.head().log_epochs().is_empty() {
+            return None;
+        }
+        let asking = async {
+            // The log is read first, since it may be ahead of an earlier answer of etcd.
+            let (end, _) = HistoryEnd::of(vault, &Log::list(vault.chain()).await?).await?;
+            if end.revision <= latest.revision {
+                return Ok(None);
+            }
+            let client = crate::survey::connect(&self.config.etcd)?;
+            Ok::<_, RoundError>(match end.ask(client.serving().await?.0).await? {
+                Continuity::Continues { .. } => None,
+                Continuity::Differs(reason) => {
+                    Some(format!("etcd does not continue the revision log: {reason}"))
+                }
+            })
+        };
+        // A restore compares the snapshot with the log too, so the round goes on.
+        asking.await.unwrap_or_else(|error| {
+            tracing::info!(%error, "Cannot compare etcd with the end of the revision log.");
+            None
+        })
+    }
+
     /// Audits the log. A failure is recorded in the vault at once, so that restores warn of it.
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, RoundError> {
@@ -183,6 +212,7 @@ impl Round<'_> {
             raft_index: before.raft_index + hash.revision.abs_diff(before.revision),
             key_count: found.liveness.alive_keys(),
             source_bytes: 0,
+            quota_bytes: target.choice.status.quota_bytes,
             hash_kv: Some(hash),
             restored_hash_kv: None,
             taken_ms: self.now_ms,

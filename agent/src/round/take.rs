@@ -43,6 +43,8 @@ pub struct MemberSnapshot {
     pub(super) alarm: Option<Alarm>,
     /// The incident of the revision log that was open before it was taken.
     pub(super) incident: Option<Incident>,
+    /// Why etcd does not continue the log after the newest snapshot.
+    pub(super) left_log: Option<String>,
     stream_bytes: u64,
     revision: i64,
     taken_ms: i64,
@@ -148,6 +150,7 @@ impl MemberSnapshot {
             linearizable: survey.quorum_revision.is_some(),
             alarm: survey.alarm(),
             incident: None,
+            left_log: None,
             client,
             content,
             choice,

@@ -19,7 +19,7 @@ pub async fn get(
     key: &[u8],
 ) -> Result<Option<KeyEntry>, BrowseError> {
     if let Some(tail) = &selected.log
-        && let Some(newest) = logged::get(chain, tail, key).await?
+        && let Some(newest) = logged::get(tail, key).await?
     {
         return Ok(newest);
     }

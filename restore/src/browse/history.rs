@@ -1,20 +1,33 @@
-//! The changes of one key, newest first.
+//! The changes of one key, or the deletions below a prefix, newest first.
 //!
-//! The history is read backwards, from one snapshot to the one before, so that a recent change is
-//! found without reading the whole window. Where the log has nothing, the later snapshot gives the
-//! changes that etcd had not compacted yet, without their times.
+//! The history is read backwards, so that a recent change is found without reading the whole
+//! window, and the log's key indexes leave out what changes other keys. Where the log has nothing,
+//! the later snapshot gives the changes that etcd had not compacted yet, without their times.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use holdfast_core::record::KeyValue;
-use holdfast_vault::chain::Chain;
-use holdfast_vault::format::Record;
-use holdfast_vault::log::{LogCursor, Run};
+use holdfast_vault::chain::{Chain, ChainError};
+use holdfast_vault::format::{OpenedLog, OwnedRecord, Record};
 use holdfast_vault::proto::{CatalogueEntry, LogLease};
+use holdfast_vault::restorable::{Restorable, Span};
 use holdfast_vault::snapshot::view::SnapshotView;
+use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 
 use super::list::START_BYTES;
-use super::{BrowseError, KeyEntry};
+use super::{BrowseError, KeyEntry, Lifecycle};
+use crate::fetch::blocking;
+
+/// Whose changes are wanted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Keys {
+    /// All changes of this key.
+    Exact(Vec<u8>),
+    /// Those of the keys with this prefix. Snapshots give only deletions and terminating objects.
+    Prefix(Vec<u8>),
+}
 
 /// One change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +36,8 @@ pub struct KeyChange {
     pub entry: KeyEntry,
     /// Whether it deleted the key.
     pub deleted: bool,
+    /// What the whole value says about its deletion.
+    pub lifecycle: Lifecycle,
     /// When the agent received it; `None`: it is known from a snapshot.
     pub time_ms: Option<i64>,
     /// The key's lease, as the log knows it.
@@ -31,37 +46,86 @@ pub struct KeyChange {
     pub lineage: Vec<u8>,
 }
 
-/// Reads the changes of one key.
+/// Reads the changes.
 pub struct KeyHistory<'a> {
     chain: &'a Chain,
-    key: &'a [u8],
-    /// Pairs of neighbouring snapshots of a lineage that are still to be read, oldest first.
-    intervals: Vec<[Option<&'a CatalogueEntry>; 2]>,
-    runs: BTreeMap<&'a [u8], Vec<Run>>,
-    /// The rest of the current interval, oldest first.
+    restorable: &'a Restorable,
+    keys: Keys,
+    /// What is still to be read, oldest first.
+    parts: Vec<Part<'a>>,
+    /// What was read and not returned yet, oldest first.
     changes: Vec<KeyChange>,
     unknown: Vec<(i64, i64)>,
+    obstacles: Vec<String>,
+}
+
+type Objects = BoxStream<'static, Result<(OpenedLog, Vec<OwnedRecord>), ChainError>>;
+
+enum Part<'a> {
+    /// A snapshot's records above a revision.
+    Snapshot(&'a CatalogueEntry, i64),
+    /// The log of a span up to a revision.
+    Log(&'a Span, i64, Option<Objects>),
+}
+
+impl Keys {
+    fn matches(&self, key: &[u8]) -> bool {
+        match self {
+            Keys::Exact(wanted) => key == wanted,
+            Keys::Prefix(prefix) => key.starts_with(prefix),
+        }
+    }
+
+    fn change(&self, record: &Record<'_>, lineage: &[u8]) -> Option<KeyChange> {
+        let content = KeyValue::decode(record.value).ok().filter(|one| self.matches(one.key))?;
+        let start = &content.value[..content.value.len().min(START_BYTES)];
+        let entry = KeyEntry {
+            mod_revision: record.main,
+            value_bytes: content.value.len() as u64,
+            ..KeyEntry::of(&KeyValue { value: start, ..content })
+        };
+        Some(KeyChange {
+            entry,
+            deleted: record.tombstone,
+            lifecycle: Lifecycle::of(content.value),
+            time_ms: None,
+            lease: None,
+            lineage: lineage.to_vec(),
+        })
+    }
+}
+
+impl KeyChange {
+    /// Whether it deletes the key, or belongs to its deletion.
+    pub fn is_of_deletion(&self) -> bool {
+        self.deleted || self.lifecycle == Lifecycle::Terminating
+    }
 }
 
 impl<'a> KeyHistory<'a> {
     /// Begins at the end of the newest lineage.
-    pub fn new(chain: &'a Chain, key: &'a [u8]) -> KeyHistory<'a> {
-        let entries: Vec<&CatalogueEntry> = chain.catalogue().entries().collect();
-        let mut intervals = Vec::new();
-        for lineage in entries.chunk_by(|a, b| a.lineage_id == b.lineage_id) {
-            let mut before = None;
-            for entry in lineage {
-                intervals.push([before.replace(*entry), Some(*entry)]);
+    pub fn new(chain: &'a Chain, restorable: &'a Restorable, keys: Keys) -> KeyHistory<'a> {
+        let mut parts = Vec::new();
+        for spans in restorable.spans.chunk_by(|a, b| a.base.lineage_id == b.base.lineage_id) {
+            let mut reached = 1;
+            for (at, span) in spans.iter().enumerate() {
+                if reached < span.base.revision {
+                    parts.push(Part::Snapshot(&span.base, reached));
+                }
+                let next = spans.get(at + 1).map_or(i64::MAX, |next| next.base.revision);
+                parts.push(Part::Log(span, next, None));
+                reached = span.route.through;
             }
-            intervals.push([before, None]);
         }
+        let obstacles = restorable.problem.iter().cloned().collect();
         KeyHistory {
             chain,
-            key,
-            intervals,
-            runs: BTreeMap::new(),
+            restorable,
+            keys,
+            parts,
             changes: Vec::new(),
             unknown: Vec::new(),
+            obstacles,
         }
     }
 
@@ -70,74 +134,63 @@ impl<'a> KeyHistory<'a> {
         &self.unknown
     }
 
+    /// What was lost or damaged so far, and may have had changes.
+    pub fn obstacles(&self) -> &[String] {
+        &self.obstacles
+    }
+
+    /// Leaves out the parts of the vault that end before this time.
+    pub fn skip_before(&mut self, time_ms: i64) {
+        self.parts.retain(|part| match part {
+            Part::Snapshot(entry, _) => entry.time_ms >= time_ms,
+            Part::Log(span, ..) => span.end().time_ms >= time_ms || span.route.complete_ms == 0,
+        });
+    }
+
     /// The change before the last one.
     ///
     /// # Errors
     /// See [`BrowseError`].
     pub async fn next(&mut self) -> Result<Option<KeyChange>, BrowseError> {
         while self.changes.is_empty()
-            && let Some([earlier, later]) = self.intervals.pop()
+            && let Some(part) = self.parts.pop()
         {
-            let through = later.map_or(i64::MAX, |entry| entry.revision);
-            let reached = match earlier {
-                Some(earlier) => self.read_log(earlier, through).await?,
-                None => 1,
-            };
-            if let Some(later) = later.filter(|_| reached < through) {
-                self.read_snapshot(later, reached).await?;
+            match part {
+                Part::Snapshot(entry, after) => self.read_snapshot(entry, after).await?,
+                Part::Log(span, through, objects) => {
+                    let mut objects = objects.unwrap_or_else(|| {
+                        let keys = self.keys.clone();
+                        self.restorable
+                            .log
+                            .backward(&span.route, Arc::new(move |key| keys.matches(key)))
+                    });
+                    match objects.next().await {
+                        None => continue,
+                        Some(Ok((log, records))) => self.take(span, through, &log, &records),
+                        Some(Err(error)) if !error.is_loss() => return Err(error.into()),
+                        Some(Err(error)) if self.obstacles.len() < 10 => {
+                            self.obstacles.push(error.to_string());
+                        }
+                        Some(Err(_)) => {}
+                    }
+                    self.parts.push(Part::Log(span, through, Some(objects)));
+                }
             }
         }
         Ok(self.changes.pop())
     }
 
-    fn change(&self, record: &Record<'_>, lineage: &[u8]) -> Option<KeyChange> {
-        let content =
-            KeyValue::decode(record.value).ok().filter(|content| content.key == self.key)?;
-        let value = content.value[..content.value.len().min(START_BYTES)].to_vec();
-        let entry = KeyEntry { mod_revision: record.main, value, ..KeyEntry::of(&content) };
-        Some(KeyChange {
-            entry,
-            deleted: record.tombstone,
-            time_ms: None,
-            lease: None,
-            lineage: lineage.to_vec(),
-        })
-    }
-
-    /// Gives the revision that the log reaches.
-    async fn read_log(
-        &mut self,
-        base: &'a CatalogueEntry,
-        through: i64,
-    ) -> Result<i64, BrowseError> {
-        let lineage = &base.lineage_id[..];
-        if !self.runs.contains_key(lineage) {
-            self.runs.insert(lineage, Run::of_lineage(self.chain, lineage).await?);
+    fn take(&mut self, span: &Span, through: i64, log: &OpenedLog, records: &[OwnedRecord]) {
+        let mut times = log.times().peekable();
+        for record in records.iter().filter(|record| record.revision.0 <= through) {
+            let Some(change) = self.keys.change(&record.as_record(), &span.base.lineage_id) else {
+                continue;
+            };
+            while times.next_if(|(revision, _)| *revision < record.revision.0).is_some() {}
+            let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
+            let time_ms = times.peek().map(|(_, time_ms)| *time_ms);
+            self.changes.push(KeyChange { time_ms, lease: lease.copied(), ..change });
         }
-        let mut cursor =
-            LogCursor::new(self.chain.access().clone(), self.runs[lineage].clone(), base.revision);
-        while let Some((log, records)) = cursor.next_records(through).await? {
-            let mut times = log.times().peekable();
-            for record in &records {
-                let Some(change) = self.change(&record.as_record(), lineage) else { continue };
-                while times.next_if(|(revision, _)| *revision < record.revision.0).is_some() {}
-                let lease = log
-                    .message
-                    .used_leases
-                    .iter()
-                    .find(|lease| lease.id == change.entry.lease)
-                    .copied();
-                self.changes.push(KeyChange {
-                    time_ms: times.peek().map(|(_, time_ms)| *time_ms),
-                    lease,
-                    ..change
-                });
-            }
-        }
-        if let Some(obstacle) = cursor.obstacle().filter(|_| through == i64::MAX) {
-            tracing::warn!("the newest changes may be missing: {obstacle}");
-        }
-        Ok(cursor.reached())
     }
 
     async fn read_snapshot(
@@ -148,13 +201,28 @@ impl<'a> KeyHistory<'a> {
         if after + 1 < entry.compact_revision {
             self.unknown.push((after + 1, entry.compact_revision - 1));
         }
-        let (view, mut found) = (SnapshotView::open(self.chain, entry.number).await?, Vec::new());
-        let is_known = |record: &Record<'_>| {
-            found.extend(self.change(record, &entry.lineage_id).filter(|_| record.main > after));
-            record.main <= after
-        };
-        view.newest(self.chain.access(), (self.key, i64::MAX), is_known).await?;
-        self.changes.extend(found.into_iter().rev());
+        let (keys, lineage, mut found) = (self.keys.clone(), entry.lineage_id.clone(), Vec::new());
+        if let Keys::Exact(key) = &self.keys {
+            let is_known = |record: &Record<'_>| {
+                found.extend(keys.change(record, &lineage).filter(|_| record.main > after));
+                record.main <= after
+            };
+            let view = SnapshotView::open(self.chain, entry.number).await?;
+            view.newest(self.chain.access(), (key, i64::MAX), is_known).await?;
+            self.changes.extend(found.into_iter().rev());
+            return Ok(());
+        }
+        let after = after.max(entry.compact_revision - 1);
+        let reader = SnapshotReader::open(&mut self.chain.clone(), entry.number).await?;
+        let mut stream = reader.records_after(after, ReadOptions::default());
+        self.changes = blocking(move || {
+            while let Some(record) = stream.next()? {
+                let change = keys.change(&record, &lineage).filter(|_| record.main > after);
+                found.extend(change.filter(KeyChange::is_of_deletion));
+            }
+            Ok::<_, BrowseError>(found)
+        })
+        .await?;
         Ok(())
     }
 }

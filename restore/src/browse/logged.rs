@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc;
 
 use holdfast_vault::chain::Chain;
-use holdfast_vault::log::{LogCursor, LogTail, Run};
+use holdfast_vault::log::{Log, LogCursor, LogTail};
 use holdfast_vault::snapshot::SnapshotReader;
 use sha2::{Digest, Sha256};
 
@@ -16,11 +16,10 @@ type Changes = BTreeMap<Vec<u8>, Change>;
 
 /// The key at the end of `tail`; the outer `None`: the tail does not change it.
 pub(super) async fn get(
-    chain: &Chain,
     tail: &LogTail,
     key: &[u8],
 ) -> Result<Option<Option<KeyEntry>>, BrowseError> {
-    let (mut cursor, mut newest) = (tail.cursor(chain.access(), tail.after), None);
+    let (mut cursor, mut newest) = (tail.cursor(), None);
     while let Some((_, records)) = cursor.next_records(tail.through).await? {
         for record in &records {
             let content = decode(record.revision.0, &record.value)?;
@@ -65,17 +64,24 @@ async fn diff_in_log(
     };
     let (from, to) = (sides[0].revision(first.revision), sides[1].revision(second.revision));
     let (after, through, lineage) = (from.min(to), from.max(to), &first.lineage_id);
-    if *lineage != second.lineage_id || chain.head().has_failed_audit(lineage, after, through) {
+    let base = if from <= to { first } else { second };
+    if *lineage != second.lineage_id
+        || after < base.revision
+        || chain.head().has_failed_audit(lineage, after, through)
+    {
         return Ok(None);
     }
-    let mut cursor =
-        LogCursor::new(chain.access().clone(), Run::of_lineage(chain, lineage).await?, after);
+    let log = match sides.iter().find_map(|side| side.log.as_ref()) {
+        Some(tail) => tail.log().clone(),
+        None => Log::list(chain).await?,
+    };
+    let mut cursor = LogCursor::new(&log, &log.route(chain, base).await?);
     // Whether a key exists before its first change and after its last one.
     let mut exists: BTreeMap<Vec<u8>, (bool, bool)> = BTreeMap::new();
     while let Some((_, records)) = cursor.next_records(through).await? {
         for record in &records {
             let content = decode(record.revision.0, &record.value)?;
-            if content.key.starts_with(prefix) {
+            if record.revision.0 > after && content.key.starts_with(prefix) {
                 exists.entry(content.key.to_vec()).or_insert((content.version != 1, true)).1 =
                     !record.tombstone;
             }

@@ -8,16 +8,18 @@ use super::served::{self, Expected};
 use super::{DrillRun, LevelResult, NAME, fail};
 use crate::restore::{BuiltMember, source_hash};
 use crate::server::{Listens, Server, ServerError, ServerSpec, Sockets};
+use crate::state::StateReader;
 use crate::text;
 use holdfast_api::client::{Client, ClientConfig};
-use holdfast_vault::snapshot::SnapshotReader;
 use std::time::Instant;
 
 impl DrillRun<'_> {
     /// L6, first part: a server starts and answers a linearizable read.
-    pub(super) async fn boot(&mut self) -> LevelResult<Server> {
+    pub(super) async fn boot(&mut self, state: &StateReader) -> LevelResult<Server> {
         self.began = Instant::now();
-        let spec = self.server_spec().map_err(|error| fail(Level::L6, error))?;
+        let spec = self
+            .server_spec(state.reader.facts().quota_bytes)
+            .map_err(|error| fail(Level::L6, error))?;
         let client = Client::lazy(ClientConfig::new([spec.client_url()]));
         let client = client.map_err(|error| fail(Level::L6, error))?;
         let mut server = Server::start(spec).map_err(|error| fail(Level::L6, error))?;
@@ -29,9 +31,10 @@ impl DrillRun<'_> {
         Ok(server)
     }
 
-    fn server_spec(&self) -> Result<ServerSpec, ServerError> {
-        // Twice the database's size, so that the drill's write does not exceed the quota.
-        let quota = self.report.size_bytes.saturating_mul(2).max(8 << 30);
+    fn server_spec(&self, source_quota: i64) -> Result<ServerSpec, ServerError> {
+        // A quota that is not known must not fail the drill's write.
+        let ample = self.report.size_bytes.saturating_mul(2).max(8 << 30);
+        let quota = u64::try_from(source_quota).ok().filter(|quota| *quota > 0).unwrap_or(ample);
         Ok(ServerSpec {
             program: self.request.server.clone(),
             data_dir: self.sandbox.data_dir(),
@@ -49,7 +52,6 @@ impl DrillRun<'_> {
     /// L5 for the served data, then the second part of L6.
     pub(super) async fn compare(
         &mut self,
-        reader: &SnapshotReader,
         built: &BuiltMember,
         server: &Server,
         offline: u32,
@@ -57,12 +59,13 @@ impl DrillRun<'_> {
         self.began = Instant::now();
         let client = Client::lazy(ClientConfig::new([server.spec().client_url()]));
         let client = client.map_err(|error| fail(Level::L6, error))?;
-        let facts = reader.facts();
+        let facts = &built.copied.verified.facts;
         let expected = Expected {
             revision: built.rebuilt.revision,
             compact_revision: built.rebuilt.compact_revision,
             hash: offline,
-            key_count: facts
+            key_count: built
+                .copied
                 .key_count
                 .saturating_sub(u64::from(built.rebuilt.counts.bump_records > 0)),
         };
@@ -71,7 +74,7 @@ impl DrillRun<'_> {
         let sample = &built.rebuilt.sample;
         served::check_records(&client, sample).await.map_err(|reason| fail(Level::L5, reason))?;
         self.report.sampled = sample.len() as u64;
-        let comparable = source_hash(&facts).is_some();
+        let comparable = source_hash(facts).is_some();
         if comparable {
             self.reached(Level::L5);
         }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::text;
 
-/// Verification levels. A drill verifies all except L4 and L7.
+/// Verification levels. A drill verifies all except L7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum Level {
     /// Objects exist.
@@ -19,7 +19,7 @@ pub enum Level {
     L2,
     /// The restored database has a sound bolt structure and follows etcd's schema.
     L3,
-    /// The log has no gaps.
+    /// The revision log after the snapshot has no gaps.
     L4,
     /// HashKV equals the source's, and the served data equals the backup.
     L5,
@@ -36,11 +36,13 @@ pub struct DrillReport {
     pub id: String,
     /// The snapshot.
     pub snapshot: u64,
+    /// The restored revision; 0 if the drill failed before it was known.
+    pub revision: i64,
     /// When it began and ended, milliseconds since 1970.
     pub started_ms: i64,
     /// See `started_ms`.
     pub finished_ms: i64,
-    /// The highest level that was verified, with all below it except L4; `None` if none was.
+    /// The highest level that was verified, with all below it that apply; `None` if none was.
     pub level: Option<Level>,
     /// The level that failed, and why; `None` if the drill passed.
     pub failure: Option<Failure>,
@@ -130,6 +132,7 @@ impl DrillReport {
         proto::Report {
             report_id: ObjectId::from(id).to_bytes(),
             snapshot: self.snapshot,
+            revision: self.revision,
             started_ms: self.started_ms,
             finished_ms: self.finished_ms,
             level: self.level.map_or(0, Level::number),

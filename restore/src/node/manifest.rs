@@ -183,6 +183,11 @@ impl EtcdManifest {
         self.flag("initial-cluster")
     }
 
+    /// `--quota-backend-bytes`, if it sets a quota.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.flag("quota-backend-bytes")?.parse().ok().filter(|bytes| *bytes > 0)
+    }
+
     /// The etcd version from the image's tag, as in `registry.k8s.io/etcd:3.5.21-0`.
     pub fn version(&self) -> Option<EtcdVersion> {
         let image = self.image.split('@').next()?;

@@ -107,6 +107,8 @@ fn kubeadm_certificates_and_k3s_are_found() {
     let root = machine(&[("var/lib/rancher/k3s/server/db/etcd/name", "cp1-1234".to_owned())]);
     let embedded = Node::inspect(root.path()).embedded.unwrap();
     assert_eq!(Embedded::at(&embedded.data_dir), Some(embedded.clone()));
-    assert!(embedded.steps().contains("k3s server --cluster-reset --cluster-reset-restore-path="));
+    assert!(
+        embedded.steps(&[]).contains("k3s server --cluster-reset --cluster-reset-restore-path=")
+    );
     assert_eq!(Embedded::at(Path::new("/var/lib/etcd")), None);
 }

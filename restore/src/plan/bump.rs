@@ -6,6 +6,8 @@
 //! - Kubernetes data: raised to the highest served revision + 1,000,000,000, as upstream advises.
 //!   API servers cache and watch by revision, and they saw revisions after the snapshot that were
 //!   not recorded.
+//!   The margin grows with the time since the vault last recorded a revision, faster than etcd can
+//!   write. So a second restore of the same backup begins above all that the first one has served.
 //! - Other data, if the highest served revision is above the restored one (an older snapshot, or a
 //!   trimmed one): the same.
 //! - Other data restored at the highest served revision: not raised. History and HashKV stay
@@ -13,12 +15,16 @@
 
 use std::str::FromStr;
 
+use holdfast_vault::proto::HighWater;
 use serde::Serialize;
 
 use super::PlanError;
 
 /// What `auto` adds to the highest served revision.
 pub const BUMP_MARGIN: i64 = 1_000_000_000;
+
+/// What it adds to that for each millisecond.
+const MARGIN_PER_MS: i64 = 100;
 
 /// The value of `--bump`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -61,6 +67,16 @@ impl FromStr for BumpChoice {
     }
 }
 
+impl std::fmt::Display for BumpChoice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            BumpChoice::Auto => f.write_str("auto"),
+            BumpChoice::None => f.write_str("none"),
+            BumpChoice::By(by) => write!(f, "{by}"),
+        }
+    }
+}
+
 impl BumpDecision {
     /// Applies the rules above.
     ///
@@ -69,12 +85,17 @@ impl BumpDecision {
     pub fn decide(
         choice: BumpChoice,
         revision: i64,
-        high_water: i64,
+        (mark, now_ms): (&HighWater, i64),
         kubernetes: bool,
     ) -> Result<BumpDecision, PlanError> {
+        let (high_water, age_ms) = (
+            mark.revision,
+            if mark.time_ms > 0 { now_ms.saturating_sub(mark.time_ms).max(0) } else { 0 },
+        );
+        let margin = BUMP_MARGIN.saturating_add(age_ms.saturating_mul(MARGIN_PER_MS));
         let highest = high_water.max(revision);
         let raise = |by: i64, from: i64| from.checked_add(by).filter(|to| by > 0 && *to < i64::MAX);
-        let auto = raise(BUMP_MARGIN, highest);
+        let auto = raise(margin, highest);
         let (to, reason) = match choice {
             BumpChoice::None => (None, "as given by --bump".to_owned()),
             BumpChoice::By(by) => {
@@ -87,13 +108,13 @@ impl BumpDecision {
                     auto,
                     format!(
                         "{what}; the highest revision known to be served is {highest}, raised by \
-                         {BUMP_MARGIN}"
+ {margin}"
                     ),
                 )
             }
             BumpChoice::Auto if high_water > revision => {
                 let what = "clients saw revisions above the restored one";
-                (auto, format!("{what}, up to {highest}; raised by {BUMP_MARGIN}"))
+                (auto, format!("{what}, up to {highest}; raised by {margin}"))
             }
             BumpChoice::Auto => {
                 let what = "this is not Kubernetes data, and no revision above the restored one is \

@@ -7,10 +7,11 @@ use holdfast_vault::proto::Facts;
 
 use super::{BumpDecision, PlannedMember, PlannedSnapshot, RestorePlan, RestoreRequest};
 use crate::node::Embedded;
+use crate::state::StateSize;
 use crate::swap::Place;
 use crate::text;
 
-pub(super) fn carried(facts: &Facts) -> Vec<String> {
+pub(super) fn carried(facts: &Facts, size: &StateSize) -> Vec<String> {
     let Facts { record_count, key_count, lease_count, user_count, role_count, .. } = facts;
     let authentication = if facts.auth_enabled { "on" } else { "off" };
     let mut carried = vec![
@@ -25,7 +26,7 @@ pub(super) fn carried(facts: &Facts) -> Vec<String> {
             text::count(*user_count, "user"),
             text::count(*role_count, "role")
         ),
-        match facts.compact_revision {
+        match size.compact_revision {
             -1 => "no compaction revision: the source was never compacted".to_owned(),
             compacted => format!("the compaction revision {compacted}, where the history begins"),
         },
@@ -73,15 +74,15 @@ pub(super) fn warnings(
     revision: i64,
     request: &RestoreRequest,
 ) -> Vec<String> {
-    let PlannedSnapshot { selected, facts, high_water, .. } = snapshot;
+    let (facts, high_water) = (snapshot.facts, snapshot.high_water.revision);
     let mut notes = Vec::new();
-    let highest = (*high_water).max(revision);
+    let highest = high_water.max(revision);
     match bump.to {
         Some(to) if to <= highest => notes.push(format!(
             "the raised revision {to} is not above revision {highest}, which clients have seen: \
              watchers will miss events"
         )),
-        None if *high_water > revision => notes.push(format!(
+        None if high_water > revision => notes.push(format!(
             "revisions {} to {high_water} were served before and will be used again for other \
              changes: watching clients will miss events. Restart all clients, or leave out --bump \
              none",
@@ -107,13 +108,10 @@ pub(super) fn warnings(
                 .to_owned(),
         );
     }
-    if request.prove_hash && (selected.trim_to.is_some() || facts.hash_kv.is_none()) {
-        let why = if selected.trim_to.is_some() {
-            "the restore stops at an older revision than the snapshot's"
-        } else {
-            "the source returned none"
-        };
-        notes.push(format!("HashKV cannot be compared with the source's: {why}"));
+    if request.prove_hash && facts.hash_kv.is_none() {
+        notes.push(
+            "HashKV cannot be compared with the source's: the source returned none".to_owned(),
+        );
     }
     if !facts.encryption_key_ids.is_empty() {
         notes.push(format!(
@@ -145,7 +143,7 @@ pub(super) fn startup_problems(
     if let Some(embedded) = Embedded::at(&place.data_dir) {
         notes.push(format!(
             "do not restore into this directory. It belongs to {}",
-            embedded.steps()
+            embedded.steps(&request.export_flags)
         ));
     }
     if place.log_elsewhere {
@@ -194,6 +192,13 @@ impl fmt::Display for RestorePlan {
         if let Some(log) = &self.place.log_dir {
             writeln!(f, "  log (WAL)    {}; an existing one will be renamed too", log.display())?;
         }
+        writeln!(
+            f,
+            "  database     about {}; {} is {}",
+            text::bytes(self.database_bytes),
+            self.quota.source,
+            text::bytes(self.quota.bytes)
+        )?;
         let free = self.free_bytes.map_or_else(|| "unknown".to_owned(), text::bytes);
         writeln!(f, "  disk         about {} needed, {free} free", text::bytes(self.need_bytes))?;
         for (head, lines) in [

@@ -53,9 +53,12 @@ fn make(
         reason: "the newest snapshot".to_owned(),
         ..Selected::default()
     };
-    let (vault, high_water) = ("file:///backup", 950);
+    let (vault, high_water) =
+        ("file:///backup", HighWater { revision: 950, ..HighWater::default() });
+    let size =
+        StateSize { database_bytes: facts.live_bytes, compact_revision: facts.compact_revision };
     RestorePlan::make(
-        &PlannedSnapshot { vault, selected: &selected, facts, high_water },
+        &PlannedSnapshot { vault, selected: &selected, facts, high_water, size },
         request,
         &host(),
     )
@@ -64,7 +67,8 @@ fn make(
 #[test]
 fn served_revisions_are_never_reused_after_a_restore() {
     let decide = |choice, revision, mark, kubernetes| {
-        BumpDecision::decide(choice, revision, mark, kubernetes).map(|bump| bump.to)
+        let mark = HighWater { revision: mark, ..HighWater::default() };
+        BumpDecision::decide(choice, revision, (&mark, 5), kubernetes).map(|bump| bump.to)
     };
     assert_eq!(decide(BumpChoice::Auto, 900, 950, true), Ok(Some(BUMP_MARGIN + 950)));
     assert_eq!(decide(BumpChoice::Auto, 900, 0, true), Ok(Some(BUMP_MARGIN + 900)));
@@ -162,8 +166,13 @@ fn plan_warns_of_problems_at_the_first_start() {
         ],
         ..facts()
     };
-    let snapshot =
-        PlannedSnapshot { vault: "v", selected: &selected, facts: &facts, high_water: 0 };
+    let snapshot = PlannedSnapshot {
+        vault: "v",
+        selected: &selected,
+        facts: &facts,
+        high_water: HighWater::default(),
+        size: StateSize::default(),
+    };
     let text = RestorePlan::make(&snapshot, &request(), &host).unwrap().to_string();
     for piece in ["give --wal-dir DIR", "--peer-cert-file", "T14:… (the rest", "v1:a:b"] {
         assert!(text.contains(piece), "{piece} is not in\n{text}");
@@ -206,4 +215,30 @@ fn impossible_restores_are_refused() {
 fn commands_are_quoted_for_a_shell() {
     let line = shell_line(&["etcd".to_owned(), "a b".to_owned(), "it's".to_owned(), String::new()]);
     assert_eq!(line, "etcd 'a b' 'it'\\''s' ''");
+}
+
+#[test]
+fn a_second_restore_of_a_backup_begins_above_what_the_first_can_have_served() {
+    let mark = HighWater { revision: 950, time_ms: 1_000, raft_index: 0 };
+    let at = |now_ms| {
+        BumpDecision::decide(BumpChoice::Auto, 900, (&mark, now_ms), true).unwrap().to.unwrap()
+    };
+    assert_eq!(at(0), BUMP_MARGIN + 950, "a clock that is behind");
+    assert_eq!(at(65_000) - at(5_000), 60 * 100_000);
+}
+
+#[test]
+fn the_plan_warns_near_the_quota_and_prints_the_flag_for_the_sources() {
+    let plan = |live_bytes, quota_bytes| {
+        make(&request(), &Facts { live_bytes, quota_bytes, ..facts() }, None).unwrap().to_string()
+    };
+    assert!(
+        plan(1900 << 20, 0)
+            .contains("WARNING: the database has 1.9 GiB, and etcd's default quota is 2.0 GiB")
+    );
+    let roomy = plan(1900 << 20, 8 << 30);
+    assert!(
+        !roomy.contains("WARNING") && roomy.contains("--quota-backend-bytes 8589934592"),
+        "{roomy}"
+    );
 }

@@ -3,9 +3,10 @@
 //!
 //! [`Client::connect`] checks the configuration, reads the certificates, and makes sure that at
 //! least one endpoint answers and the login works. The stubs of a [`Client`] use the first endpoint
-//! that can be reached; those of a [`Member`] use one endpoint only, which most Maintenance calls
+//! that serves; those of a [`Member`] use one endpoint only, which most Maintenance calls
 //! need.
 
+mod choice;
 mod config;
 mod error;
 mod fault;
@@ -27,7 +28,7 @@ use crate::etcdserverpb::kv_client::KvClient;
 use crate::etcdserverpb::lease_client::LeaseClient;
 use crate::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::etcdserverpb::watch_client::WatchClient;
-use crate::etcdserverpb::{StatusRequest, StatusResponse};
+use crate::etcdserverpb::{RangeRequest, ResponseHeader, StatusRequest, StatusResponse};
 use crate::holdfast::records_client::RecordsClient;
 use login::Login;
 use route::Route;
@@ -104,6 +105,16 @@ impl Client {
     /// One client per endpoint, in the configured order.
     pub fn members(&self) -> &[Member] {
         &self.members
+    }
+
+    /// The endpoint that the stubs of this client use now, with the header of a linearizable read
+    /// that it has just answered.
+    ///
+    /// # Errors
+    /// No endpoint has a quorum.
+    pub async fn serving(&self) -> Result<(&Member, ResponseHeader), ClientError> {
+        let header = self.any.linearizable_header().await?;
+        Ok((&self.members[self.any.transport.chosen()], header))
     }
 
     /// The client of one endpoint, which is given as configured or normalised.
@@ -241,6 +252,15 @@ impl Member {
             Ok(answer) => Ok(answer.into_inner()),
             Err(status) => Err(ClientError::call(&self.endpoint, call, status)),
         }
+    }
+
+    /// The header of a linearizable read, which needs a quorum.
+    ///
+    /// # Errors
+    /// It cannot be reached or refuses.
+    pub async fn linearizable_header(&self) -> Result<ResponseHeader, ClientError> {
+        let request = RangeRequest { key: vec![0], count_only: true, ..RangeRequest::default() };
+        Ok(self.check("Range", self.kv().range(request).await)?.header.unwrap_or_default())
     }
 
     /// The member's status.

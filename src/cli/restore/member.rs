@@ -4,7 +4,10 @@
 use anyhow::bail;
 use clap::Args;
 use holdfast_restore::node::{EtcdManifest, Node};
+use holdfast_restore::point::WARNING;
 use holdfast_restore::start::{Certificate, TlsFiles};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 /// Heading of the member's options in the help.
@@ -86,6 +89,8 @@ pub(crate) struct Member {
     pub(super) manifest: Option<EtcdManifest>,
     /// The values that came from the manifest, written as flags.
     pub(super) from_manifest: Vec<String>,
+    /// Why etcd may not start on the restored data.
+    pub(super) warnings: Vec<String>,
 }
 
 impl TlsArguments {
@@ -154,11 +159,18 @@ impl MemberArguments {
             client: manifest_tls.client.or(kubeadm.client),
             peer: manifest_tls.peer.or(kubeadm.peer),
         };
+        let peer_urls: Vec<String> = peer_urls.split(',').map(str::to_owned).collect();
+        let other_directory =
+            found.as_ref().filter(|_| manifest.is_none()).and_then(other_directory);
+        let warnings = other_directory
+            .into_iter()
+            .chain(peer_urls.iter().filter_map(|url| foreign_address(url)));
         Ok(Member {
+            warnings: warnings.map(|text| format!("{WARNING}{text}")).collect(),
             data_dir: data_dir.unwrap_or_default(),
             wal_dir,
             name,
-            peer_urls: peer_urls.split(',').map(str::to_owned).collect(),
+            peer_urls,
             client_urls,
             tls: self.tls.files(known),
             manifest,
@@ -167,11 +179,34 @@ impl MemberArguments {
     }
 }
 
+fn other_directory(manifest: &EtcdManifest) -> Option<String> {
+    Some(format!(
+        "the etcd pod of {} uses the directory {} of this machine, so it will not start on the restored data; leave out --data-dir to restore there",
+        manifest.path.display(),
+        manifest.data_dir()?.display()
+    ))
+}
+
+/// A warning if a URL has an IP address that no interface of this machine has.
+fn foreign_address(url: &str) -> Option<String> {
+    let address: SocketAddr = url.split_once("://")?.1.trim_end_matches('/').parse().ok()?;
+    let error = UdpSocket::bind((address.ip(), 0)).err()?;
+    (error.kind() == ErrorKind::AddrNotAvailable).then(|| {
+        format!(
+            "{} is no address of this machine, so other members may not reach this one at {url}",
+            address.ip()
+        )
+    })
+}
+
 fn explain_missing(missing: &[String], found: Option<&EtcdManifest>, node: &Node) -> String {
     let example = "--name cp1 --data-dir /var/lib/etcd --peer-url https://10.0.0.1:2380";
     let missing = missing.join(", ");
     if let Some(embedded) = &node.embedded {
-        return format!("{missing} missing. This machine runs {}", embedded.steps());
+        return format!(
+            "{missing} missing. This machine runs {}",
+            embedded.steps(&["--bump".to_owned(), "auto".to_owned()])
+        );
     }
     let why = match found {
         Some(manifest) => format!(

@@ -1,6 +1,7 @@
 //! `holdfast vault check`: verifies the stored data, up to level L3.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::intervals;
 use crate::cli::progress::Progress;
 use anyhow::Context;
 use clap::Args;
@@ -8,6 +9,7 @@ use holdfast_agent::damage;
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
+use holdfast_vault::restorable::Restorable;
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
@@ -50,6 +52,16 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     let report = vault.check(&CheckOptions { level, snapshots: chosen }).await?;
     drop(progress);
     print(&report, level);
+    if let Some(log) = report.log.clone().filter(|log| log.objects() > 0) {
+        match Restorable::with_log(vault.chain(), async { Ok(log) }).await {
+            Ok(found) => intervals::lines(&found.intervals())
+                .iter()
+                .for_each(|line| println!("Restorable: {line}")),
+            Err(error) => {
+                eprintln!("Warning: cannot tell which revisions can be restored: {error}");
+            }
+        }
+    }
     if let Some(directory) = state.filter(|directory| directory.is_dir()) {
         note_damage_for_agent(&vault, &report, &directory)?;
     }
@@ -89,6 +101,7 @@ fn print(report: &CheckReport, level: Level) {
     for finding in &report.findings {
         let numbers: Vec<String> = finding.snapshots.iter().map(u64::to_string).collect();
         let needed = match numbers.len() {
+            0 if finding.object.contains("/log/") => "part of the revision log".to_owned(),
             0 => "no snapshot needs it".to_owned(),
             _ => format!("needed by snapshot {}", numbers.join(", ")),
         };
@@ -106,7 +119,7 @@ fn print(report: &CheckReport, level: Level) {
 async fn check_structure(vault: &mut Vault, number: u64, folder: &Path) -> anyhow::Result<bool> {
     let reader = vault.reader(number).await?;
     let progress = Progress::reading("Restoring", vault.store(), reader.fetch_bytes());
-    let checked = check_snapshot(&reader, folder, ReadOptions::default()).await;
+    let checked = check_snapshot(reader, folder, ReadOptions::default()).await;
     drop(progress);
     let checked = checked.with_context(|| format!("snapshot {number}"))?;
     let hash = match checked.hash_equal {

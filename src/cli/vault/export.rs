@@ -1,14 +1,17 @@
 //! `holdfast vault export`: writes a snapshot as an unencrypted file or stream.
 
 use crate::cli::access::VaultArguments;
+use crate::cli::newer::Elsewhere;
+use crate::cli::now_ms;
 use crate::cli::point::PointArguments;
 use crate::cli::progress::Progress;
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_restore::export::{Destination, ExportError, Exported};
 use holdfast_restore::fetch::{self, FetchError};
+use holdfast_restore::plan::{BumpChoice, BumpDecision};
 use holdfast_restore::point;
-use holdfast_vault::snapshot::ReadOptions;
+use holdfast_restore::state::StateReader;
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
@@ -22,6 +25,10 @@ pub(crate) struct ExportArguments {
     /// output, the snapshot is first written to an unnamed file in TMPDIR
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
+    /// How far to raise the revision: auto, none, or a number to add. For a tool that does not raise
+    /// it when it restores the file, such as k3s
+    #[arg(long, default_value = "none")]
+    bump: BumpChoice,
     #[command(flatten)]
     which: PointArguments,
     #[command(flatten)]
@@ -44,16 +51,33 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
             Some(opened.with_context(|| format!("cannot write to {}", path.display()))?)
         }
     };
-    let mut vault = arguments.vault.resolve()?.open().await?;
-    let selected = arguments.which.select(vault.chain()).await?;
-    let reader = point::open(&mut vault, &selected).await?;
-    let selection = format!("snapshot {}: {}", selected.number, selected.reason);
-    let progress_line = || Progress::reading("Exporting", vault.store(), reader.fetch_bytes());
+    let (place, which) = (arguments.vault.resolve()?, &arguments.which);
+    let elsewhere = Elsewhere::of(&place)?;
+    let mut vault = place.open().await?;
+    let selected = tokio::join!(which.select(vault.chain()), elsewhere.warn(&vault, which)).0?;
+    let state = StateReader::open(&mut vault, &selected).await?;
+    let mark = match arguments.bump {
+        BumpChoice::Auto => point::high_water(vault.chain(), &selected).await,
+        _ => Default::default(),
+    };
+    let bump = BumpDecision::decide(
+        arguments.bump,
+        state.revision(),
+        (&mark, now_ms()),
+        state.reader.facts().kubernetes,
+    )?;
+    let raised = bump
+        .to
+        .map(|to| format!("\nrevision raised to {to} ({})", bump.reason))
+        .unwrap_or_default();
+    let selection = format!("snapshot {}: {}{raised}", selected.number, selected.reason);
+    let progress_line =
+        || Progress::reading("Exporting", vault.store(), state.reader.fetch_bytes());
     let Some(stream) = stream else {
         println!("{selection}");
-        let options = ReadOptions::default();
+
         let progress = progress_line();
-        let exported = fetch::export(&reader, &arguments.to, selected.trim_to, options).await?;
+        let exported = fetch::export(&state, &arguments.to, bump.to).await?;
         drop(progress);
         println!("{exported}");
         return Ok(ExitCode::SUCCESS);
@@ -61,7 +85,7 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
     eprintln!("{selection}");
     let folder = std::env::temp_dir();
     let progress = progress_line();
-    let exported = fetch::export_into(&reader, &folder, stream, selected.trim_to).await;
+    let exported = fetch::export_into(&state, &folder, stream, bump.to).await;
     drop(progress);
     match exported {
         Ok(exported) => {

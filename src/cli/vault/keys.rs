@@ -152,7 +152,7 @@ pub(crate) struct RewrapArguments {
 }
 
 pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments.vault.resolve()?.open().await?;
+    let mut vault = arguments.vault.resolve()?.open_to_write().await?;
     let report = vault.rewrap().await?;
     match report.number {
         Some(number) => println!(

@@ -114,7 +114,8 @@ fn choose(keep: &KeepArguments, config: Option<&Config>, agent: Option<AgentPoli
 pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode> {
     let place = arguments.vault.resolve()?;
     let config = place.config.clone();
-    let mut vault = place.open().await?;
+    let mut vault =
+        if arguments.plan_only { place.open().await? } else { place.open_to_write().await? };
     let Choice { policy, source } = choose(&arguments.keep, config.as_ref(), vault.agent_policy());
     println!(
         "Keeping {}; days are counted in {}. This policy comes from {source}.",
@@ -124,6 +125,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     options.zone = policy.zone;
     options.grace.configured = arguments.grace.unwrap_or(policy.grace);
     options.orphans = arguments.orphans;
+    options.log_window_ms = config.as_ref().and_then(Config::log_window_ms);
     let state = config.as_ref().map(|config| config.state_directory.as_path());
     options.broken = broken(&mut vault, state, arguments.plan_only).await?;
     let plan = vault.plan_prune(&options).await?;
@@ -132,7 +134,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         return Ok(ExitCode::SUCCESS);
     }
     let mut report = vault.prune(&options).await?;
-    if options.grace.configured.is_zero() && report.condemned > 0 {
+    if options.grace.configured.is_zero() && report.condemned + report.expired > 0 {
         // Without a grace period, the objects marked by the first run can be deleted at once.
         // Orphans were already searched for.
         options.orphans = false;
@@ -207,6 +209,14 @@ fn print_plan(vault: &Vault, plan: &Plan) {
         objects.sweep.len(),
         objects.waiting.len(),
     );
+    if let ((count @ 1.., bytes), (expiring, expiring_bytes)) = (plan.log, plan.expiring_log) {
+        println!(
+            "The revision log has {} ({}); {expiring} ({}) will expire, and the prune after this one deletes them",
+            text::count(count, "object"),
+            text::bytes(bytes),
+            text::bytes(expiring_bytes)
+        );
+    }
 }
 
 /// What happens to a snapshot, and why.

@@ -66,6 +66,12 @@ impl Names {
         object_name(self.cluster, kind, id).expect("the caller passes only kinds with random names")
     }
 
+    /// The folder of the objects of a kind with random ids.
+    pub fn objects(&self, kind: ObjectKind) -> String {
+        let name = self.object(kind, ObjectId::from_bytes(&[0; 16]).expect("an id has 16 bytes"));
+        name.rsplit_once('/').map_or(&*name, |(folder, _)| folder).to_owned()
+    }
+
     /// Kind and id in an object's name.
     pub fn parse_object(&self, name: &str) -> Option<(ObjectKind, ObjectId)> {
         let id = name.rsplit('/').next()?.parse().ok()?;
@@ -105,6 +111,11 @@ impl Names {
     /// The agent's status object. It is overwritten at any time and, like the hint, never trusted.
     pub fn status(&self) -> String {
         status_name(self.cluster)
+    }
+
+    /// The object that marks a store as a replica, to which no command commits.
+    pub fn replica(&self) -> String {
+        format!("{}replica", cluster_prefix(self.cluster))
     }
 
     /// A new name for testing put-if-absent.

@@ -4,7 +4,7 @@ use crate::log::store_verified;
 use crate::store::{Store, StoreError, Upload};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 const PIECE_BYTES: u64 = 4 << 20;
 
@@ -12,6 +12,8 @@ const PIECE_BYTES: u64 = 4 << 20;
 pub(super) struct Item {
     pub(super) name: String,
     pub(super) proof: Proof,
+    /// Its length, if that is known.
+    pub(super) size_bytes: Option<u64>,
     /// False if a prune may have deleted it.
     pub(super) needed: bool,
 }
@@ -31,8 +33,15 @@ pub(super) enum Transferred {
 }
 
 impl Item {
-    pub(super) fn sealed(name: String) -> Item {
-        Item { name, proof: Proof::Trailer, needed: true }
+    pub(super) fn sealed(name: String, size_bytes: Option<u64>) -> Item {
+        Item { name, proof: Proof::Trailer, size_bytes, needed: true }
+    }
+
+    /// Whether a store with these names and lengths seems to have it.
+    pub(super) fn is_in(&self, present: &BTreeMap<&str, u64>) -> bool {
+        present
+            .get(self.name.as_str())
+            .is_some_and(|size| self.size_bytes.map_or(*size > 0, |own| own == *size))
     }
 
     async fn is_sound(&self, store: &Store) -> Result<bool, StoreError> {
@@ -76,9 +85,9 @@ pub(super) async fn transfer(
     item: &Item,
     source: &Store,
     target: &Store,
-    present: &BTreeSet<&str>,
+    present: &BTreeMap<&str, u64>,
 ) -> Result<Transferred, StoreError> {
-    if present.contains(item.name.as_str()) && item.is_sound(target).await? {
+    if present.contains_key(item.name.as_str()) && item.is_sound(target).await? {
         return Ok(Transferred::Nothing);
     }
     // Twice, because the damage may have happened on the way.

@@ -4,8 +4,8 @@
 //! revisions count from 0 without a gap.
 
 use super::{
-    Bound, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords, NewObject,
-    ObjectContext, ObjectWriter, OpenedObject, OwnedRecord, Record, open_message,
+    Bound, ChangedKeys, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords,
+    NewObject, ObjectContext, ObjectWriter, OpenedObject, OwnedRecord, Record, open_message,
 };
 use crate::keys::Keyring;
 use crate::proto::{LogObject, LogPosition, ObjectKind};
@@ -21,6 +21,7 @@ const FRAME_BYTES: usize = 1 << 20;
 pub struct LogRecords {
     normal: Lane,
     sensitive: Lane,
+    keys: ChangedKeys,
     count: u64,
     bytes: u64,
 }
@@ -32,8 +33,9 @@ struct Lane {
 }
 
 impl LogRecords {
-    /// Adds the next record in order of revision.
-    pub fn push(&mut self, record: &Record<'_>, sensitive: bool) {
+    /// Adds the next record in order of revision, which changes `key`.
+    pub fn push(&mut self, record: &Record<'_>, key: &[u8], sensitive: bool) {
+        self.keys.add(key, 1, record.tombstone.into());
         let lane = if sensitive { &mut self.sensitive } else { &mut self.normal };
         match lane.frames.last_mut().filter(|frame| frame.len() < FRAME_BYTES) {
             Some(frame) => record.encode(lane.previous, frame),
@@ -46,6 +48,11 @@ impl LogRecords {
         lane.previous = record.main;
         self.count += 1;
         self.bytes += record.value.len() as u64;
+    }
+
+    /// The keys that they change.
+    pub fn keys(&self) -> &ChangedKeys {
+        &self.keys
     }
 
     /// The bytes of all values.
@@ -116,6 +123,11 @@ impl OpenedLog {
     /// Its last revision.
     pub fn through(&self) -> i64 {
         self.position.through_revision
+    }
+
+    /// Its bytes as stored.
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
     }
 
     /// Its length as stored.

@@ -8,6 +8,7 @@
 //! c/<cluster>/keys2/<seed>/<wrap>
 //! c/<cluster>/hint                         may be overwritten at any time, never trusted
 //! c/<cluster>/status                       the same, sealed: the agent's status
+//! c/<cluster>/replica                      empty; marks a store that an agent keeps as a replica
 //! c/<cluster>/log/<epoch>/<20 digits>      the revision log
 //! ```
 //! Names contain only ids and numbers, and never a revision, a time or any content.

@@ -4,10 +4,11 @@
 //! and the log after it. What the anchor covers expires in one prune and is deleted by the next, so
 //! that a running restore can finish.
 
-use super::Run;
+use super::{Log, LogSummary, Place};
 use crate::chain::{Chain, ChainError};
-use crate::format::OpenedLog;
+
 use crate::proto::{CatalogueEntry, Commit, RevisionLog};
+use crate::prune::PruneOptions;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The newest epoch stays listed for this long beyond the window. Its writer may be cut off from
@@ -20,10 +21,14 @@ pub(crate) struct Expiry {
     anchor: u64,
     first_numbers: BTreeMap<u64, u64>,
     ended: BTreeSet<u64>,
+    window_ms: Option<i64>,
+    /// The objects that expire, with their sizes.
+    pub(crate) objects: Vec<(Place, u64)>,
 }
 
-fn window_start_ms(chain: &Chain, now_ms: i64) -> Option<i64> {
-    Some(now_ms.saturating_sub(chain.head().revision_log.as_ref()?.window_ms))
+fn window_start_ms(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option<i64> {
+    let recorded = chain.head().revision_log.as_ref()?.window_ms;
+    Some(now_ms.saturating_sub(options.log_window_ms.unwrap_or(recorded)))
 }
 
 fn anchor<'c>(
@@ -39,13 +44,13 @@ fn anchor<'c>(
 }
 
 /// The number of the oldest snapshot that the window needs; `None`: there is no log.
-pub(crate) fn first_needed(chain: &Chain, now_ms: i64, broken: &BTreeSet<u64>) -> Option<u64> {
+pub(crate) fn first_needed(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option<u64> {
     let first = chain.head().log_epochs().first()?;
     let before_log =
         chain.catalogue().entries().rev().find(|entry| {
             entry.number < first.since_number && entry.revision <= first.after_revision
         });
-    let anchor = anchor(chain, window_start_ms(chain, now_ms)?, broken);
+    let anchor = anchor(chain, window_start_ms(chain, options, now_ms)?, &options.broken);
     Some(anchor.into_iter().chain(before_log).map(|entry| entry.number).max().unwrap_or(0))
 }
 
@@ -53,30 +58,41 @@ impl Expiry {
     /// Looks up where the anchor lies in each epoch.
     pub(crate) async fn find(
         chain: &Chain,
+        log: &Log,
+        options: &PruneOptions,
         now_ms: i64,
-        broken: &BTreeSet<u64>,
     ) -> Result<Expiry, ChainError> {
-        let mut expiry = Expiry::default();
-        let Some(start_ms) = window_start_ms(chain, now_ms) else { return Ok(expiry) };
-        let Some(anchor) = anchor(chain, start_ms, broken) else { return Ok(expiry) };
+        let mut expiry = Expiry { window_ms: options.log_window_ms, ..Expiry::default() };
+        let Some(start_ms) = window_start_ms(chain, options, now_ms) else { return Ok(expiry) };
+        let Some(anchor) = anchor(chain, start_ms, &options.broken) else { return Ok(expiry) };
         expiry.anchor = anchor.number;
-        let (head, access) = (chain.head(), chain.access());
-        for epoch in head.log_epochs().iter().filter(|epoch| epoch.since_number < anchor.number) {
+        for run in log.runs().iter().filter(|run| run.listed.since_number < anchor.number) {
+            let epoch = &run.listed;
             let covered =
                 if epoch.lineage_id == anchor.lineage_id { anchor.revision } else { i64::MAX };
-            let run = Run::find(access, epoch).await?;
-            let is_expired =
-                |log: &OpenedLog| log.through() <= covered && log.message.sealed_ms <= start_ms;
-            let first = run.partition_point(access, is_expired).await?;
-            let last = run.first_readable(access, run.numbers.clone().rev()).await?;
+            let is_kept =
+                |log: &LogSummary| log.through() > covered || log.message.sealed_ms > start_ms;
+            let last = log.last_readable(run, run.numbers.clone()).await?;
             let last_ms = last.as_ref().map_or(epoch.begun_ms, |log| log.message.sealed_ms);
             let may_continue =
-                epoch.epoch == head.epoch && last_ms > start_ms.saturating_sub(SPOOL_MS);
-            if last.as_ref().is_none_or(is_expired) && !may_continue {
-                expiry.ended.insert(epoch.epoch);
-            }
+                epoch.epoch == chain.head().epoch && last_ms > start_ms.saturating_sub(SPOOL_MS);
+            let kept = log.first_where(run, run.numbers.clone(), &is_kept).await?;
             // The last object tells the next writer where to go on.
-            expiry.first_numbers.insert(epoch.epoch, first.min(run.numbers.end - 1));
+            let first = match kept.or(last.filter(|_| may_continue)) {
+                // A lost object before it may have had revisions that are needed.
+                Some(kept) => log
+                    .last_readable(run, run.numbers.start..kept.number())
+                    .await?
+                    .map_or(run.numbers.start, |expired| expired.number() + 1),
+                None if may_continue => continue,
+                None => {
+                    expiry.ended.insert(epoch.epoch);
+                    run.numbers.end
+                }
+            };
+            expiry.first_numbers.insert(epoch.epoch, first);
+            let expired = run.sizes.range(..first);
+            expiry.objects.extend(expired.map(|(number, size)| ((epoch.epoch, *number), *size)));
         }
         Ok(expiry)
     }
@@ -85,6 +101,7 @@ impl Expiry {
     pub(crate) fn apply(&self, head: &Commit) -> Option<RevisionLog> {
         let before = head.revision_log.as_ref()?;
         let mut log = before.clone();
+        log.window_ms = self.window_ms.unwrap_or(log.window_ms);
         log.epochs.retain(|epoch| !self.ended.contains(&epoch.epoch));
         for epoch in &mut log.epochs {
             let first = self.first_numbers.get(&epoch.epoch).copied().unwrap_or(0);

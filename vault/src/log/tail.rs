@@ -1,16 +1,15 @@
 //! The part of the log that a restore adds to a snapshot.
 //!
-//! It is read twice: first to find out how far it reaches and which leases exist at its end, which
-//! a restore needs before the first record, and then for its records.
+//! Its objects are opened first to find out how far it reaches and which leases exist at its end,
+//! which a restore needs before the first record. A [`Log`] that caches fetches each of them once.
 
-use super::{LogCursor, Run};
-use crate::access::Access;
+use super::times::{TimeDoubt, Timeline};
+use super::{Log, LogCursor, Obstacle, Route};
 use crate::chain::{Chain, ChainError};
 use crate::format::{OwnedRecord, Record};
 use crate::proto::{CatalogueEntry, LogLease, LogObject};
 use crate::snapshot::SnapshotError;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Where a tail should end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +23,7 @@ pub enum Until {
 }
 
 /// Consecutive revisions after a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct LogTail {
     /// The snapshot's revision.
     pub after: i64,
@@ -35,7 +34,13 @@ pub struct LogTail {
     /// Whether the log goes on with a revision beyond the requested end.
     pub continues: bool,
     /// What ended it before the requested end and the end of the log.
-    pub obstacle: Option<String>,
+    pub obstacle: Option<Obstacle>,
+    /// Why its end may not be the state at the requested time.
+    pub doubt: Option<TimeDoubt>,
+    /// If the log ends with it: the time up to which it is complete; 0: unknown.
+    pub complete_ms: i64,
+    /// etcd's compaction revision at its end; -1: none. `None`: the log does not record it.
+    pub compact_revision: Option<i64>,
     /// The records in its objects.
     pub record_count: u64,
     /// The bytes of their values.
@@ -46,49 +51,86 @@ pub struct LogTail {
     pub leases: BTreeMap<i64, LogLease>,
     /// Whether those are all leases; otherwise the snapshot's exist too.
     pub has_all_leases: bool,
-    runs: Vec<Run>,
+    log: Log,
+    route: Route,
 }
 
 impl LogTail {
     /// Follows the log from a snapshot.
     #[crate::boxed]
     pub async fn find(
+        log: &Log,
         chain: &Chain,
         base: &CatalogueEntry,
         until: Until,
-    ) -> Result<LogTail, ChainError> {
-        let runs = Run::of_lineage(chain, &base.lineage_id).await?;
-        let mut tail =
-            LogTail { after: base.revision, through: base.revision, runs, ..LogTail::default() };
-        let mut cursor = tail.cursor(chain.access(), tail.after);
-        while !tail.continues && until != Until::Revision(tail.through) {
-            let Some(log) = cursor.next().await? else {
-                tail.obstacle = cursor.obstacle().map(str::to_owned);
-                break;
-            };
-            let known = tail.through;
-            for (revision, time_ms) in log.times().filter(|(revision, _)| *revision > known) {
-                tail.continues = match until {
-                    Until::End => false,
-                    Until::Revision(last) => revision > last,
-                    Until::Time(last_ms) => time_ms > last_ms,
-                };
-                if tail.continues {
-                    break;
-                }
-                (tail.through, tail.time_ms) = (revision, time_ms);
-            }
-            tail.record_count += log.message.record_count;
-            tail.record_bytes += log.message.record_bytes;
-            tail.stored_bytes += log.size_bytes();
-            tail.add_leases(&log.message);
-        }
+    ) -> Result<LogTail, SnapshotError> {
+        let mut tail = LogTail {
+            after: base.revision,
+            through: base.revision,
+            time_ms: 0,
+            continues: false,
+            obstacle: None,
+            doubt: None,
+            complete_ms: 0,
+            compact_revision: None,
+            record_count: 0,
+            record_bytes: 0,
+            stored_bytes: 0,
+            leases: BTreeMap::new(),
+            has_all_leases: false,
+            log: log.clone(),
+            route: log.route(chain, base).await?,
+        };
+        tail.read(base, until).await?;
         Ok(tail)
     }
 
-    /// A cursor in the same log, whose first revision is the one above `after`.
-    pub fn cursor(&self, access: &Arc<Access>, after: i64) -> LogCursor {
-        LogCursor::new(access.clone(), self.runs.clone(), after)
+    async fn read(&mut self, base: &CatalogueEntry, until: Until) -> Result<(), ChainError> {
+        let moment_ms = if let Until::Time(time_ms) = until { time_ms } else { i64::MAX };
+        let (mut cursor, mut timeline) =
+            (self.cursor(), Timeline::new(base.moment_ms(), moment_ms));
+        while !self.continues && until != Until::Revision(self.through) {
+            let Some((log, _)) = cursor.next(false).await? else {
+                (self.obstacle, self.complete_ms) =
+                    (cursor.obstacle().cloned(), cursor.complete_ms());
+                break;
+            };
+            let known = self.through;
+            for (revision, time_ms) in log.times().filter(|(revision, _)| *revision > known) {
+                self.continues = match until {
+                    Until::End => false,
+                    Until::Revision(last) => revision > last,
+                    Until::Time(_) => timeline.is_after(&log, revision, time_ms),
+                };
+                if self.continues {
+                    break;
+                }
+                (self.through, self.time_ms) = (revision, time_ms);
+            }
+            timeline.passed(&log);
+            // A compaction that came later would take history from the chosen moment, but no key.
+            if self.through > known || !self.continues {
+                self.compact_revision = Some(log.message.compact_revision)
+                    .filter(|recorded| *recorded != 0)
+                    .map(|recorded| recorded.min(self.through));
+            }
+            self.record_count += log.message.record_count;
+            self.record_bytes += log.message.record_bytes;
+            self.stored_bytes += log.size_bytes();
+            self.add_leases(&log.message);
+        }
+        self.doubt = timeline.doubt;
+        Ok(())
+    }
+
+    /// The log that it is part of.
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// A cursor at its beginning.
+    pub fn cursor(&self) -> LogCursor {
+        LogCursor::new(&self.log, &self.route)
     }
 
     /// Fails unless `cursor` has reached the end of this tail.
@@ -96,7 +138,7 @@ impl LogTail {
         if cursor.reached() >= self.through {
             return Ok(());
         }
-        let reason = cursor.obstacle().unwrap_or("it ends early");
+        let reason = cursor.obstacle().map_or("it ends early".to_owned(), Obstacle::to_string);
         Err(SnapshotError::Base { detail: format!("the log changed while it was read: {reason}") })
     }
 
@@ -126,9 +168,8 @@ pub(crate) struct TailRecords {
 }
 
 impl TailRecords {
-    pub(crate) fn new(access: &Arc<Access>, tail: &LogTail) -> TailRecords {
-        let (cursor, runtime) =
-            (tail.cursor(access, tail.after), tokio::runtime::Handle::current());
+    pub(crate) fn new(tail: &LogTail) -> TailRecords {
+        let (cursor, runtime) = (tail.cursor(), tokio::runtime::Handle::current());
         TailRecords { tail: tail.clone(), cursor, runtime, records: Vec::new(), next: 0 }
     }
 

@@ -5,7 +5,7 @@
 
 use crate::access::{Access, AccessError, sha256};
 use crate::chain::{Chain, ChainError, Draft};
-use crate::format::{LogRecords, NewObject, ObjectContext, seal_log};
+use crate::format::{BLOCK_OBJECTS, ChangedKeys, LogRecords, NewObject, ObjectContext, seal_log};
 use crate::proto::action::Kind;
 use crate::proto::{CatalogueEntry, FailedAudit, HighWater, LogEpoch, LogObject, LogPosition};
 use crate::store::{Store, StoreError};
@@ -37,6 +37,8 @@ pub struct LogWriter {
     access: Arc<Access>,
     keys: WriterKeys,
     last: LogPosition,
+    /// The keys of the block so far.
+    block: ChangedKeys,
 }
 
 /// A log object that is ready to be stored.
@@ -96,7 +98,7 @@ impl Vault {
             lineage_id: new.lineage_id.clone(),
             ..LogPosition::default()
         };
-        Ok(LogWriter { access, keys, last })
+        Ok(LogWriter { access, keys, last, block: ChangedKeys::default() })
     }
 
     /// Records that `base` and the log up to `through_revision` do not give the source's HashKV.
@@ -150,6 +152,16 @@ impl LogWriter {
             through_revision,
             ..self.last.clone()
         };
+        self.block.add_object(position.number, records.keys());
+        if position.number.is_multiple_of(BLOCK_OBJECTS) {
+            let new = NewObject::random(&mut **self.access.entropy());
+            let index = std::mem::take(&mut self.block).seal(
+                &context,
+                &new,
+                (position.epoch, position.number),
+            );
+            message.key_index = index.map_err(AccessError::from)?.into();
+        }
         message.position = Some(position.clone());
         message.previous = Some(self.last.clone()).filter(|last| last.number > 0);
         message.sealed_ms = self.access.clock().now_ms();

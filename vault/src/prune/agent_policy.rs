@@ -6,6 +6,7 @@
 
 use crate::proto;
 use crate::vault::Vault;
+use holdfast_policies::duration;
 use holdfast_policies::retention::RetentionPolicy;
 use holdfast_policies::zone::Zone;
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub struct AgentPolicy {
 impl AgentPolicy {
     /// The message in a commit.
     pub fn to_proto(&self) -> proto::AgentPolicy {
-        let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        let ms = |span: Duration| duration::millis(span).unsigned_abs();
         let kept = &self.retention;
         proto::AgentPolicy {
             last: kept.last,

@@ -96,7 +96,7 @@ pub(super) fn verdicts(
     clocks: Clocks,
 ) -> Vec<RetentionDecision> {
     let head = chain.head();
-    let first_needed = first_needed(chain, clocks.now_ms(), &options.broken);
+    let first_needed = first_needed(chain, options, clocks.now_ms());
     let facts: Vec<SnapshotFact> = chain
         .catalogue()
         .entries()

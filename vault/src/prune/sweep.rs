@@ -11,11 +11,13 @@ use crate::chain::draft::Draft;
 use crate::chain::rules::{FIRST_EPOCH, ORPHAN_AGE_MS};
 use crate::chain::{Chain, ChainError};
 use crate::format::ObjectId;
+use crate::log::expiry::Expiry;
 use crate::proto::action::Kind;
 use crate::proto::{self, SeedKind};
 use crate::store::{ObjectInfo, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
+use holdfast_policies::duration;
 use holdfast_policies::prune::{CommitFact, PrunePlan, Target};
 use std::collections::BTreeSet;
 
@@ -78,6 +80,18 @@ impl Sweeper {
         Ok(())
     }
 
+    /// Deletes log objects before the commit that lets them expire, for a store that is full.
+    pub(super) async fn expiring_log(
+        &mut self,
+        vault: &Vault,
+        expiry: &Expiry,
+    ) -> Result<(), ChainError> {
+        for ((epoch, number), size) in &expiry.objects {
+            self.delete(vault, &vault.access().names().log(*epoch, *number), *size).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes wraps that were condemned longer ago than the grace. Either the seed has other wraps
     /// that open it, or no object uses the seed and no writer can.
     pub(super) async fn wraps(
@@ -86,7 +100,7 @@ impl Sweeper {
         options: &PruneOptions,
         now_ms: i64,
     ) -> Result<(), ChainError> {
-        let grace_ms = i64::try_from(options.grace.length().as_millis()).unwrap_or(i64::MAX);
+        let grace_ms = duration::millis(options.grace.length());
         let named = vault.chain().state().data_seeds();
         for seed in vault.head().seeds.clone() {
             let needed = named.contains(&seed.seed_id) || seed.kind() != SeedKind::Data;

@@ -258,9 +258,11 @@ pub async fn read_index(
     let object = segment.object.clone().unwrap_or_default();
     let name = access.names().object(ObjectKind::Segment, id_of(segment)?);
     access.ensure_index_seed(&object).await?;
-    let header = access.store().get_range(&name, 0..HEADER_BYTES as u64).await?;
+
     let end = segment.index_offset.saturating_add(segment.index_length);
-    let sealed = access.store().get_range(&name, segment.index_offset..end).await?;
+    let read = |range| access.store().get_range(&name, range);
+    let (header, sealed) =
+        futures::try_join!(read(0..HEADER_BYTES as u64), read(segment.index_offset..end))?;
     let owner = (access.vault(), access.cluster());
     let opened = SegmentIndex::open_ranges(&header, &sealed, segment, owner, &access.keyring());
     Ok(opened.map_err(crate::access::AccessError::from)?)

@@ -117,10 +117,24 @@ fn unrelated_reason(base: &BaseFacts, source: &SourceFacts) -> Option<String> {
             "no record is equal, and its cluster id is {theirs:x} instead of {ours:x}"
         ));
     }
-    let few = known && source.base_live < MINORITY;
+    // Keys may be short-lived. So it is enough that the same cluster has come further.
+    let has_advanced = source.raft_index >= base.raft_index && source.revision >= base.revision;
+    let is_same = known && (has_advanced || source.base_live < MINORITY);
     let (gone, shared) = (source.gone_keys, source.shared_keys);
-    (!few && shared * 2 < gone)
+    (!is_same && shared * 2 < gone)
         .then(|| format!("no record is equal, and it has only {shared} of {gone} keys"))
+}
+
+/// Why the records that differ are another history, and no corruption.
+fn rewritten_reason(source: &SourceFacts) -> Option<String> {
+    let SourceFacts { changed, common, lowest_changed, .. } = *source;
+    if changed > MINORITY && changed > common / 10 {
+        return Some(format!(
+            "{changed} records differ and {common} are equal; the first difference is at revision {lowest_changed}"
+        ));
+    }
+    // Corruption strikes here and there. After a rollback, everything from some revision on differs.
+    (changed > 0 && lowest_changed > source.highest_common).then(|| format!("all its records from revision {lowest_changed} on differ: it was rolled back and went on"))
 }
 
 /// Decides how the source's history relates to the base's.
@@ -166,12 +180,7 @@ pub fn compare(base: &BaseFacts, source: &SourceFacts) -> HistoryMatch {
         );
         return HistoryMatch::Diverged { fork, reason };
     }
-    let majority_differs = source.changed > MINORITY && source.changed > source.common / 10;
-    if majority_differs {
-        let reason = format!(
-            "{} records differ and {} are equal; the first difference is at revision {}",
-            source.changed, source.common, source.lowest_changed
-        );
+    if let Some(reason) = rewritten_reason(source) {
         return HistoryMatch::Diverged { fork, reason };
     }
     if behind {

@@ -20,6 +20,8 @@ pub struct PlannedFrame {
     pub entry: FrameEntry,
     /// The first revision in it, live or not.
     pub first: Rev,
+    /// The last one.
+    pub last: Rev,
     /// Ordinals of its records.
     pub ordinals: Range<u32>,
     /// How many of its records are live.
@@ -30,8 +32,8 @@ pub struct PlannedFrame {
 pub fn planned(segment: usize, frame: &SegmentFrame, live: &RoaringBitmap) -> Option<PlannedFrame> {
     let ordinals = frame.ordinals.clone();
     let alive = live.range_cardinality(ordinals.clone());
-    let (entry, first) = (frame.entry, frame.first);
-    (alive > 0).then_some(PlannedFrame { segment, entry, first, ordinals, alive })
+    let (entry, first, last) = (frame.entry, frame.first, frame.last);
+    (alive > 0).then_some(PlannedFrame { segment, entry, first, last, ordinals, alive })
 }
 
 /// Sorts frames into the order in which a merge needs them.

@@ -214,7 +214,14 @@ impl SnapshotReader {
     /// All records in order, fetched and opened by threads. Call it inside the runtime, where
     /// blocking is allowed. Read to the end and then call `RecordStream::finish`.
     pub fn records(&self, options: ReadOptions) -> RecordStream {
-        RecordStream::start(self, options)
+        RecordStream::start(self, self.frames.clone(), options)
+    }
+
+    /// Like [`SnapshotReader::records`], but leaves out most of those up to `revision`. Nothing
+    /// proves that these are all.
+    pub fn records_after(&self, revision: i64, options: ReadOptions) -> RecordStream {
+        let frames = self.frames.iter().filter(|frame| frame.last.0 > revision).cloned().collect();
+        RecordStream::start(self, frames, ReadOptions { verify_digest: false, ..options })
     }
 
     /// All records in order, read one frame at a time on this task: for small snapshots and

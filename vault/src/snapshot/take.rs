@@ -124,6 +124,7 @@ fn new_lineage(chain: &Chain, options: &SnapshotOptions) -> Option<Lineage> {
         fork_revision: 0,
         since_number: 0,
         reason,
+        is_confirmed: options.is_confirmed,
     })
 }
 

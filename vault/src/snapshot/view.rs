@@ -107,6 +107,35 @@ impl SnapshotView {
         self.segments.get(segment).map(|(_, live)| live)
     }
 
+    /// Its last records, at most `most`, oldest first. They are of the last `most` revisions, so there
+    /// are none if a compaction has removed those.
+    ///
+    /// # Errors
+    /// Missing or damaged objects, missing keys.
+    #[crate::boxed]
+    pub async fn last_records(
+        &self,
+        access: &Arc<Access>,
+        most: u16,
+    ) -> Result<Vec<OwnedRecord>, SnapshotError> {
+        let after = self.entry.revision - i64::from(most);
+        let newest =
+            self.segments().filter(|(_, segment, _)| super::rev(segment.last.as_ref()).0 > after);
+        let newest: Vec<_> = newest.map(|(id, segment, _)| (id, segment.clone())).collect();
+        let mut opened = OpenSegments::open(access, newest).await?;
+        let is_live = |one: &LocatedRecord| {
+            self.live(&one.segment).is_some_and(|live| live.contains(one.record.ordinal))
+        };
+        let mut wanted: Vec<_> =
+            opened.records().filter(|one| one.record.main > after && is_live(one)).collect();
+        wanted.sort_by_key(|one| std::cmp::Reverse(one.record.revision()));
+        wanted.truncate(most.into());
+        let mut records = Vec::new();
+        opened.read(&wanted, |_, record| records.push(OwnedRecord::of(record))).await?;
+        records.sort_by_key(|record| record.revision);
+        Ok(records)
+    }
+
     /// The newest record of a key at or below revision `up_to`; `None`: there is none. `is_it` is
     /// called with each record whose tag matches, and decides whether it has this key.
     ///
@@ -193,7 +222,12 @@ impl OpenSegments {
     ) -> Result<OpenSegments, SnapshotError> {
         let mut opened = OpenSegments::new(access.clone());
         let reads = segments.into_iter().map(|(id, segment)| async move {
-            Ok::<_, SnapshotError>((id, read_index(access, &segment).await?))
+            let object = segment.object.clone().unwrap_or_default();
+            let (index, seeds) =
+                futures::join!(read_index(access, &segment), access.ensure_seeds(&object));
+            let index = index?;
+            seeds?;
+            Ok::<_, SnapshotError>((id, index))
         });
         let reads: Vec<_> = reads.collect();
         let mut reads = futures::stream::iter(reads).buffer_unordered(AHEAD);

@@ -66,7 +66,7 @@ fn sweep(
 /// A file's time in milliseconds since 1970.
 fn time_ms(time: SystemTime) -> i64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    holdfast_policies::duration::millis(since)
 }
 
 /// `<name>#<digits>`.

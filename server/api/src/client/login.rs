@@ -19,7 +19,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex as StdMutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tonic::body::Body;
 use tonic::codegen::tokio_stream::{self, StreamExt};
@@ -45,9 +45,15 @@ pub(super) struct Login {
 pub(super) struct Token {
     generation: u64,
     header: Option<HeaderValue>,
+    issued: Instant,
 }
 
 impl Token {
+    /// Whether it is too young to have expired.
+    pub(super) fn is_fresh(&self) -> bool {
+        self.header.is_none() || self.issued.elapsed() < Duration::from_millis(500)
+    }
+
     /// Adds it to a request as the metadata key `token`.
     pub(super) fn attach(&self, request: &mut Request<Body>) {
         if let Some(header) = &self.header {
@@ -141,7 +147,7 @@ impl Login {
                     Some(header)
                 }
                 Err(status) if is_off(&status) => None,
-                Err(status) if status.code() == Code::Unavailable => {
+                Err(status) if status.code() == Code::Unavailable || is_learner(&status) => {
                     last = status;
                     continue;
                 }
@@ -152,7 +158,7 @@ impl Login {
                     ));
                 }
             };
-            return Ok(state.insert(Token { generation, header }).clone());
+            return Ok(state.insert(Token { generation, header, issued: Instant::now() }).clone());
         }
         Err(last)
     }
@@ -171,17 +177,24 @@ fn is_without_quorum(status: &Status) -> bool {
     signs.iter().any(|sign| text.contains(sign))
 }
 
+/// Whether a learner has refused a call. It was not applied.
+pub(super) fn is_learner(status: &Status) -> bool {
+    status.message().contains("not supported for learner")
+}
+
 fn is_off(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && status.message().contains("not enabled")
 }
 
-/// Why the server refused a request because of its user. The request was not applied.
+/// Why the server refused a request, if another attempt can help. The request was not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// The token is invalid or missing.
     Token,
     /// Users or roles changed while the request was waiting to be applied.
     UsersChanged,
+    /// The member is a learner.
+    Learner,
 }
 
 impl Refusal {
@@ -205,6 +218,8 @@ impl Refusal {
         let text = status.message();
         if text.contains("revision of auth store is old") {
             Some(Refusal::UsersChanged)
+        } else if is_learner(&status) {
+            Some(Refusal::Learner)
         } else {
             // Maintenance calls of 3.5 have the code Unknown and `auth:` before the message.
             let is_token = status.code() == Code::Unauthenticated
@@ -217,7 +232,7 @@ impl Refusal {
 
 /// Sends requests to one endpoint without a token.
 #[derive(Clone)]
-struct Direct(Arc<Route>);
+pub(super) struct Direct(pub(super) Arc<Route>);
 
 impl Service<Request<Body>> for Direct {
     type Response = Response<Body>;

@@ -6,16 +6,21 @@
 //! - A request that is refused for its token is sent once more with a new one. A request that is
 //!   refused because users or roles changed is sent again until it isn't. etcd has not applied such
 //!   requests.
-//! - Bidirectional streams are passed through unchanged.
+//! - A request that a learner refuses goes to the next endpoint.
+//! - Bidirectional streams are passed through unchanged. They cannot be sent again, so a read tests
+//!   the token before.
 //! - The token never appears in an error.
 
+use super::choice::Choice;
 use super::login::{Login, Refusal, Token};
 use super::route::{Route, send};
+use crate::etcdserverpb::RangeRequest;
+use crate::etcdserverpb::kv_client::KvClient;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -59,12 +64,12 @@ pub(super) struct Deadlines {
     pub(super) waits_for_connection: bool,
 }
 
-/// Sends the stubs' requests to one endpoint, or to several, of which it prefers the last that
-/// answered.
+/// Sends the stubs' requests to one endpoint, or to several, of which it uses one that
+/// serves.
 #[derive(Debug, Clone)]
 pub struct Transport {
     routes: Arc<[Route]>,
-    preferred: Arc<AtomicUsize>,
+    choice: Arc<Choice>,
     login: Option<Arc<Login>>,
     deadlines: Deadlines,
     /// Why the last attempt reached no endpoint.
@@ -75,7 +80,7 @@ pub struct Transport {
 const NOT_DONE: &str = "holdfast-not-done";
 /// How often a request is sent while users or roles keep changing, as in Go's client. The call's
 /// deadline also applies.
-const MOST_TRIES_WHILE_USERS_CHANGE: u32 = 100;
+const MOST_TRIES_WHILE_USERS_CHANGE: usize = 100;
 /// Pause between two attempts to reach an endpoint.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -86,8 +91,7 @@ impl Transport {
         deadlines: Deadlines,
     ) -> Self {
         assert!(!routes.is_empty(), "a transport has at least one endpoint");
-        let preferred = Arc::new(AtomicUsize::new(0));
-        Transport { routes, preferred, login, deadlines, unreached: Arc::default() }
+        Transport { routes, choice: Arc::default(), login, deadlines, unreached: Arc::default() }
     }
 
     /// The endpoints, as one text for messages.
@@ -98,7 +102,19 @@ impl Transport {
 
     /// Logs in, unless there is a token already.
     pub(super) async fn log_in(&self, login: &Login) -> Result<(), Status> {
-        login.token(&self.routes).await.map(|_| ())
+        let call = self.choice.begin_call(&self.routes).await;
+        login.token(&self.routes_in_order()).await.map(|_| call.answered())
+    }
+
+    /// The place of the endpoint in use.
+    pub(super) fn chosen(&self) -> usize {
+        self.choice.get()
+    }
+
+    /// The endpoints, beginning with the one in use.
+    fn routes_in_order(&self) -> Vec<Route> {
+        let (earlier, rest) = self.routes.split_at(self.chosen());
+        [rest, earlier].concat()
     }
 
     fn deadline(&self, path: &str) -> Option<Duration> {
@@ -132,13 +148,17 @@ impl Transport {
         }
     }
 
-    /// Sends a bidirectional stream to the preferred endpoint, with the current token.
+    /// Sends a bidirectional stream to the endpoint in use, with a token that is valid.
     async fn pass_through(self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
-        if let Some(login) = &self.login {
-            login.token(&self.routes).await?.attach(&mut request);
+        let call = self.choice.begin_call(&self.routes).await;
+        if self.token().await?.is_some_and(|token| !token.is_fresh()) {
+            let read = RangeRequest { key: vec![0], serializable: true, ..RangeRequest::default() };
+            // It renews the token if need be. Any other error is the stream's to report.
+            let _ = KvClient::new(self.clone()).range(read).await;
         }
-        let route = &self.routes[self.preferred.load(Ordering::Relaxed) % self.routes.len()];
-        send(route, request).await.map_err(|failure| failure.status)
+        self.token().await?.iter().for_each(|token| token.attach(&mut request));
+        let answer = send(&self.routes[self.chosen()], request).await;
+        answer.map_err(|failure| failure.status).inspect(|_| call.answered())
     }
 
     async fn run_buffered(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
@@ -153,8 +173,19 @@ impl Transport {
             copy
         };
         loop {
+            let call = self.choice.begin_call(&self.routes).await;
             let answer = self.attempt(&copy).await;
-            let Err(status) = &answer else { return answer };
+            let Err(status) = &answer else {
+                let status = answer
+                    .as_ref()
+                    .ok()
+                    .and_then(|answer| Status::from_header_map(answer.headers()));
+                // As from a member that has lost its leader.
+                if status.is_none_or(|status| status.code() != Code::Unavailable) {
+                    call.answered();
+                }
+                return answer;
+            };
             let again =
                 self.deadlines.waits_for_connection && status.metadata().contains_key(NOT_DONE);
             if !again {
@@ -192,12 +223,15 @@ impl Transport {
                 (Refusal::Token, None) => 1,
                 (Refusal::Token, Some(_)) => 2,
                 (Refusal::UsersChanged, _) => MOST_TRIES_WHILE_USERS_CHANGE,
+                (Refusal::Learner, _) => self.routes.len(),
             };
             if tries >= most {
                 return Ok(answer);
             }
-            if let (Some(login), Some(refused)) = (&self.login, &token) {
-                token = Some(login.renew(&self.routes, refused).await?);
+            if refusal == Refusal::Learner {
+                self.choice.set((self.chosen() + 1) % self.routes.len());
+            } else if let (Some(login), Some(refused)) = (&self.login, &token) {
+                token = Some(login.renew(&self.routes_in_order(), refused).await?);
             }
         }
     }
@@ -210,17 +244,17 @@ impl Transport {
         };
         match &self.login {
             None => Ok(None),
-            Some(login) => login.token(&self.routes).await.map(Some).map_err(not_done),
+            Some(login) => login.token(&self.routes_in_order()).await.map(Some).map_err(not_done),
         }
     }
 
-    /// Sends to the preferred endpoint, and to the next ones if it cannot be reached or if the
+    /// Sends to the endpoint in use, and to the next ones if it cannot be reached or if the
     /// connection broke during a read.
     async fn first_that_connects(
         &self,
         request: impl Fn() -> Request<Body>,
     ) -> Result<Response<Body>, Status> {
-        let start = self.preferred.load(Ordering::Relaxed);
+        let start = self.chosen();
         let mut reasons = Vec::new();
         for step in 0..self.routes.len() {
             let at = (start + step) % self.routes.len();
@@ -228,7 +262,7 @@ impl Transport {
             let is_read = READS.contains(&request.uri().path());
             match send(&self.routes[at], request).await {
                 Ok(answer) => {
-                    self.preferred.store(at, Ordering::Relaxed);
+                    self.choice.set(at);
                     return Ok(answer);
                 }
                 Err(failure) if failure.not_sent || is_read => {

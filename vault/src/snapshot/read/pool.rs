@@ -77,11 +77,15 @@ impl Drop for Leaving<'_> {
 }
 
 impl RecordStream {
-    pub(super) fn start(reader: &SnapshotReader, options: ReadOptions) -> RecordStream {
-        let (shared, threads) = Shared::start(reader, options);
+    pub(super) fn start(
+        reader: &SnapshotReader,
+        frames: Arc<[PlannedFrame]>,
+        options: ReadOptions,
+    ) -> RecordStream {
+        let (shared, threads) = Shared::start(reader, frames.clone(), options);
         RecordStream {
             shared,
-            merge: Merge::new(reader.frames.clone()),
+            merge: Merge::new(frames),
             proof: Proof::new(options.verify_digest),
             progress: Progress::new(reader.access.clone(), reader.entry.clone()),
             options,
@@ -89,7 +93,7 @@ impl RecordStream {
             entry: reader.entry.clone(),
             facts: reader.facts(),
             ended: false,
-            tail: reader.tail().map(|tail| TailRecords::new(&reader.access, tail)),
+            tail: reader.tail().map(TailRecords::new),
             threads,
         }
     }
@@ -151,7 +155,7 @@ impl RecordStream {
         let reader = runtime.block_on(self.progress.replan(error))?;
         self.stop();
         let _inside = runtime.enter();
-        (self.shared, self.threads) = Shared::start(&reader, self.options);
+        (self.shared, self.threads) = Shared::start(&reader, reader.frames.clone(), self.options);
         self.merge = Merge::new(reader.frames.clone());
         Ok(())
     }
@@ -174,7 +178,11 @@ impl Drop for RecordStream {
 
 impl Shared {
     /// Starts threads that fetch and open the frames of `reader`.
-    fn start(reader: &SnapshotReader, options: ReadOptions) -> (Arc<Shared>, Vec<JoinHandle<()>>) {
+    fn start(
+        reader: &SnapshotReader,
+        frames: Arc<[PlannedFrame]>,
+        options: ReadOptions,
+    ) -> (Arc<Shared>, Vec<JoinHandle<()>>) {
         let local = reader.segments.iter().all(|segment| segment.file.is_some());
         let processors = std::thread::available_parallelism().map_or(2, |count| count.get());
         let threads = match options.threads {
@@ -185,7 +193,7 @@ impl Shared {
         let remote =
             (!local).then(|| (reader.access.store().clone(), tokio::runtime::Handle::current()));
         let shared = Arc::new(Shared {
-            frames: reader.frames.clone(),
+            frames,
             segments: reader.segments.clone(),
             remote,
             store: reader.access.store().clone(),

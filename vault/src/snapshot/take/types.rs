@@ -26,6 +26,8 @@ pub struct SnapshotOptions {
     pub damaged: BTreeSet<ObjectId>,
     /// The reason to begin a new lineage, which is the answer to `Outcome::Diverged`.
     pub new_lineage: Option<String>,
+    /// Whether that lineage is recorded as confirmed.
+    pub is_confirmed: bool,
     /// Set if the source's history is known to differ from the log's after the newest snapshot.
     pub left_log: Option<String>,
     /// What the other members answered about contested records, by revision. It is recorded in the
@@ -46,6 +48,7 @@ impl Default for SnapshotOptions {
             known: None,
             damaged: BTreeSet::new(),
             new_lineage: None,
+            is_confirmed: false,
             left_log: None,
             verdicts: BTreeMap::new(),
             inline: false,

@@ -1,0 +1,207 @@
+//! Finds where the newest deletion of a key, or of keys below a prefix, began.
+//!
+//! Kubernetes deletes in steps, so a deletion begins with the first write that carries a
+//! `deletionTimestamp`. An object that is still terminating counts as deleted.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc;
+
+use holdfast_vault::snapshot::SnapshotReader;
+
+use super::{PointError, Points, WARNING};
+use crate::browse::{
+    BrowseError, KeyChange, KeyEntry, KeyHistory, Keys, Lifecycle, Listing, Values, list,
+};
+use crate::select::Selected;
+use crate::text;
+
+/// Deletions below a prefix belong together if they are at most this far apart: in time or, if the
+/// log does not have them, in revisions.
+const SERIES_MS: i64 = 60_000;
+const SERIES_REVISIONS: i64 = 100;
+/// For so many objects that were terminating before a series, the beginning is looked up.
+const FOLLOWED: usize = 32;
+
+/// The first write of a deletion.
+struct Beginning {
+    first: KeyChange,
+    warnings: Vec<String>,
+}
+
+impl Points<'_> {
+    /// The state just before the newest deletion of these keys began.
+    ///
+    /// # Errors
+    /// See [`PointError`].
+    #[holdfast_vault::boxed]
+    pub async fn before_delete(&self, keys: Keys) -> Result<Selected, PointError> {
+        let mut history = KeyHistory::new(self.chain, &self.restorable, keys.clone());
+        let last = loop {
+            match history.next().await? {
+                Some(change) if change.is_of_deletion() => break change,
+                Some(_) => {}
+                None => return Err(PointError::NotDeleted(history.obstacles().first().cloned())),
+            }
+        };
+        let revision = last.entry.mod_revision;
+        let unknown = history.unknown().iter().filter(|(first, _)| *first > revision);
+        let missing =
+            unknown.map(|(first, last)| format!("the vault lacks the revisions {first} to {last}"));
+        let hidden = history.obstacles().iter().cloned().chain(missing).next();
+        let (Beginning { first, warnings }, what) = match keys {
+            Keys::Exact(_) => {
+                let what = if last.deleted { "was deleted" } else { "was still terminating" };
+                (beginning(history, last).await?, format!("the key {what} in revision {revision}"))
+            }
+            Keys::Prefix(prefix) => self.series(history, last, prefix).await?,
+        };
+        let began = first.entry.mod_revision;
+        let what = match first.time_ms.map(|time_ms| format!(" ({})", text::time(time_ms))) {
+            _ if began == revision && first.deleted => what,
+            time => format!(
+                "{what}, and the deletion began in revision {began}{}",
+                time.unwrap_or_default()
+            ),
+        };
+        let mut selected = match self.at_revision(began - 1, Some(&first.lineage)).await {
+            Ok(selected) => selected,
+            Err(source) => {
+                return Err(PointError::BeforeDeletion { what, source: Box::new(source) });
+            }
+        };
+        selected.reason = format!("{what}; {}", selected.reason);
+        let hidden = hidden.map(|hidden| format!("{hidden}; a later deletion may be among them"));
+        selected
+            .notes
+            .extend(hidden.iter().chain(&warnings).map(|text| format!("{WARNING}{text}")));
+        Ok(selected)
+    }
+
+    /// The beginning of the deletions that lead up to `last`, and a description of them.
+    async fn series(
+        &self,
+        mut history: KeyHistory<'_>,
+        last: KeyChange,
+        prefix: Vec<u8>,
+    ) -> Result<(Beginning, String), PointError> {
+        let (revision, mut keys) =
+            (last.entry.mod_revision, BTreeSet::from([last.entry.key.clone()]));
+        let mut first = last;
+        loop {
+            history.skip_before(first.time_ms.map_or(0, |time_ms| time_ms - SERIES_MS));
+            let Some(change) = history.next().await?.filter(|change| is_near(change, &first))
+            else {
+                break;
+            };
+            if change.is_of_deletion() {
+                keys.insert(change.entry.key.clone());
+                first = change;
+            }
+        }
+        let what = format!(
+            "{} with the prefix deleted up to revision {revision}",
+            text::count(keys.len(), "key")
+        );
+        let mut found = Beginning { first, warnings: Vec::new() };
+        let Ok(before) =
+            self.at_revision(found.first.entry.mod_revision - 1, Some(&found.first.lineage)).await
+        else {
+            return Ok((found, what));
+        };
+        let (terminating, encrypted) = self.terminating(&before, prefix, keys).await?;
+        found.warnings.extend(encrypted.then(|| ENCRYPTED.to_owned()));
+        if terminating.len() > FOLLOWED {
+            let count = terminating.len();
+            found.warnings.push(format!(
+                "{count} of the keys were terminating before, and some may still be"
+            ));
+        }
+        let lineage = found.first.lineage.clone();
+        for (revision, key) in terminating.into_iter().take(FOLLOWED) {
+            let mut history = KeyHistory::new(self.chain, &self.restorable, Keys::Exact(key));
+            while let Some(change) = history.next().await? {
+                if change.entry.mod_revision == revision && change.lineage == lineage {
+                    let earlier = beginning(history, change).await?;
+                    found.warnings.extend(earlier.warnings);
+                    found.first = std::cmp::min_by_key(found.first, earlier.first, |one| {
+                        one.entry.mod_revision
+                    });
+                    break;
+                }
+            }
+        }
+        found.warnings.dedup();
+        Ok((found, what))
+    }
+
+    /// Those of `keys` that are terminating in a state, each after its revision, and whether any of
+    /// them is encrypted.
+    async fn terminating(
+        &self,
+        state: &Selected,
+        prefix: Vec<u8>,
+        keys: BTreeSet<Vec<u8>>,
+    ) -> Result<(BTreeSet<(i64, Vec<u8>)>, bool), BrowseError> {
+        let reader = SnapshotReader::open(&mut self.chain.clone(), state.number).await?;
+        let (sender, found) = mpsc::channel();
+        let each = move |entry: Option<KeyEntry>| {
+            let Some(entry) = entry.filter(|one| one.version > 1 && keys.contains(&one.key)) else {
+                return Ok(());
+            };
+            let lifecycle = Lifecycle::of(&entry.value);
+            sender.send((lifecycle, entry.mod_revision, entry.key)).map_err(std::io::Error::other)
+        };
+        let listing = Listing { prefix, up_to: state.trim_to, values: Values::Whole };
+        list(&reader.with_tail(state.log.clone()), listing, each).await?;
+        let (mut terminating, mut encrypted) = (BTreeSet::new(), false);
+        for (lifecycle, revision, key) in found.try_iter() {
+            encrypted |= lifecycle == Lifecycle::Encrypted;
+            terminating.extend((lifecycle == Lifecycle::Terminating).then_some((revision, key)));
+        }
+        Ok((terminating, encrypted))
+    }
+}
+
+const ENCRYPTED: &str = "the API server has encrypted the value, so it is unknown whether it had \
+    a deletionTimestamp already; `holdfast log KEY` lists the writes before the deletion";
+
+/// Walks back from `last` through the writes of its key that carry a `deletionTimestamp`.
+async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Beginning, BrowseError> {
+    let (mut first, obstacles) = (last, history.obstacles().len());
+    let mut warnings = Vec::new();
+    while first.deleted || first.entry.version > 1 {
+        let before = loop {
+            match history.next().await? {
+                // An older lineage may have gone on after the restore that began this one.
+                Some(change) if change.entry.mod_revision >= first.entry.mod_revision => {}
+                before => break before.filter(|before| !before.deleted),
+            }
+        };
+        match before {
+            Some(before) if before.lifecycle == Lifecycle::Terminating => first = before,
+            before => {
+                let entry = before.as_ref().map(|before| (before.lifecycle, before.entry.version));
+                let follows =
+                    first.deleted || entry.is_some_and(|(_, at)| at + 1 == first.entry.version);
+                if !follows || history.obstacles().len() > obstacles {
+                    let revision = first.entry.mod_revision;
+                    warnings.push(format!(
+                        "the vault lacks writes of the key before revision {revision}, so its deletion may have begun earlier"
+                    ));
+                } else if matches!(entry, Some((Lifecycle::Encrypted, 2..))) {
+                    warnings.push(ENCRYPTED.to_owned());
+                }
+                break;
+            }
+        }
+    }
+    Ok(Beginning { first, warnings })
+}
+
+fn is_near(earlier: &KeyChange, later: &KeyChange) -> bool {
+    earlier.lineage == later.lineage
+        && match earlier.time_ms.zip(later.time_ms) {
+            Some((earlier_ms, later_ms)) => later_ms - earlier_ms <= SERIES_MS,
+            None => later.entry.mod_revision - earlier.entry.mod_revision <= SERIES_REVISIONS,
+        }
+}

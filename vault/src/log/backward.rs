@@ -1,0 +1,153 @@
+//! Reads the log from its end backwards: the changes of some keys, or its last records.
+
+use super::Place;
+use super::objects::{Log, LogEnd};
+use super::route::Route;
+use crate::access::AccessError;
+use crate::chain::ChainError;
+use crate::format::{BLOCK_OBJECTS, OpenedLog, OwnedRecord, SeedId, block_bit};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Whether a key is looked for.
+pub type KeyFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
+/// The most blocks whose key indexes are read in one step.
+const BLOCKS_AHEAD: usize = 128;
+
+type Object = (OpenedLog, Vec<OwnedRecord>);
+
+impl Log {
+    /// The objects of a route that may change a wanted key, newest first, each with the records
+    /// that the route takes from it. After a lost object the stream goes on.
+    pub fn backward(
+        &self,
+        route: &Route,
+        wanted: KeyFilter,
+    ) -> BoxStream<'static, Result<Object, ChainError>> {
+        // Each part lies in one block of one leg. Few come first, since most searches end early.
+        let mut parts = Vec::new();
+        for leg in &route.legs {
+            let mut start = leg.numbers.start;
+            while start < leg.numbers.end {
+                let end = leg.numbers.end.min(start.next_multiple_of(BLOCK_OBJECTS) + 1);
+                parts.push(Part { epoch: leg.epoch, numbers: start..end, after: leg.after });
+                start = end;
+            }
+        }
+        let steps = std::iter::successors(Some(2), |count| Some(BLOCKS_AHEAD.min(count * 4)));
+        let batches = steps.map_while(move |count| {
+            (!parts.is_empty()).then(|| parts.split_off(parts.len().saturating_sub(count)))
+        });
+        let log = self.clone();
+        let read = move |batch| log.clone().read_parts(batch, wanted.clone());
+        futures::stream::iter(batches).map(read).buffered(2).try_flatten().boxed()
+    }
+
+    async fn read_parts(
+        self,
+        parts: Vec<Part>,
+        wanted: KeyFilter,
+    ) -> Result<BoxStream<'static, Result<Object, ChainError>>, ChainError> {
+        let mut indexes: Vec<Place> = parts.iter().map(Part::index).collect();
+        indexes.retain(|place| self.fault(*place).is_none());
+        let (mut reads, mut changed) = (self.read_ahead(indexes.into_iter()), BTreeMap::new());
+        while let Some((place, read)) = reads.next().await {
+            let found = match read {
+                Ok(object) => self.changed_in_block(&object, &wanted).await,
+                Err(error) => Err(error),
+            };
+            match found {
+                Err(error) if error.is_loss() => {}
+                found => drop(changed.insert(place, found?)),
+            }
+        }
+        let mut places = Vec::new();
+        for part in parts.iter().rev() {
+            let changed = changed.get(&part.index()).copied().unwrap_or(u64::MAX);
+            let numbers = part.numbers.clone().rev().filter(|at| changed & block_bit(*at) != 0);
+            places.extend(numbers.map(|number| ((part.epoch, number), part.after)));
+        }
+        let (places, afters): (Vec<Place>, Vec<i64>) = places.into_iter().unzip();
+        let objects = self.records_ahead(places.into_iter()).zip(futures::stream::iter(afters));
+        let taken = |(read, after): (Result<Object, ChainError>, i64)| {
+            let (object, mut records) = read?;
+            records.retain(|record| record.revision.0 > after);
+            Ok((object, records))
+        };
+        Ok(objects.map(taken).boxed())
+    }
+
+    /// The objects of a block that change a wanted key, as bits; all if it has no key index.
+    async fn changed_in_block(
+        &self,
+        last: &OpenedLog,
+        wanted: &KeyFilter,
+    ) -> Result<u64, ChainError> {
+        let run = self.runs().iter().find(|run| run.epoch() == last.position.epoch);
+        let seed = run.and_then(|run| SeedId::from_bytes(&run.listed.data_seed_id).ok());
+        let Some(seed) = seed.filter(|_| !last.message.key_index.is_empty()) else {
+            return Ok(u64::MAX);
+        };
+        self.access.ensure_seed(seed).await?;
+        let index = last.key_index(&self.access.keyring()).map_err(AccessError::from)?;
+        let keys = index.keys.iter().filter(|entry| wanted(&entry.key));
+        Ok(keys.fold(0, |changed, entry| changed | entry.changed))
+    }
+
+    /// Opens everything in an object: its records and its key index.
+    pub(crate) async fn open_all(&self, object: &OpenedLog) -> Result<(), ChainError> {
+        let place = (object.position.epoch, object.position.number);
+        self.note(place, self.access.log_records(object).await)?;
+        self.changed_in_block(object, &(Arc::new(|_: &[u8]| false) as KeyFilter)).await.map(drop)
+    }
+
+    /// The end of a lineage's log with at most `most` records; `None`: it has no object, or a later
+    /// lineage has one.
+    #[crate::boxed]
+    pub async fn end(&self, lineage: &[u8], most: usize) -> Result<Option<LogEnd>, ChainError> {
+        let last = self.newest().await?.filter(|last| last.position.lineage_id == lineage);
+        let Some(last) = last else { return Ok(None) };
+        let (mut records, mut wanted) = (Vec::new(), last.through());
+        let runs: Vec<_> = self.runs_of(lineage).collect();
+        for run in runs {
+            while records.len() < most
+                && wanted > last.message.unbroken_after.max(run.listed.after_revision)
+                && let Some(found) = self
+                    .first_where(run, run.numbers.clone(), &|one| one.through() >= wanted)
+                    .await?
+                && found.message.after_revision < wanted
+            {
+                let object = self.read((run.epoch(), found.number())).await?;
+                let earlier = self.access.log_records(&object).await?.into_iter().rev();
+                let earlier = earlier.skip_while(|record| record.revision.0 > wanted);
+                records.extend(earlier.take(most - records.len()));
+                wanted = found.message.after_revision;
+            }
+            // An older epoch may have gone on in another history.
+            if !records.is_empty() {
+                break;
+            }
+        }
+        records.reverse();
+        Ok(Some(LogEnd { last, records }))
+    }
+}
+
+/// Objects of one block.
+struct Part {
+    epoch: u64,
+    numbers: Range<u64>,
+    /// The route takes the revisions above this one from them.
+    after: i64,
+}
+
+impl Part {
+    /// The object with the block's key index.
+    fn index(&self) -> Place {
+        (self.epoch, self.numbers.start.next_multiple_of(BLOCK_OBJECTS))
+    }
+}

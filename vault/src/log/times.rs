@@ -1,0 +1,84 @@
+//! Whether the log's times tell which revisions etcd had at some moment.
+//!
+//! A revision has the time at which the agent received it, by the agent's clock. That is when etcd
+//! served it only if an agent was following and its clock ran evenly.
+
+use crate::format::OpenedLog;
+
+/// Times may go back by this much, since two agents' clocks differ.
+const TOLERANCE_MS: i64 = 2_000;
+/// A clock that was set back may have run on for this long after its last time in the log: an idle
+/// log gets an object every minute.
+const SILENCE_MS: i64 = 120_000;
+
+/// Why the state that was found for a time may not be the one that etcd had then.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeDoubt {
+    /// No agent followed etcd at that time. The next revisions were received later.
+    Unfollowed {
+        /// The log is complete up to this time; 0: unknown.
+        since_ms: i64,
+        /// When an agent received the next revision.
+        until_ms: i64,
+        /// The last revision whose time is unknown.
+        through: i64,
+    },
+    /// The agent's clock went back.
+    ClockStep {
+        /// The first revision after the step.
+        revision: i64,
+        /// The last time before it.
+        from_ms: i64,
+        /// The first time after it.
+        to_ms: i64,
+    },
+}
+
+/// Follows the times of consecutive revisions up to a moment.
+pub(super) struct Timeline {
+    moment_ms: i64,
+    /// The latest time so far.
+    latest_ms: i64,
+    /// The log so far is complete up to this time.
+    complete_ms: i64,
+    pub(super) doubt: Option<TimeDoubt>,
+}
+
+impl Timeline {
+    /// From a snapshot that was taken at `taken_ms`.
+    pub(super) fn new(taken_ms: i64, moment_ms: i64) -> Timeline {
+        Timeline { moment_ms, latest_ms: 0, complete_ms: taken_ms, doubt: None }
+    }
+
+    /// Whether the next revision, which is in `object`, came after the moment.
+    pub(super) fn is_after(&mut self, object: &OpenedLog, revision: i64, time_ms: i64) -> bool {
+        let from_ms = std::mem::replace(&mut self.latest_ms, time_ms);
+        if time_ms < from_ms - TOLERANCE_MS {
+            self.doubt = Some(TimeDoubt::ClockStep { revision, from_ms, to_ms: time_ms });
+            if self.moment_ms <= from_ms + SILENCE_MS {
+                return true;
+            }
+        }
+        if time_ms <= self.moment_ms {
+            return false;
+        }
+        let message = &object.message;
+        let through = match message.compact_revision {
+            // This writer did not record what it received late. That was at least what it found
+            // when it took over.
+            0 if message.previous.is_none() => object.through(),
+            _ => message.late_through,
+        };
+        let since_ms = self.complete_ms.max(message.late_since_ms);
+        if revision <= through && since_ms < self.moment_ms {
+            self.doubt = Some(TimeDoubt::Unfollowed { since_ms, until_ms: time_ms, through });
+        }
+        true
+    }
+
+    /// All revisions of this object came before the moment.
+    pub(super) fn passed(&mut self, object: &OpenedLog) {
+        self.complete_ms = self.complete_ms.max(object.message.complete_ms);
+        self.latest_ms = self.latest_ms.max(object.message.complete_ms);
+    }
+}
