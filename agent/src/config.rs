@@ -8,10 +8,11 @@
 //! - `etc/` holds an example of every field, which a test parses.
 
 mod check;
-pub mod examine;
+pub mod credentials;
 mod explain;
 mod fields;
 mod hooks;
+pub mod machine;
 mod revision_log;
 mod sections;
 mod size;
@@ -26,7 +27,6 @@ pub use sections::{
 pub use size::Size;
 pub use values::{Crontab, RecoveryRecipient};
 
-use crate::cycle;
 use holdfast_policies::document::{LONGEST_BYTES, explain_syntax, read_document};
 use holdfast_policies::retention::RetentionPolicy;
 use holdfast_policies::schedule::Schedule;
@@ -199,26 +199,6 @@ impl Config {
         schedule
             .with_jitter(seed.as_bytes(), self.schedule.jitter)
             .expect("the jitter was checked when the file was read")
-    }
-
-    /// The settings for `cycle.rs` on `machine`.
-    pub fn cycle(&self, machine: &str) -> cycle::Settings {
-        let signed = |duration: Duration| {
-            jiff::SignedDuration::try_from(duration).unwrap_or(jiff::SignedDuration::MAX)
-        };
-        cycle::Settings {
-            rounds: self.rounds(machine),
-            drills: self
-                .drill
-                .as_ref()
-                .map(|drill| drill.schedule.schedule(&self.schedule.time_zone)),
-            prune: self.prune.enabled,
-            backoff: cycle::Backoff {
-                first: signed(self.schedule.retry_after),
-                longest: signed(self.schedule.longest_retry),
-            },
-            grace: signed(self.shutdown_grace),
-        }
     }
 }
 

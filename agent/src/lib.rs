@@ -1,55 +1,34 @@
-//! The agent: scheduled snapshots, prunes and drills, and their reports.
+//! The agent: scheduled snapshots, the revision log, replicas, prunes and drills, and their
+//! reports.
 //!
-//! In the order of a round: [`cycle`] decides what to do next, [`survey`] and [`member`] choose the
-//! member that gives the snapshot, [`source`] writes its stream into the [`spool`], [`reader`]
-//! reads it, [`round`] stores it in the vault and [`verify`] reads it back. Around it: [`config`],
-//! [`state`], [`metrics`], [`health`], [`http`], the main loop in [`daemon`], and the reports in
-//! [`hooks`], [`socket`] and [`status`].
+//! Each part uses only those above it, which `tests/tidy` checks:
 //!
-//! Between rounds [`revision_log`] follows every revision, `audit` proves that log and makes
-//! snapshots of it, and `replicas` copies the vault to other stores.
+//! | part | what it does |
+//! |---|---|
+//! | [`stop`] | ends work on other threads |
+//! | [`config`] | reads agent.yaml |
+//! | [`etcd`] | asks the members: status, streams, hashes, leases |
+//! | [`vaults`] | opens the vault, reads back what was stored, finds damage |
+//! | [`report`] | alarms, the state file, health, metrics, hooks, the status in the vault |
+//! | [`context`] | hands all of the above to the rest |
+//! | [`log`] | follows every revision |
+//! | `stores` | keeps the replicas |
+//! | [`snapshot`] | one round, from its plan to a verified snapshot |
+//! | [`daemon`] | decides what runs when, and runs it |
 //!
 //! The agent never harms etcd: it changes no key, takes one stream at a time, drains it fast, and
 //! takes none while the store cannot be reached.
 
-pub mod alarm;
-mod audit;
-mod background;
-pub mod changes;
 pub mod config;
-pub mod contested;
-pub mod credentials;
-pub mod cycle;
+pub mod context;
 pub mod daemon;
-pub mod damage;
-pub mod drill;
-pub mod encryption_keys;
-pub mod failures;
-pub mod hash;
-pub mod health;
-pub mod hooks;
-pub mod http;
-pub mod jobs;
-pub mod machine;
-pub mod member;
-pub mod metrics;
-pub mod progress;
-pub mod reader;
-mod replicas;
-pub mod reports;
-pub mod revision_log;
-pub mod round;
-pub mod run;
-pub mod socket;
-pub mod source;
-pub mod spool;
-pub mod state;
-pub mod status;
+pub mod etcd;
+pub mod log;
+pub mod report;
+pub mod snapshot;
 pub mod stop;
-pub mod summary;
-pub mod survey;
+mod stores;
 pub mod vaults;
-pub mod verify;
 
 pub use config::{Config, ConfigError};
-pub use run::{AgentError, Mode, Outcome, Parts, run};
+pub use daemon::run::{AgentError, Mode, Outcome, Parts, run};

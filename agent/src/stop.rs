@@ -1,4 +1,4 @@
-//! A flag that ends work on blocking threads. The threads check it regularly.
+//! Ends work: on blocking threads by a flag that they check regularly, in tasks by dropping it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,5 +26,20 @@ impl Stop {
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.set();
+    }
+}
+
+/// Tells a task to end when its sender sends or is dropped.
+pub(crate) struct Shutdown(pub(crate) tokio::sync::watch::Receiver<()>);
+
+impl Shutdown {
+    /// Runs `work`; `None`: the agent ends first.
+    pub(crate) async fn unless<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut signal = self.0.clone();
+        tokio::select! {
+            biased;
+            _ = signal.changed() => None,
+            done = work => Some(done),
+        }
     }
 }

@@ -4,12 +4,16 @@
 //! error contains a secret. The agent opens its vault only together with the witness in its state
 //! file, so it never writes to a store that is behind it.
 
+pub mod damage;
+pub mod drills;
+pub mod verify;
+
+use crate::config::credentials;
 use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
-use crate::credentials;
-use crate::state::AgentState;
+
 use holdfast_policies::document;
 use holdfast_vault::access::AccessError;
-use holdfast_vault::chain::ChainError;
+use holdfast_vault::chain::{ChainError, Witness};
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::keys::{
@@ -273,7 +277,7 @@ pub fn key_files(config: &VaultConfig) -> KeyFiles {
 pub async fn open(
     config: &Config,
     connect: &ConnectKms,
-    state: &AgentState,
+    witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
     let policy = config.agent_policy();
@@ -284,8 +288,8 @@ pub async fn open(
         );
     }
     let options =
-        VaultOptions { agent_policy: Some(policy), ..with_state(place.options()?, state)? };
-    let (store, witness) = (place.store(false)?, state.witness.as_ref());
+        VaultOptions { agent_policy: Some(policy), ..with_witness(place.options()?, witness)? };
+    let store = place.store(false)?;
     let address = store.address().to_owned();
     let vault = match (Vault::open(store, options).await, witness) {
         (Err(VaultError::Chain(ChainError::Empty { .. })), Some(witness)) => {
@@ -318,10 +322,10 @@ pub async fn open(
 pub async fn begin_relief(
     config: &Config,
     connect: &ConnectKms,
-    state: &AgentState,
+    witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
-    let options = VaultOptions { witness: None, ..with_state(place.options()?, state)? };
+    let options = VaultOptions { witness: None, ..with_witness(place.options()?, witness)? };
     Ok(Vault::begin_relief(place.store(false)?, options).await?)
 }
 
@@ -332,11 +336,11 @@ pub async fn begin_relief(
 pub async fn reliefs_since(
     config: &Config,
     connect: &ConnectKms,
-    state: &AgentState,
+    witness: Option<&Witness>,
     since_ms: i64,
 ) -> Result<Vec<ListedRelief>, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
-    let options = with_state(place.options()?, state)?;
+    let options = with_witness(place.options()?, witness)?;
     Ok(begun_since(&place.store(false)?, options.cluster, since_ms).await?)
 }
 
@@ -356,8 +360,11 @@ pub async fn open_relief(
 }
 
 /// Adds the witness and the cluster of the state file.
-fn with_state(mut options: VaultOptions, state: &AgentState) -> Result<VaultOptions, OpenError> {
-    options.witness.clone_from(&state.witness);
+fn with_witness(
+    mut options: VaultOptions,
+    witness: Option<&Witness>,
+) -> Result<VaultOptions, OpenError> {
+    options.witness = witness.cloned();
     let remembered = options.witness.as_ref().map(|witness| witness.cluster.clone());
     if let (None, Some(known)) = (options.cluster, &remembered) {
         // The cluster that this agent backed up before, even if the vault holds further ones by

@@ -2,11 +2,13 @@
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, free_port, page, parts};
-use holdfast_agent::cycle::Job;
-use holdfast_agent::jobs::{JobContext, Shared, Worker};
-use holdfast_agent::metrics::{JobLabel, Metrics};
-use holdfast_agent::run::{AgentError, Outcome, daemon, once};
-use holdfast_agent::state::{AgentState, Lock, StateError};
+use holdfast_agent::context::Context;
+use holdfast_agent::daemon::cycle::Job;
+use holdfast_agent::daemon::jobs::Worker;
+use holdfast_agent::daemon::run::{AgentError, Outcome, daemon, once};
+use holdfast_agent::report::metrics::{JobLabel, Metrics};
+use holdfast_agent::report::shared::Shared;
+use holdfast_agent::report::state::{AgentState, Lock, StateError};
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -233,11 +235,10 @@ async fn a_round_is_counted_after_its_results_are_published() {
     let site = Site::new().await;
     let (_, url) = Fake::start(database(), Fault::None).await;
     std::fs::create_dir(site.path("state")).unwrap();
-    let context = JobContext {
+    let context = Context {
         config: Arc::new(site.config(&url, "")),
         machine: "cp-1".into(),
         connect: parts().connect_kms,
-        drill: parts().drill,
         metrics: Metrics::new().0,
         shared: Arc::new(Shared::new(AgentState::default(), Timestamp::now())),
     };
@@ -251,6 +252,9 @@ async fn a_round_is_counted_after_its_results_are_published() {
         // The fake's hash differs.
         (metrics.alarms.get(), metrics.snapshots.get(), shared.lock().state.alarms.len())
     });
-    assert_eq!(Worker::new(context).run(Job::Round).await.error, None);
+    assert_eq!(
+        Worker::new(context, parts().drill, Arc::default()).run(Job::Round).await.error,
+        None
+    );
     assert_eq!(watching.join().unwrap(), (1, 1, 1));
 }

@@ -1,7 +1,7 @@
 //! Tests that the memory for a first backup is limited, whatever the database's size.
 
 use crate::support::{Etcd, Site, parts};
-use holdfast_agent::run::{Outcome, once};
+use holdfast_agent::daemon::run::{Outcome, once};
 use holdfast_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use holdfast_peers::any_etcd;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,9 +3,9 @@
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, parts};
 use holdfast_agent::config::Config;
-use holdfast_agent::hooks;
-use holdfast_agent::run::daemon;
-use holdfast_agent::state::AgentState;
+use holdfast_agent::daemon::run::daemon;
+use holdfast_agent::report::hooks;
+use holdfast_agent::report::state::AgentState;
 use serde_json::Value;
 use std::path::Path;
 use std::sync::atomic::Ordering;

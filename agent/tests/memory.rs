@@ -4,14 +4,16 @@
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, free_port, page, parts};
 use holdfast_agent::config::DrillConfig;
-use holdfast_agent::cycle::Job;
-use holdfast_agent::damage::{self, DamagedObject};
-use holdfast_agent::drill::Drill;
-use holdfast_agent::jobs::{JobContext, Shared, Worker};
-use holdfast_agent::metrics::Metrics;
-use holdfast_agent::run::{AgentError, Outcome, Parts, daemon, once};
-use holdfast_agent::socket::notify_of_drill;
-use holdfast_agent::state::{AgentState, DrillFailure};
+use holdfast_agent::context::Context;
+use holdfast_agent::daemon::cycle::Job;
+use holdfast_agent::daemon::drill::Drill;
+use holdfast_agent::daemon::jobs::Worker;
+use holdfast_agent::daemon::run::{AgentError, Outcome, Parts, daemon, once};
+use holdfast_agent::daemon::socket::notify_of_drill;
+use holdfast_agent::report::metrics::Metrics;
+use holdfast_agent::report::shared::Shared;
+use holdfast_agent::report::state::{AgentState, DrillFailure};
+use holdfast_agent::vaults::damage::DamagedObject;
 use holdfast_restore::drill::{DrillReport, Failure, Level, Recorded};
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::Report;
@@ -78,15 +80,14 @@ fn worker(site: &Site, url: &str, drill: Arc<FakeDrill>) -> (Worker, Arc<Shared>
     let config = Arc::new(site.config(url, DRILL));
     let state = AgentState::load(&config.state_directory).unwrap();
     let shared = Arc::new(Shared::new(state, Timestamp::now()));
-    let context = JobContext {
+    let context = Context {
         config,
         machine: "cp-1".into(),
         connect: parts().connect_kms,
-        drill,
         metrics: Metrics::new().0,
         shared: shared.clone(),
     };
-    (Worker::new(context), shared)
+    (Worker::new(context, drill, Arc::default()), shared)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,7 +233,8 @@ async fn the_findings_of_a_check_survive_a_stopped_round() {
     let (fake, url) = Fake::start(database(), Fault::Stall).await;
     let found = DamagedObject::new(ObjectId::from_bytes(&[7; 16]).unwrap(), "it is rotten");
     std::fs::create_dir(site.path("state")).unwrap();
-    damage::leave_note(&site.path("state"), std::slice::from_ref(&found)).unwrap();
+    holdfast_agent::report::notes::leave_note(&site.path("state"), std::slice::from_ref(&found))
+        .unwrap();
     let mut config = site.config(&url, "");
     config.etcd.stall_timeout = Duration::from_secs(600);
     let (terminate, signals) = mpsc::channel(1);

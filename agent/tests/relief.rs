@@ -5,11 +5,13 @@ use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, files};
 use async_trait::async_trait;
 use holdfast_agent::config::Config;
-use holdfast_agent::cycle::Job;
-use holdfast_agent::jobs::{JobContext, Shared, Worker};
-use holdfast_agent::metrics::Metrics;
-use holdfast_agent::run::{Outcome, Parts, once};
-use holdfast_agent::state::AgentState;
+use holdfast_agent::context::Context;
+use holdfast_agent::daemon::cycle::Job;
+use holdfast_agent::daemon::jobs::Worker;
+use holdfast_agent::daemon::run::{Outcome, Parts, once};
+use holdfast_agent::report::metrics::Metrics;
+use holdfast_agent::report::shared::Shared;
+use holdfast_agent::report::state::AgentState;
 use holdfast_vault::format::SystemEntropy;
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{
@@ -128,17 +130,16 @@ impl Place {
         }
     }
 
-    fn worker(&self) -> (Worker, JobContext) {
+    fn worker(&self) -> (Worker, Context) {
         let state = AgentState::load(&self.site.path("state")).unwrap();
-        let context = JobContext {
+        let context = Context {
             config: Arc::new(self.config()),
             machine: "cp-1".into(),
             connect: self.parts().connect_kms,
-            drill: self.parts().drill,
             metrics: Metrics::new().0,
             shared: Arc::new(Shared::new(state, Timestamp::now())),
         };
-        (Worker::new(context.clone()), context)
+        (Worker::new(context.clone(), self.parts().drill, Arc::default()), context)
     }
 
     fn chains(&self) -> Vec<PathBuf> {

@@ -2,8 +2,8 @@
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, parts};
-use holdfast_agent::round::RoundReport;
-use holdfast_agent::run::{Outcome, once};
+use holdfast_agent::daemon::run::{Outcome, once};
+use holdfast_agent::snapshot::RoundReport;
 use holdfast_bolt::Db;
 use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::ReadOptions;

@@ -3,8 +3,8 @@
 
 use crate::support::fake::{ChangesFault, Fake, Fault};
 use crate::support::{Site, database, parts};
-use holdfast_agent::run::{AgentError, once};
-use holdfast_agent::state::AgentState;
+use holdfast_agent::daemon::run::{AgentError, once};
+use holdfast_agent::report::state::AgentState;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;

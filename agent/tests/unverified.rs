@@ -2,9 +2,9 @@
 
 use crate::support::fake::{Fake, Fault};
 use crate::support::{Site, database, eventually, files, parts};
-use holdfast_agent::cycle::Job;
-use holdfast_agent::run::{AgentError, once};
-use holdfast_agent::state::AgentState;
+use holdfast_agent::daemon::cycle::Job;
+use holdfast_agent::daemon::run::{AgentError, once};
+use holdfast_agent::report::state::AgentState;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,11 +1,11 @@
 //! Tests of whole rounds against upstream's etcd into a local vault.
 
 use crate::support::{Etcd, Site, parts};
-use holdfast_agent::damage;
-use holdfast_agent::round::RoundReport;
-use holdfast_agent::run::{AgentError, Outcome, daemon, once};
-use holdfast_agent::state::AgentState;
-use holdfast_agent::survey::survey;
+use holdfast_agent::daemon::run::{AgentError, Outcome, daemon, once};
+use holdfast_agent::etcd::survey::survey;
+use holdfast_agent::report::state::AgentState;
+use holdfast_agent::snapshot::RoundReport;
+use holdfast_agent::vaults::damage;
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
 use holdfast_api::etcdserverpb::{AlarmRequest, AlarmType};
 use holdfast_peers::{any_etcd, program};
@@ -212,7 +212,7 @@ async fn damage_found_by_a_check_is_repaired_by_the_next_round() {
     let id = segment.file_name().unwrap().to_string_lossy().into_owned();
     assert_eq!(found.iter().map(|one| &one.id[..]).collect::<Vec<_>>(), [id.as_str()]);
     assert_eq!(damage::unrepaired_messages(&found).len(), 1);
-    damage::leave_note(&site.path("state"), &found).unwrap();
+    holdfast_agent::report::notes::leave_note(&site.path("state"), &found).unwrap();
     etcd.put("k/50", b"later").await;
     let second = round().await;
     assert!(second.alarms.iter().any(|alarm| alarm.text.contains(&id)), "{:?}", second.alarms);

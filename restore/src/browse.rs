@@ -20,10 +20,11 @@ pub use list::{Listing, Values, list};
 
 use holdfast_core::record::KeyValue;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::format::FormatError;
+
 use holdfast_vault::snapshot::SnapshotError;
 
 use crate::fetch::FetchError;
+use crate::spool::SpoolError;
 
 /// A key with its metadata and value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -106,11 +107,13 @@ impl BrowseError {
     }
 }
 
-impl From<FormatError> for BrowseError {
-    /// In this module only the temporary file causes these errors.
-    fn from(error: FormatError) -> Self {
+impl From<SpoolError> for BrowseError {
+    fn from(error: SpoolError) -> Self {
         match error {
-            FormatError::Sink { source, .. } => BrowseError::scratch(&source),
+            SpoolError::Create { source, .. } | SpoolError::Io { source, .. } => {
+                BrowseError::scratch(&source)
+            }
+            SpoolError::DiskFull { .. } => BrowseError::scratch(&"the disk is full"),
             other => BrowseError::scratch(&other),
         }
     }

@@ -184,18 +184,22 @@ mod tests {
                 all.push((main, key, *version));
             }
             let first = marks.into_iter().min().unwrap();
-            let bounds = Bounds { snapshot_compacted: first, snapshot: marks[1], compacted: marks[2] };
+            let (snapshot, compacted) = (marks[1], marks[2]);
+            let bounds = Bounds { snapshot_compacted: first, snapshot, compacted };
             let (stored, mut compaction) = (compact(&all, first), Compaction::new(bounds, 10));
             for change in &stored {
-                with_record(*change, |record, content| compaction.observe(record, content)).unwrap();
+                with_record(*change, |one, content| compaction.observe(one, content)).unwrap();
             }
             let (mut ordinal, mut left) = (Ordinal::default(), Vec::new());
             for change @ (main, key, _) in stored.iter().copied() {
-                let fate = with_record(change, |record, content| compaction.fate(&mut ordinal, record, content.key));
+                let fate = with_record(change, |record, content| {
+                    compaction.fate(&mut ordinal, record, content.key)
+                });
                 let fate = fate.unwrap();
                 left.extend(fate.stays.then_some(change));
                 let newer = |one: &Change| one.1 == key && main < one.0 && one.0 <= bounds.snapshot;
-                prop_assert!(main > bounds.snapshot || fate.is_superseded == stored.iter().any(newer));
+                let is_superseded = stored.iter().any(newer);
+                prop_assert!(main > bounds.snapshot || fate.is_superseded == is_superseded);
             }
             // The tombstone at the snapshot's compaction revision is not counted.
             let removed = (stored.len() - left.len()) as u64;

@@ -66,8 +66,8 @@ pub struct DrillRequest {
 }
 
 impl DrillRequest {
-    /// A drill of a snapshot with the defaults: 500 records compared, a time limit of five minutes, report
-    /// recorded.
+    /// A drill of a snapshot with the defaults: 500 records compared, a time limit of five minutes,
+    /// report recorded.
     pub fn new(snapshot: u64, server: impl Into<ServerProgram>, parent: &Path) -> DrillRequest {
         DrillRequest {
             selected: Selected { number: snapshot, ..Selected::default() },

@@ -1,6 +1,7 @@
 //! Copies a snapshot from the vault into a rebuild or an export.
 //!
-//! The result is valid only after the reader has verified the whole snapshot. The reader's threads fetch and decrypt ahead; this thread writes.
+//! The result is valid only after the reader has verified the whole snapshot. The reader's threads
+//! fetch and decrypt ahead; this thread writes.
 
 use holdfast_core::buckets::{KEY, LEASE, Lease, SmallBuckets};
 use holdfast_core::compaction::ScanError;

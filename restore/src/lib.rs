@@ -26,6 +26,7 @@ pub mod restore;
 mod sample;
 pub mod select;
 pub mod server;
+pub mod spool;
 pub mod start;
 pub mod state;
 pub mod swap;

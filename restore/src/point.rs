@@ -203,7 +203,8 @@ impl<'a> Points<'a> {
         let newest = chain.catalogue().latest().map(|entry| &entry.lineage_id);
         if only.is_none() && lineage(selected.number) != newest {
             selected.notes.push(format!(
-                "{WARNING}this is revision {revision} of an earlier history; the cluster's present one does not give it"
+                "{WARNING}this is revision {revision} of an earlier history; the cluster's \
+                 present one does not give it"
             ));
         }
         Ok(selected)
@@ -317,7 +318,8 @@ fn time_doubts(base: &CatalogueEntry, tail: &LogTail, time_ms: i64) -> Vec<Strin
     // Printed times are rounded up to seconds.
     if !tail.continues && tail.obstacle.is_none() && time_ms - complete_ms >= 1000 {
         doubts.push(format!(
-            "the vault knows the state at {}, {} before the requested time; later changes are missing",
+            "the vault knows the state at {}, {} before the requested time; later changes are \
+             missing",
             text::time(complete_ms),
             text::span(time_ms - complete_ms)
         ));

@@ -261,11 +261,11 @@ pub fn source_hash(facts: &Facts) -> Option<HashKv> {
 }
 
 impl BuiltMember {
-    /// Compares HashKV with the source's; `None`: that is unknown. A raised revision has no effect on
-    /// it, because its record is above the hashed revision.
+    /// Compares HashKV with the source's; `None`: that is unknown. A raised revision has no effect
+    /// on it, because its record is above the hashed revision.
     ///
-    /// If the database lacks records of the snapshot, the snapshot is compared with the source, and the
-    /// database with the records that were written.
+    /// If the database lacks records of the snapshot, the snapshot is compared with the source, and
+    /// the database with the records that were written.
     ///
     /// # Errors
     /// [`RestoreError::HashDiffers`], or the file cannot be read.

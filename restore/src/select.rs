@@ -331,7 +331,11 @@ fn at_time(
         one.number < chosen.number && one.taken_ms > time_ms && !one.is_future(now_ms)
     };
     if let Some(earlier) = newest_first.iter().find(is_later) {
-        notes.push(format!("{WARNING}a clock was set back: snapshot {earlier} is older than snapshot {}, so times are ambiguous", chosen.number));
+        notes.push(format!(
+            "{WARNING}a clock was set back: snapshot {earlier} is older than snapshot {}, so \
+             times are ambiguous",
+            chosen.number
+        ));
     }
     let reason = format!(
         "the newest one taken at or before {} ({} earlier)",

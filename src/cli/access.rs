@@ -173,14 +173,17 @@ impl VaultPlace {
         let vault = self.open().await?;
         if self.is_replica(&vault).await? {
             bail!(
-                "{} is a replica, and a commit of its own would end its updates. Run this on the vault, and the agent copies the result. If the replica is to become the vault, name it as vault.url in the agent's configuration",
+                "{} is a replica, and a commit of its own would end its updates. Run this on the \
+                 vault, and the agent copies the result. If the replica is to become the vault, \
+                 name it as vault.url in the agent's configuration",
                 self.place.address
             );
         }
         Ok(vault)
     }
 
-    /// Whether the configuration names it as a replica or, if it does not name it, an agent has marked it as one.
+    /// Whether the configuration names it as a replica or, if it does not name it, an agent has
+    /// marked it as one.
     pub(crate) async fn is_replica(&self, vault: &Vault) -> anyhow::Result<bool> {
         Ok(
             match self

@@ -6,7 +6,7 @@ use super::{runtime, table::table};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_agent::Config;
-use holdfast_agent::config::examine::{Finding, on_this_machine, over_the_network};
+use holdfast_agent::daemon::preflight::{Finding, on_this_machine, over_the_network};
 use holdfast_vault::store::doctor::Verdict;
 use serde_json::json;
 use std::path::PathBuf;

@@ -6,7 +6,7 @@ use super::progress::Progress;
 use super::runtime;
 use super::store::Output;
 use clap::Args;
-use holdfast_agent::socket::notify_of_drill;
+use holdfast_agent::daemon::socket::notify_of_drill;
 use holdfast_restore::drill::{DrillRequest, Recorded, drill};
 use holdfast_restore::point;
 use holdfast_restore::server::ServerProgram;

@@ -38,11 +38,13 @@ impl Elsewhere {
         Ok(Elsewhere { stores, state_directory })
     }
 
-    /// Prints a warning for each place that has more of what was chosen than `vault`, and gives them.
+    /// Prints a warning for each place that has more of what was chosen than `vault`, and gives
+    /// them.
     pub(super) async fn warn(&self, vault: &Vault, which: &PointArguments) -> Vec<String> {
-        let spooled = self.state_directory.as_ref().map(|directory| {
-            holdfast_agent::revision_log::spooled(directory, vault.access().cluster())
-        });
+        let spooled = self
+            .state_directory
+            .as_ref()
+            .map(|directory| holdfast_agent::log::spooled(directory, vault.access().cluster()));
         let spooled = spooled.unwrap_or_default();
         if self.stores.is_empty() && spooled.is_empty() {
             return Vec::new();
@@ -68,9 +70,14 @@ impl Elsewhere {
             match replicas::read(vault, store, find).await {
                 Ok(point) => point.map(|RecoveryPoint { revision, time_ms }| {
                     let time = text::time(time_ms);
-                    format!("the {role} {address} has a newer state, revision {revision} of {time}: choose it with --from")
+                    format!(
+                        "the {role} {address} has a newer state, revision {revision} of {time}: \
+                         choose it with --from"
+                    )
                 }),
-                Err(error) => Some(format!("the {role} {address} may have a newer state, but cannot be read: {error}")),
+                Err(error) => Some(format!(
+                    "the {role} {address} may have a newer state, but cannot be read: {error}"
+                )),
             }
         };
         let mut warnings: Vec<String> =

@@ -3,7 +3,7 @@
 use super::{access::DEFAULT_CONFIG, runtime, table::table};
 use clap::{Args, Subcommand, ValueEnum};
 use comfy_table::Cell;
-use holdfast_agent::credentials;
+use holdfast_agent::config::credentials;
 use holdfast_vault::store::doctor::{self, DoctorReport, Verdict};
 use holdfast_vault::{Store, StoreOptions};
 use std::ffi::OsString;

@@ -8,6 +8,7 @@
 
 mod documents;
 mod imports;
+mod layers;
 mod semantics;
 mod source;
 
@@ -66,6 +67,11 @@ fn rules_check_all_crates() {
         assert!(own > 0, "no source file of {crate_folder:?} was found");
     }
     assert!(sources.iter().any(|source| source.is_test), "no test file was recognized");
+}
+
+#[test]
+fn the_parts_of_the_agent_form_no_circle() {
+    none("a part of the agent uses only those before it", &layers::breaches(&sources()));
 }
 
 #[test]

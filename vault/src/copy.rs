@@ -23,7 +23,8 @@ const MAX_NAMES: usize = 8_000_000;
 /// What a copy is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyMode {
-    /// Adds what the target lacks or has with another length, and deletes what the source has pruned.
+    /// Adds what the target lacks or has with another length, and deletes what the source has
+    /// pruned.
     Mirror,
     /// Also reads the target's objects and replaces damaged ones. Deletes nothing, and the target
     /// may be ahead.

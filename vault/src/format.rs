@@ -22,7 +22,7 @@ mod names;
 mod open;
 mod padding;
 mod record;
-mod scratch;
+
 pub(crate) mod seal;
 mod segment;
 mod stream;
@@ -61,7 +61,7 @@ pub use open::{
 };
 pub use padding::padme;
 pub use record::{FrameRecords, LiveHash, OwnedRecord, Record, RecordError, TagKey};
-pub use scratch::Scratch;
+
 pub use seal::{DIGEST_KEY_BYTES, DigestKey};
 pub use segment::{
     Compressor, IndexRecord, SegmentFrame, SegmentIndex, SegmentSettings, SegmentWriter,

@@ -10,7 +10,7 @@
 
 use rustix::fs::OFlags;
 use std::fs::{DirBuilder, File, Metadata, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
@@ -109,6 +109,28 @@ fn is_refusal(error: &io::Error) -> bool {
     // An owner that has no number in this user namespace gives EINVAL.
     use ErrorKind as K;
     matches!(error.kind(), K::PermissionDenied | K::Unsupported | K::InvalidInput)
+}
+
+/// Replaces a file as a whole, through `NAME.new`. It is on disk when this returns, has the
+/// folder's owner, and nobody else can read it.
+///
+/// # Errors
+/// The system's. The file is unchanged then.
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let (folder, mut fresh) =
+        (path.parent().unwrap_or(Path::new(".")), path.as_os_str().to_owned());
+    fresh.push(".new");
+    // A file that an interrupted call has left may belong to another user.
+    let _ = std::fs::remove_file(&fresh);
+    let write = || {
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&fresh)?;
+        adopt_owner(&file, folder)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        std::fs::rename(&fresh, path)
+    };
+    write().inspect_err(|_| drop(std::fs::remove_file(&fresh)))?;
+    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

@@ -151,7 +151,8 @@ async fn vaults_of_released_versions_restore_and_accept_commits() {
         assert_eq!(describe(&mut vault).await, expected, "{name}");
 
         let report = vault.check(&check_all()).await.unwrap();
-        assert!(report.findings.is_empty(), "{name}: {:?}", report.findings);
+        let holes = usize::from(expected.contains("gap true"));
+        assert_eq!(report.findings.len(), holes, "{name}: {:?}", report.findings);
         assert_eq!(report.sound.len(), vault.snapshots().len(), "{name}");
 
         let newest = vault.snapshots().last().unwrap().number;

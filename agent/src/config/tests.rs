@@ -61,12 +61,6 @@ fn clusters_and_machines_start_their_rounds_at_different_times() {
     // start at the same second.
     assert_ne!(jitter(SMALL, "cp-1"), jitter(SMALL, "cp-2"));
     assert_eq!(jitter(SMALL, "cp-2"), jitter(SMALL, "cp-2"));
-    let cycle = |machine| parse(SMALL).unwrap().cycle(machine).rounds.jitter();
-    assert_eq!(
-        cycle("cp-2"),
-        jitter(SMALL, "cp-2"),
-        "the main loop and the pages use the same schedule"
-    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ pub mod fake;
 mod sealed;
 
 use holdfast_agent::config::Config;
-use holdfast_agent::run::Parts;
+use holdfast_agent::daemon::run::Parts;
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use holdfast_peers::program;

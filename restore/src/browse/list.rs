@@ -4,7 +4,7 @@
 //! keys in bounded memory.
 
 use holdfast_core::record::KeyValue;
-use holdfast_vault::format::SystemEntropy;
+
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 
 use super::sorted::SortedKeys;
@@ -51,7 +51,7 @@ pub async fn list(
     let mut stream = reader.records(ReadOptions { verify_digest: false, ..ReadOptions::default() });
     blocking(move || {
         let mut sorted = SortedKeys::new(MEMORY_BYTES);
-        let mut entropy = SystemEntropy;
+
         let up_to = listing.up_to.unwrap_or(i64::MAX);
         while let Some(record) = stream.next()? {
             if record.main > up_to {
@@ -63,7 +63,7 @@ pub async fn list(
                 continue;
             }
             let kept = (!record.tombstone).then(|| keep(&content, listing.values));
-            sorted.push(content.key, kept, &mut entropy)?;
+            sorted.push(content.key, kept)?;
         }
         drop(stream);
         let mut count = 0;

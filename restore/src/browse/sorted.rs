@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::iter::Peekable;
 
-use holdfast_vault::format::{Entropy, FrameBuffer, FrameEntry, Scratch};
+use holdfast_bolt::PageSource;
 
 use super::BrowseError;
+use crate::spool::{Spool, SpoolWriter};
 
 /// Size of the pieces in which a run is written and read.
 const PIECE_BYTES: usize = 256 << 10;
@@ -22,23 +23,21 @@ pub(super) struct SortedKeys {
     memory: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     held_bytes: usize,
     limit_bytes: usize,
-    scratch: Option<Scratch>,
-    runs: Vec<Vec<FrameEntry>>,
+    spool: Option<SpoolWriter>,
+    runs: Vec<Vec<Piece>>,
 }
+
+/// Offset and length in the spool.
+type Piece = (u64, usize);
 
 impl SortedKeys {
     /// Holds about `limit_bytes` in memory.
     pub(super) fn new(limit_bytes: usize) -> SortedKeys {
         let (memory, runs) = (BTreeMap::new(), Vec::new());
-        SortedKeys { memory, held_bytes: 0, limit_bytes, scratch: None, runs }
+        SortedKeys { memory, held_bytes: 0, limit_bytes, spool: None, runs }
     }
 
-    pub(super) fn push(
-        &mut self,
-        key: &[u8],
-        value: Option<Vec<u8>>,
-        entropy: &mut dyn Entropy,
-    ) -> Result<(), BrowseError> {
+    pub(super) fn push(&mut self, key: &[u8], value: Option<Vec<u8>>) -> Result<(), BrowseError> {
         let length = value.as_ref().map_or(0, Vec::len);
         if value.is_none() && self.runs.is_empty() {
             // No run can contain an older entry of this key.
@@ -58,28 +57,29 @@ impl SortedKeys {
                 self.memory.insert(key.to_vec(), value);
             }
         }
-        if self.held_bytes > self.limit_bytes { self.write_run(entropy) } else { Ok(()) }
+        if self.held_bytes > self.limit_bytes { self.write_run() } else { Ok(()) }
     }
 
-    fn write_run(&mut self, entropy: &mut dyn Entropy) -> Result<(), BrowseError> {
-        let scratch = match &mut self.scratch {
-            Some(scratch) => scratch,
-            None => {
-                let file = tempfile::tempfile().map_err(|error| BrowseError::scratch(&error))?;
-                self.scratch.insert(Scratch::new(file, entropy)?)
-            }
+    fn write_run(&mut self) -> Result<(), BrowseError> {
+        let spool = match &mut self.spool {
+            Some(spool) => spool,
+            None => self.spool.insert(SpoolWriter::create(&std::env::temp_dir(), u64::MAX)?),
+        };
+        let mut put = |piece: &[u8]| {
+            let offset = spool.size_bytes();
+            spool.write(piece).map(|()| (offset, piece.len()))
         };
         let mut run = Vec::new();
         let mut piece = Vec::with_capacity(PIECE_BYTES);
         for (key, value) in std::mem::take(&mut self.memory) {
             put_entry(&mut piece, &key, value.as_deref());
             if piece.len() >= PIECE_BYTES {
-                run.push(scratch.put(&piece)?);
+                run.push(put(&piece)?);
                 piece.clear();
             }
         }
         if !piece.is_empty() {
-            run.push(scratch.put(&piece)?);
+            run.push(put(&piece)?);
         }
         self.runs.push(run);
         self.held_bytes = 0;
@@ -97,15 +97,15 @@ impl SortedKeys {
         self,
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), BrowseError>,
     ) -> Result<(), BrowseError> {
-        let mut scratch = self.scratch;
+        let spool = self.spool.map(SpoolWriter::finish).transpose()?;
         let mut heads = Vec::new();
         for run in self.runs {
             let mut head = Head::Run(Run { pieces: run.into_iter(), plain: Vec::new(), at: 0 });
-            let entry = head.next(scratch.as_mut())?;
+            let entry = head.next(spool.as_ref())?;
             heads.push((entry, head));
         }
         let mut memory = Head::Memory(self.memory.into_iter().peekable());
-        let entry = memory.next(scratch.as_mut())?;
+        let entry = memory.next(spool.as_ref())?;
         heads.push((entry, memory));
         loop {
             // Of several equal keys, the last one is the newest.
@@ -115,7 +115,7 @@ impl SortedKeys {
             for (entry, head) in &mut heads {
                 if let Some((_, value)) = entry.take_if(|(key, _)| *key == least) {
                     newest = value;
-                    *entry = head.next(scratch.as_mut())?;
+                    *entry = head.next(spool.as_ref())?;
                 }
             }
             if let Some(value) = newest {
@@ -134,25 +134,24 @@ enum Head {
 }
 
 struct Run {
-    pieces: std::vec::IntoIter<FrameEntry>,
+    pieces: std::vec::IntoIter<Piece>,
     plain: Vec<u8>,
     at: usize,
 }
 
 impl Head {
-    fn next(&mut self, scratch: Option<&mut Scratch>) -> Result<Option<Entry>, BrowseError> {
+    fn next(&mut self, spool: Option<&Spool>) -> Result<Option<Entry>, BrowseError> {
         let run = match self {
             Head::Memory(entries) => return Ok(entries.next()),
             Head::Run(run) => run,
         };
         if run.at == run.plain.len() {
-            let (Some(piece), Some(scratch)) = (run.pieces.next(), scratch) else {
+            let (Some((offset, length)), Some(spool)) = (run.pieces.next(), spool) else {
                 return Ok(None);
             };
-            let mut buffer = FrameBuffer::new();
-            buffer.give_back(std::mem::take(&mut run.plain));
-            scratch.get(&piece, &mut buffer)?;
-            (run.plain, run.at) = (buffer.take(), 0);
+            let piece =
+                spool.read_at(offset, length).map_err(|error| BrowseError::scratch(&error))?;
+            (run.plain, run.at) = (piece.into_owned(), 0);
         }
         Ok(Some(run.entry()))
     }
@@ -190,7 +189,7 @@ fn put_entry(out: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_vault::format::SeededEntropy;
+
     use proptest::prelude::*;
 
     proptest! {
@@ -204,12 +203,12 @@ mod tests {
             ),
             limit_bytes in 200usize..20_000,
         ) {
-            let mut entropy = SeededEntropy::new(3);
+
             let mut model = BTreeMap::new();
             let mut sorted = SortedKeys::new(limit_bytes);
             for (number, (key, length)) in (0u8..).zip(&pushes) {
                 let value = length.map(|length| vec![number; length]);
-                sorted.push(key, value.clone(), &mut entropy).unwrap();
+                sorted.push(key, value.clone()).unwrap();
                 match value {
                     Some(value) => drop(model.insert(key.clone(), value)),
                     None => drop(model.remove(key)),
@@ -231,7 +230,7 @@ mod tests {
         let mut sorted = SortedKeys::new(10_000);
         for number in 0u32..1000 {
             let key = number.reverse_bits().to_be_bytes();
-            sorted.push(&key, Some(vec![1; 50]), &mut SeededEntropy::new(1)).unwrap();
+            sorted.push(&key, Some(vec![1; 50])).unwrap();
         }
         assert!(sorted.runs() > 10, "{}", sorted.runs());
     }

@@ -120,16 +120,21 @@ impl DrillRun<'_> {
         Ok(())
     }
 
-    /// L5 without a server: compares HashKV with the source's. Returns HashKV for the revisions that
-    /// the server will use.
+    /// L5 without a server: compares HashKV with the source's. Returns HashKV for the revisions
+    /// that the server will use.
     pub(super) async fn hash(&mut self, built: &BuiltMember) -> LevelResult<u32> {
         self.began = Instant::now();
         let (revision, compact_revision) = (built.rebuilt.revision, built.rebuilt.compact_revision);
         let equal = built.compare_hash().await.map_err(|error| match error {
-     RestoreError::HashDiffers { revision, expected, found } => fail(Level::L5, format!(
-        "HashKV at revision {revision} is {found:08x} in the restored database, but {expected:08x} in the source")),
-     other => fail(Level::L5, other),
-  })?;
+            RestoreError::HashDiffers { revision, expected, found } => fail(
+                Level::L5,
+                format!(
+                    "HashKV at revision {revision} is {found:08x} in the restored database, but \
+         {expected:08x} in the source"
+                ),
+            ),
+            other => fail(Level::L5, other),
+        })?;
         let ours = match equal
             .filter(|one| (one.revision, one.compact_revision) == (revision, compact_revision))
         {

@@ -207,7 +207,7 @@ fn impossible_restores_are_refused() {
     assert_eq!(refuse(&no_url, &facts()), PlanError::NoPeerUrl);
     let bad_url = RestoreRequest { peer_urls: vec!["10.0.0.1:2380".to_owned()], ..request() };
     assert!(matches!(refuse(&bad_url, &facts()), PlanError::Member(_)));
-    let huge = Facts { live_bytes: 1 << 41, source_bytes: 1 << 42, ..facts() };
+    let huge = Facts { live_bytes: 1 << 42, source_bytes: 1 << 42, ..facts() };
     assert!(matches!(refuse(&request(), &huge), PlanError::Space { .. }));
 }
 

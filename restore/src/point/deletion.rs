@@ -186,7 +186,8 @@ async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Begin
                 if !follows || history.obstacles().len() > obstacles {
                     let revision = first.entry.mod_revision;
                     warnings.push(format!(
-                        "the vault lacks writes of the key before revision {revision}, so its deletion may have begun earlier"
+                        "the vault lacks writes of the key before revision {revision}, so its \
+                         deletion may have begun earlier"
                     ));
                 } else if matches!(entry, Some((Lifecycle::Encrypted, 2..))) {
                     warnings.push(ENCRYPTED.to_owned());

@@ -181,7 +181,8 @@ impl MemberArguments {
 
 fn other_directory(manifest: &EtcdManifest) -> Option<String> {
     Some(format!(
-        "the etcd pod of {} uses the directory {} of this machine, so it will not start on the restored data; leave out --data-dir to restore there",
+        "the etcd pod of {} uses the directory {} of this machine, so it will not start on the \
+         restored data; leave out --data-dir to restore there",
         manifest.path.display(),
         manifest.data_dir()?.display()
     ))

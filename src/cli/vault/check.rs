@@ -5,7 +5,7 @@ use crate::cli::intervals;
 use crate::cli::progress::Progress;
 use anyhow::Context;
 use clap::Args;
-use holdfast_agent::damage;
+use holdfast_agent::vaults::damage;
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
@@ -83,7 +83,7 @@ fn note_damage_for_agent(
 ) -> anyhow::Result<()> {
     let damaged = damage::of_findings(vault.chain(), &report.findings);
     if !damaged.is_empty() {
-        damage::leave_note(directory, &damaged).with_context(|| {
+        holdfast_agent::report::notes::leave_note(directory, &damaged).with_context(|| {
             format!(
                 "{}: cannot write the note about damaged objects for the agent",
                 directory.display()

@@ -25,8 +25,8 @@ pub(crate) struct ExportArguments {
     /// output, the snapshot is first written to an unnamed file in TMPDIR
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// How far to raise the revision: auto, none, or a number to add. For a tool that does not raise
-    /// it when it restores the file, such as k3s
+    /// How far to raise the revision: auto, none, or a number to add. For a tool that does not
+    /// raise it when it restores the file, such as k3s
     #[arg(long, default_value = "none")]
     bump: BumpChoice,
     #[command(flatten)]

@@ -5,7 +5,9 @@ use crate::cli::table::table;
 use clap::Args;
 use comfy_table::Cell;
 use holdfast_agent::config::Config;
-use holdfast_agent::{damage, reports};
+use holdfast_agent::report::notes;
+use holdfast_agent::vaults::damage;
+use holdfast_agent::vaults::drills;
 use holdfast_policies::duration;
 use holdfast_policies::prune::Grace;
 use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
@@ -154,9 +156,9 @@ async fn broken(
     state: Option<&Path>,
     plan_only: bool,
 ) -> anyhow::Result<BTreeSet<u64>> {
-    let mut broken = reports::broken(vault).await?;
+    let mut broken = drills::broken(vault).await?;
     if let Some(directory) = state.filter(|directory| directory.is_dir()) {
-        let noted = match damage::noted(directory) {
+        let noted = match notes::noted(directory) {
             // Everybody who can read the vault may print the plan.
             Err(error) if plan_only => {
                 eprintln!(
@@ -211,7 +213,8 @@ fn print_plan(vault: &Vault, plan: &Plan) {
     );
     if let ((count @ 1.., bytes), (expiring, expiring_bytes)) = (plan.log, plan.expiring_log) {
         println!(
-            "The revision log has {} ({}); {expiring} ({}) will expire, and the prune after this one deletes them",
+            "The revision log has {} ({}); {expiring} ({}) will expire, and the prune after this \
+             one deletes them",
             text::count(count, "object"),
             text::bytes(bytes),
             text::bytes(expiring_bytes)

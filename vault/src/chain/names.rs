@@ -68,7 +68,7 @@ impl Names {
 
     /// The folder of the objects of a kind with random ids.
     pub fn objects(&self, kind: ObjectKind) -> String {
-        let name = self.object(kind, ObjectId::from_bytes(&[0; 16]).expect("an id has 16 bytes"));
+        let name = self.object(kind, ObjectId::from_bytes(&[1; 16]).expect("an id has 16 bytes"));
         name.rsplit_once('/').map_or(&*name, |(folder, _)| folder).to_owned()
     }
 

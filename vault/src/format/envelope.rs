@@ -206,12 +206,6 @@ impl<W: Write> ObjectWriter<W> {
         self.index.digest_key()
     }
 
-    /// Opens the data frames that were written; `None` if the object has no data seed.
-    pub(crate) fn frames_opener(&self) -> Option<FrameOpener> {
-        let (object, header_sha256) = (self.object, self.header_sha256);
-        self.data.clone().map(|key| FrameOpener { object, key, header_sha256 })
-    }
-
     /// Seals one data frame. `last` must be true for the last frame and for no other.
     ///
     /// Errors: `Refused` if the plaintext is empty or too large; `Sink`.

@@ -106,17 +106,21 @@ pub fn open_log(
         return Err(object
             .index_error(format!("it is object {} of epoch {}", position.number, position.epoch)));
     }
-    let through = message.after_revision.checked_add_unsigned(message.time_deltas_ms.len() as u64);
-    if message.after_revision < 0
-        || through != Some(position.through_revision)
-        || through == Some(i64::MAX)
-    {
+    let through = message.through_revision();
+    if message.after_revision < 0 || through != position.through_revision || through == i64::MAX {
         return Err(object.index_error("it does not have one time for each revision"));
     }
     if object.frames.iter().map(|frame| u64::from(frame.plain_len)).sum::<u64>() > MAX_LOG_BYTES {
         return Err(object.index_error("its records are longer than 128 MiB"));
     }
     Ok(OpenedLog { message, position, object, bytes })
+}
+
+impl LogObject {
+    /// Its last revision, by the number of its times.
+    pub fn through_revision(&self) -> i64 {
+        self.after_revision.saturating_add_unsigned(self.time_deltas_ms.len() as u64)
+    }
 }
 
 impl OpenedLog {

@@ -144,8 +144,7 @@ impl LogWriter {
         let index = self.access.sealing_seed().ok_or(ChainError::ReadOnly)?;
         let context = ObjectContext { data: Some(self.keys.data()), ..self.access.context(&index) };
         let new = NewObject::random(&mut **self.access.entropy());
-        let through_revision =
-            message.after_revision.saturating_add_unsigned(message.time_deltas_ms.len() as u64);
+        let through_revision = message.through_revision();
         let position = LogPosition {
             number: self.last.number + 1,
             sha256: Bytes::new(),

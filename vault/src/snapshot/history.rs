@@ -130,11 +130,14 @@ fn rewritten_reason(source: &SourceFacts) -> Option<String> {
     let SourceFacts { changed, common, lowest_changed, .. } = *source;
     if changed > MINORITY && changed > common / 10 {
         return Some(format!(
-            "{changed} records differ and {common} are equal; the first difference is at revision {lowest_changed}"
+            "{changed} records differ and {common} are equal; the first difference is at \
+             revision {lowest_changed}"
         ));
     }
-    // Corruption strikes here and there. After a rollback, everything from some revision on differs.
-    (changed > 0 && lowest_changed > source.highest_common).then(|| format!("all its records from revision {lowest_changed} on differ: it was rolled back and went on"))
+    // Corruption strikes here and there. After a rollback, all from some revision on differs.
+    (changed > 0 && lowest_changed > source.highest_common).then(|| {
+format!("all its records from revision {lowest_changed} on differ: it was rolled back and went on")
+})
 }
 
 /// Decides how the source's history relates to the base's.
@@ -247,7 +250,7 @@ mod tests {
         };
         assert_eq!(compare(&BASE, &compacted), HistoryMatch::Same, "every key has newer records");
         let others = [
-            SourceFacts { shared_keys: 0, ..compacted },
+            SourceFacts { shared_keys: 0, raft_index: BASE.raft_index - 1, ..compacted },
             SourceFacts { cluster_id: 0xb, ..compacted },
             SourceFacts { cluster_id: 0, shared_keys: 10, ..compacted },
         ];
@@ -255,6 +258,8 @@ mod tests {
             let result = compare(&BASE, &other);
             assert!(matches!(result, HistoryMatch::Unrelated { .. }), "{other:?}: {result:?}");
         }
+        let renewed = SourceFacts { shared_keys: 0, ..compacted };
+        assert_eq!(compare(&BASE, &renewed), HistoryMatch::Same, "it went on with other keys");
         let tiny = SourceFacts { base_live: 3, gone_keys: 3, shared_keys: 0, ..compacted };
         assert_eq!(compare(&BASE, &tiny), HistoryMatch::Same, "a few keys may all be new");
         let lost = SourceFacts { base_live: 0, gone_keys: 0, shared_keys: 0, ..compacted };

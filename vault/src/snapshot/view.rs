@@ -107,8 +107,8 @@ impl SnapshotView {
         self.segments.get(segment).map(|(_, live)| live)
     }
 
-    /// Its last records, at most `most`, oldest first. They are of the last `most` revisions, so there
-    /// are none if a compaction has removed those.
+    /// Its last records, at most `most`, oldest first. They are of the last `most` revisions, so
+    /// there are none if a compaction has removed those.
     ///
     /// # Errors
     /// Missing or damaged objects, missing keys.

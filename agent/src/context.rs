@@ -1,0 +1,75 @@
+//! What the log, the replicas and the jobs all need.
+
+use crate::config::Config;
+use crate::report::health::Problem;
+use crate::report::hooks::HookStatus;
+use crate::report::metrics::Metrics;
+use crate::report::outage::Outage;
+use crate::report::shared::Shared;
+use crate::report::state::{RunHistory, StateError};
+use crate::vaults::{self, ConnectKms, OpenError};
+use holdfast_policies::schedule::Schedule;
+use holdfast_vault::Vault;
+use holdfast_vault::chain::Witness;
+use jiff::Timestamp;
+use std::sync::Arc;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Context {
+    /// The configuration.
+    pub config: Arc<Config>,
+    /// This machine's name; the schedule's jitter depends on it.
+    pub machine: Arc<str>,
+    /// Makes clients of KMS plugins.
+    pub connect: ConnectKms,
+    /// The metrics.
+    pub metrics: Metrics,
+    /// The agent's state.
+    pub shared: Arc<Shared>,
+}
+
+impl Context {
+    /// The schedule of rounds on this machine.
+    pub fn rounds(&self) -> Schedule {
+        self.config.rounds(&self.machine)
+    }
+
+    /// The newest commit that this agent has seen.
+    pub(crate) fn witness(&self) -> Option<Witness> {
+        self.shared.lock().state.witness.clone()
+    }
+
+    /// Opens the vault from the store and the key files alone.
+    pub(crate) async fn open_vault(&self) -> Result<Vault, OpenError> {
+        vaults::open(&self.config, &self.connect, self.witness().as_ref()).await
+    }
+
+    /// `part` says what does not work.
+    pub(crate) fn outage(&self, part: impl Into<String>) -> Outage<'_> {
+        Outage::new(&self.shared, &self.metrics, part)
+    }
+
+    /// Takes over the run history and writes the state file.
+    ///
+    /// # Errors
+    /// [`StateError::Io`].
+    pub fn save_state(&self, history: &RunHistory) -> Result<(), StateError> {
+        let (mut current, now) = (self.shared.lock(), Timestamp::now());
+        current.state.set_run_history(history);
+        current.state.metrics = self.metrics.written();
+        let problems = current.health().problems_and_warnings(&self.rounds(), now);
+        current.state.note_problems(problems.iter().map(Problem::id), now.as_millisecond());
+        current.save(&self.config.state_directory)
+    }
+
+    /// The agent's status as hooks report it.
+    pub fn hook_status(&self, now: Timestamp) -> HookStatus {
+        let current = self.shared.lock();
+        let health = current.health();
+        let report = health.evaluate(&self.rounds(), now);
+        let after = self.config.hooks.as_ref().map_or(1, |hooks| hooks.after_failures);
+        let problems = health.problems_for_hooks(&report, after);
+        HookStatus::of(&current.state, problems, &self.config)
+    }
+}

@@ -1,0 +1,70 @@
+//! The work that goes on beside the jobs: the revision log and the replicas, each on a thread.
+
+use crate::context::Context;
+use crate::log::{self, LogLink};
+use crate::report::outage::set_outage;
+use crate::stop::Shutdown;
+use crate::stores::replica;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+/// How long the last log object may take to be stored. After that it stays in the spool.
+const STOP_LIMIT: Duration = Duration::from_secs(5);
+
+/// The running threads.
+pub(crate) struct Background(watch::Sender<()>);
+
+impl Background {
+    pub(crate) fn start(context: &Context, link: &Arc<LogLink>) -> Background {
+        let background = Background(watch::Sender::new(()));
+        context.metrics.log.outages.set(0);
+        if let Some(config) = context.config.revision_log {
+            let link = link.clone();
+            background.spawn("revision log", context, async move |context, shutdown| {
+                log::run(context, &link, config, shutdown).await;
+            });
+        }
+        if !context.config.vault.replicas.is_empty() {
+            let link = link.clone();
+            background.spawn("replicas", context, async move |context, shutdown| {
+                shutdown.unless(replica::keep(context, &link)).await;
+            });
+        }
+        background
+    }
+
+    fn spawn(
+        &self,
+        name: &'static str,
+        context: &Context,
+        work: impl AsyncFnOnce(&Context, &Shutdown) + Send + 'static,
+    ) {
+        let (own, shutdown, runtime) =
+            (context.clone(), Shutdown(self.0.subscribe()), Handle::current());
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        let started = thread.spawn(move || {
+            let run = std::panic::AssertUnwindSafe(|| runtime.block_on(work(&own, &shutdown)));
+            if std::panic::catch_unwind(run).is_err() {
+                let text = "it panicked; restart the agent, and please report this with the log";
+                set_outage(&own.shared, &own.metrics, name, Some(text.to_owned()));
+            }
+        });
+        if let Err(error) = started {
+            set_outage(
+                &context.shared,
+                &context.metrics,
+                name,
+                Some(format!("cannot start its thread: {error}")),
+            );
+        }
+    }
+
+    pub(crate) async fn stop(self) {
+        self.0.send_replace(());
+        if tokio::time::timeout(STOP_LIMIT, self.0.closed()).await.is_err() {
+            tracing::warn!("The end of the revision log stays in the spool until the next start.");
+        }
+    }
+}

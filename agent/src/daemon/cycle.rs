@@ -1,0 +1,485 @@
+//! Decides what the daemon does next: a pure state machine that turns a state, an event and the
+//! time into actions.
+//!
+//! - One job runs at a time: never two rounds, and no drill beside a round, because memory is
+//!   limited for one job.
+//! - A requested round begins after the request, whatever ran at that time. A drill is stopped for
+//!   it and starts again after it.
+//! - Scheduled rounds that were missed, or that became due while a job ran, are made up for by one
+//!   round.
+//! - A failed round is repeated after a pause that doubles up to a limit, also over restarts. A
+//!   scheduled time does not shorten the pause. A clock that was set back does not lengthen it.
+//! - Missing wraps are added with the same pauses, independently of the schedule.
+//! - A new process repeats a failed drill at once, because its configuration may have changed.
+//!   Otherwise a failed drill is repeated after pauses of its own. Meanwhile the agent checks
+//!   whether a drill has passed elsewhere.
+//! - After the first SIGTERM no job starts. A round or prune may finish within the grace period; a
+//!   drill is stopped at once. The second SIGTERM stops every job. The process waits for a stopped
+//!   job no longer than [`ABANDON_LIMIT`].
+//! - A round can be stopped at any moment: a snapshot exists only once its commit is written.
+
+use crate::config::Config;
+use crate::report::state::RunHistory;
+use holdfast_policies::schedule::{Decision, RunReason, Schedule};
+use jiff::{SignedDuration, Timestamp};
+use std::fmt;
+
+/// How long a stopped job may take to end before the process ends anyway.
+pub const ABANDON_LIMIT: SignedDuration = SignedDuration::from_secs(15);
+
+/// A job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Job {
+    /// Take a snapshot, store it and verify it.
+    Round,
+    /// Delete old snapshots by the retention policy.
+    Prune,
+    /// Prove the newest snapshot by restoring it.
+    Drill,
+    /// Add the wrapped keys that could not be made while the key service was away.
+    Rewrap,
+    /// After a failed drill: check whether one has passed elsewhere since.
+    DrillCheck,
+}
+
+/// How a job ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// It was completed.
+    Done,
+    /// The round was completed, but only the recovery key opens its snapshot until the missing
+    /// wraps are added.
+    RecoveryKeyOnly,
+    /// It failed. The job has reported its error.
+    Failed,
+    /// It was stopped.
+    Abandoned,
+}
+
+/// What happened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    /// Time passed, or the process has just started.
+    Wake,
+    /// The running job ended.
+    Finished(Job, Ending),
+    /// A client requested a round that begins after this moment.
+    RoundRequested,
+    /// A drill ran elsewhere.
+    DrillReported,
+    /// SIGTERM or SIGINT.
+    Terminate,
+}
+
+/// What the daemon must do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Start a job.
+    Start(Job, Cause),
+    /// Stop the running job. Its `Finished` still follows.
+    Abandon(Job),
+    /// Send `Wake` at this moment or earlier.
+    WaitUntil(Timestamp),
+    /// End the process.
+    Exit,
+}
+
+/// Why a job starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// It is scheduled.
+    Schedule(RunReason),
+    /// The last attempt failed.
+    Retry {
+        /// The number of attempts that failed in a row.
+        failures: u32,
+    },
+    /// A round was completed.
+    AfterRound,
+    /// Some seeds are wrapped for the recovery key alone.
+    WrapsMissing,
+    /// A client requested it.
+    Requested,
+    /// The last drill failed.
+    DrillFailed,
+}
+
+/// The time between two checks for drills elsewhere, after a failed one.
+pub const DRILL_CHECK_PAUSE: SignedDuration = SignedDuration::from_secs(20);
+/// The longest pause before a failed drill is tried again.
+const LONGEST_DRILL_PAUSE: SignedDuration = SignedDuration::from_hours(6);
+/// The pause is also at least this many times the drill's duration, because a drill costs processor
+/// time and disk.
+const DRILL_PAUSE_FACTOR: i32 = 10;
+
+/// The pause after a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Backoff {
+    /// The pause after the first failure.
+    pub first: SignedDuration,
+    /// The longest pause.
+    pub longest: SignedDuration,
+}
+
+/// The settings, which do not change while the daemon runs.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// When to take snapshots.
+    pub rounds: Schedule,
+    /// When to run drills; `None`: never.
+    pub drills: Option<Schedule>,
+    /// Whether a prune follows each completed round.
+    pub prune: bool,
+    /// The pauses between attempts.
+    pub backoff: Backoff,
+    /// How long a round or prune may continue after SIGTERM.
+    pub grace: SignedDuration,
+}
+
+/// The state machine.
+#[derive(Debug)]
+pub struct Cycle {
+    settings: Settings,
+    history: RunHistory,
+    running: Option<(Job, Timestamp)>,
+    prune_due: bool,
+    wraps: Option<MissingWraps>,
+    round_requested: bool,
+    drill_retry: Option<Retry>,
+    drill_check: Option<Retry>,
+    ending: Option<Shutdown>,
+}
+
+/// Repeats something after a pause.
+#[derive(Debug, Clone, Copy)]
+struct Retry {
+    since: Timestamp,
+    pause: SignedDuration,
+}
+
+/// Wraps are missing since this time.
+#[derive(Debug, Clone, Copy)]
+struct MissingWraps {
+    since: Timestamp,
+    attempts: u32,
+}
+
+/// The state after SIGTERM.
+#[derive(Debug, Clone, Copy)]
+struct Shutdown {
+    deadline: Timestamp,
+    abandoned: bool,
+}
+
+impl Settings {
+    /// Those of a configuration on `machine`.
+    pub fn of(config: &Config, machine: &str) -> Settings {
+        let signed = |duration| SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX);
+        let schedule = &config.schedule;
+        Settings {
+            rounds: config.rounds(machine),
+            drills: config.drill.as_ref().map(|drill| drill.schedule.schedule(&schedule.time_zone)),
+            prune: config.prune.enabled,
+            backoff: Backoff {
+                first: signed(schedule.retry_after),
+                longest: signed(schedule.longest_retry),
+            },
+            grace: signed(config.shutdown_grace),
+        }
+    }
+}
+
+impl Retry {
+    /// The time of the next attempt, at the earliest `now`. A clock that was set back makes it no
+    /// later.
+    fn at(&self, now: Timestamp) -> Timestamp {
+        self.since.min(now).checked_add(self.pause).unwrap_or(Timestamp::MAX).max(now)
+    }
+}
+
+impl Cycle {
+    /// A daemon that has just started.
+    pub fn new(settings: Settings, history: RunHistory) -> Cycle {
+        let at_once = Retry { since: Timestamp::UNIX_EPOCH, pause: SignedDuration::ZERO };
+        Cycle {
+            settings,
+            history,
+            running: None,
+            prune_due: false,
+            wraps: None,
+            round_requested: false,
+            drill_retry: (history.failed_drills > 0).then_some(at_once),
+            drill_check: (history.failed_drills > 0).then_some(at_once),
+            ending: None,
+        }
+    }
+
+    /// The history to store for the next process.
+    pub fn run_history(&self) -> RunHistory {
+        self.history
+    }
+
+    /// The job that runs, and since when.
+    pub fn running(&self) -> Option<(Job, Timestamp)> {
+        self.running
+    }
+
+    /// Handles an event.
+    ///
+    /// # Panics
+    /// If a job ends that was not running, which is a bug of the caller.
+    pub fn step(&mut self, event: Event, now: Timestamp) -> Vec<Action> {
+        match event {
+            Event::Wake => {}
+            Event::Finished(job, ending) => self.finished(job, ending, now),
+            Event::RoundRequested => self.round_requested = true,
+            Event::DrillReported => {
+                self.drill_check =
+                    self.drill_check.map(|_| Retry { since: now, pause: SignedDuration::ZERO });
+            }
+            Event::Terminate => return self.terminate(now),
+        }
+        if let Some(end) = self.ending {
+            self.shutdown_actions(end, now)
+        } else {
+            self.next_actions(now)
+        }
+    }
+
+    /// When the next round is due; `None`: never.
+    pub fn next_round(&self, now: Timestamp) -> Option<Timestamp> {
+        match self.round_due(now) {
+            Ok(_) => Some(now),
+            Err(next) => next,
+        }
+    }
+
+    /// When the next drill is due; `None`: never.
+    pub fn next_drill(&self, now: Timestamp) -> Option<Timestamp> {
+        match self.drill_due(now) {
+            Ok(_) => Some(now),
+            Err(next) => next,
+        }
+    }
+
+    fn finished(&mut self, job: Job, ending: Ending, now: Timestamp) {
+        let running = self.running.take();
+        let Some((_, since)) = running.filter(|(running, _)| *running == job) else {
+            panic!("{job} ended but {running:?} was running");
+        };
+        match (job, ending) {
+            (Job::Round, Ending::Done | Ending::RecoveryKeyOnly) => {
+                let missing = ending == Ending::RecoveryKeyOnly;
+                self.wraps = missing.then_some(MissingWraps { since: now, attempts: 1 });
+                self.history.last_round = Some(since);
+                self.history.last_attempt = Some(now);
+                self.history.failures = 0;
+                // Without the key service a prune could not read the chain.
+                self.prune_due = self.settings.prune && !missing;
+            }
+            (Job::Round, Ending::Failed) => {
+                self.history.last_attempt = Some(now);
+                self.history.failures = self.history.failures.saturating_add(1);
+            }
+            (Job::Drill, Ending::Done) => {
+                self.history.last_drill = Some(since);
+                self.drill_passed();
+            }
+            (Job::Drill, Ending::Failed) => {
+                self.history.last_drill = Some(since);
+                self.history.failed_drills = self.history.failed_drills.saturating_add(1);
+                let pause = self.drill_pause(now.duration_since(since));
+                self.drill_retry = Some(Retry { since: now, pause });
+                self.drill_check = Some(Retry { since: now, pause: DRILL_CHECK_PAUSE });
+            }
+            (Job::DrillCheck, Ending::Done) => self.drill_passed(),
+            (Job::DrillCheck, _) => {
+                self.drill_check = Some(Retry { since: now, pause: DRILL_CHECK_PAUSE });
+            }
+            (Job::Rewrap, Ending::Done) => self.wraps = None,
+            (Job::Rewrap, Ending::Failed) => {
+                let attempts = self.wraps.map_or(1, |missing| missing.attempts.saturating_add(1));
+                self.wraps = Some(MissingWraps { since: now, attempts });
+            }
+            (Job::Prune, _) | (_, Ending::Abandoned | Ending::RecoveryKeyOnly) => {}
+        }
+    }
+
+    /// A drill has passed, so nothing must be repeated or checked.
+    fn drill_passed(&mut self) {
+        self.history.failed_drills = 0;
+        (self.drill_retry, self.drill_check) = (None, None);
+    }
+
+    /// The pause after a drill that failed after `took`. It doubles with each failure.
+    fn drill_pause(&self, took: SignedDuration) -> SignedDuration {
+        let backoff = Backoff { longest: LONGEST_DRILL_PAUSE, ..self.settings.backoff };
+        let long = took.checked_mul(DRILL_PAUSE_FACTOR).unwrap_or(SignedDuration::MAX);
+        backoff.after(self.history.failed_drills).max(long)
+    }
+
+    fn next_actions(&mut self, now: Timestamp) -> Vec<Action> {
+        match self.running {
+            // Otherwise the client might wait for hours.
+            Some((Job::Drill, _)) if self.round_requested => {
+                return vec![Action::Abandon(Job::Drill)];
+            }
+            Some(_) => return Vec::new(),
+            None => {}
+        }
+        let round = self.round_due(now);
+        if let Ok(cause) = round {
+            return self.start(Job::Round, cause, now);
+        }
+        let wraps = self.rewrap_due(now);
+        if wraps == Some(now) {
+            return self.start(Job::Rewrap, Cause::WrapsMissing, now);
+        }
+        if std::mem::take(&mut self.prune_due) {
+            return self.start(Job::Prune, Cause::AfterRound, now);
+        }
+        let drill_check = self.drill_check.map(|again| again.at(now));
+        if drill_check == Some(now) {
+            return self.start(Job::DrillCheck, Cause::DrillFailed, now);
+        }
+        let drill = self.drill_due(now);
+        if let Ok(cause) = drill {
+            return self.start(Job::Drill, cause, now);
+        }
+        let next = [round.err().flatten(), drill.err().flatten(), wraps, drill_check];
+        let next = next.into_iter().flatten().min();
+        next.map(Action::WaitUntil).into_iter().collect()
+    }
+
+    fn start(&mut self, job: Job, cause: Cause, now: Timestamp) -> Vec<Action> {
+        assert!(self.running.is_none(), "one job at a time");
+        assert!(self.ending.is_none(), "nothing starts after SIGTERM");
+        self.running = Some((job, now));
+        if job == Job::Round {
+            self.round_requested = false;
+        }
+        vec![Action::Start(job, cause)]
+    }
+
+    /// Why a round is due now, or when the next one is.
+    fn round_due(&self, now: Timestamp) -> Result<Cause, Option<Timestamp>> {
+        if self.round_requested {
+            return Ok(Cause::Requested);
+        }
+        let RunHistory { failures, last_attempt, .. } = self.history;
+        if let (Some(last), 1..) = (last_attempt, failures) {
+            let pause = self.settings.backoff.after(failures);
+            let at = last.min(now).checked_add(pause).unwrap_or(Timestamp::MAX);
+            return if at <= now { Ok(Cause::Retry { failures }) } else { Err(Some(at)) };
+        }
+        due(&self.settings.rounds, self.history.last_round, now)
+    }
+
+    /// When the next attempt to add wraps is due, at the earliest `now`.
+    fn rewrap_due(&self, now: Timestamp) -> Option<Timestamp> {
+        let missing = self.wraps?;
+        let pause = self.settings.backoff.after(missing.attempts);
+        let at = missing.since.min(now).checked_add(pause).unwrap_or(Timestamp::MAX);
+        Some(at.max(now))
+    }
+
+    /// Why a drill is due now, or when the next one is. Before the first round there is nothing to
+    /// prove.
+    fn drill_due(&self, now: Timestamp) -> Result<Cause, Option<Timestamp>> {
+        let (Some(drills), Some(_)) = (&self.settings.drills, self.history.last_round) else {
+            return Err(None);
+        };
+        match (due(drills, self.history.last_drill, now), self.drill_retry) {
+            (Err(next), Some(again)) => match again.at(now) {
+                at if at == now => Ok(Cause::DrillFailed),
+                at => Err(Some(next.map_or(at, |next| next.min(at)))),
+            },
+            (scheduled, _) => scheduled,
+        }
+    }
+
+    fn terminate(&mut self, now: Timestamp) -> Vec<Action> {
+        let Some((job, _)) = self.running else { return vec![Action::Exit] };
+        let again = self.ending.is_some();
+        let grace =
+            if again || job == Job::Drill { SignedDuration::ZERO } else { self.settings.grace };
+        let deadline = now.checked_add(grace).unwrap_or(now);
+        let abandoned = self.ending.is_some_and(|end| end.abandoned);
+        let deadline = match self.ending {
+            Some(end) if abandoned => end.deadline,
+            _ => deadline,
+        };
+        let end = Shutdown { deadline, abandoned };
+        self.ending = Some(end);
+        self.shutdown_actions(end, now)
+    }
+
+    fn shutdown_actions(&mut self, end: Shutdown, now: Timestamp) -> Vec<Action> {
+        let Some((job, _)) = self.running else { return vec![Action::Exit] };
+        // A clock that was set back must not delay the end.
+        let longest = if end.abandoned { ABANDON_LIMIT } else { self.settings.grace };
+        let deadline = end.deadline.min(now.checked_add(longest).unwrap_or(now));
+        if now < deadline {
+            self.ending = Some(Shutdown { deadline, ..end });
+            return vec![Action::WaitUntil(deadline)];
+        }
+        if end.abandoned {
+            return vec![Action::Exit];
+        }
+        let deadline = now.checked_add(ABANDON_LIMIT).unwrap_or(now);
+        self.ending = Some(Shutdown { deadline, abandoned: true });
+        vec![Action::Abandon(job), Action::WaitUntil(deadline)]
+    }
+}
+
+impl Backoff {
+    /// The pause after this many failures in a row. It doubles with each, up to the limit.
+    pub fn after(&self, failures: u32) -> SignedDuration {
+        let doubled = 1i32.checked_shl(failures.saturating_sub(1).min(30)).unwrap_or(i32::MAX);
+        self.first.checked_mul(doubled).unwrap_or(self.longest).min(self.longest)
+    }
+}
+
+fn due(
+    schedule: &Schedule,
+    last: Option<Timestamp>,
+    now: Timestamp,
+) -> Result<Cause, Option<Timestamp>> {
+    match schedule.due(last, now) {
+        Decision::RunNow { reason } => Ok(Cause::Schedule(reason)),
+        Decision::WaitUntil(next) => Err(Some(next)),
+        Decision::Never => Err(None),
+    }
+}
+
+impl fmt::Display for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Job::Round => "round",
+            Job::Prune => "prune",
+            Job::Drill => "drill",
+            Job::Rewrap => "rewrap",
+            Job::DrillCheck => "drill check",
+        })
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cause::Schedule(RunReason::NeverRan) => f.write_str("it has never run"),
+            Cause::Schedule(RunReason::Tick { at }) => write!(f, "it was scheduled for {at}"),
+            Cause::Schedule(RunReason::Missed { first, count }) => {
+                write!(f, "{count} scheduled runs were missed, the first at {first}")
+            }
+            Cause::Retry { failures } => write!(f, "{failures} attempts failed"),
+            Cause::AfterRound => f.write_str("a round was completed"),
+            Cause::WrapsMissing => f.write_str("only the recovery key opens some snapshots"),
+            Cause::Requested => f.write_str("it was requested"),
+            Cause::DrillFailed => f.write_str("the last drill failed"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

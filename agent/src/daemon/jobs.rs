@@ -1,0 +1,250 @@
+//! Runs the jobs that `cycle.rs` starts: rounds, prunes, drills and what belongs to them. Each
+//! records its result in the metrics, the log and the state.
+//!
+//! The vault stays open between jobs, so that there is one data seed for each run and no LIST in
+//! steady state. It is opened again after opening it failed. The witness only ever moves forward. A
+//! failed job is counted with its kind, not only logged.
+
+mod drill;
+mod keyless;
+mod proofs;
+mod prune;
+mod reliefs;
+mod round;
+
+mod unverified;
+
+use super::drill::Drill;
+use crate::context::Context;
+use crate::log::LogLink;
+use crate::report::notes;
+use crate::snapshot::audit::Checksums;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use crate::daemon::cycle::{Ending, Job};
+use crate::report::metrics::{JobLabel, gauge};
+use crate::report::state::StateError;
+use crate::snapshot::{RoundError, RoundReport};
+use crate::vaults::damage::{self, DamagedObject};
+
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::format::ObjectId;
+use holdfast_vault::vault::Vault;
+use keyless::Keyless;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A data seed is used for 30 days at most. Opening the vault again makes another one.
+const SEED_AGE_MS: i64 = 30 * 86_400_000;
+
+/// Runs jobs, one at a time.
+pub struct Worker {
+    context: Context,
+    drill: Arc<dyn Drill>,
+    link: Arc<LogLink>,
+    checksums: RefCell<Option<Arc<Checksums>>>,
+    vault: Option<Vault>,
+    opened_boot_ms: i64,
+    keyless: Keyless,
+    /// The process ends after this round, so nothing can wait in its spool.
+    once: bool,
+    /// Somebody waits for the next round, so the snapshot of another agent will not do.
+    pub(crate) is_requested: bool,
+}
+
+/// The result of a job.
+#[derive(Debug)]
+pub struct JobResult {
+    /// The job.
+    pub job: Job,
+    /// How it ended.
+    pub ending: Ending,
+    /// The report of a completed round.
+    pub report: Option<RoundReport>,
+    /// The error of a failed job.
+    pub error: Option<String>,
+}
+
+impl Worker {
+    /// A worker that has not opened the vault yet.
+    pub fn new(context: Context, drill: Arc<dyn Drill>, link: Arc<LogLink>) -> Worker {
+        let keyless = Keyless::default();
+        Worker {
+            context,
+            drill,
+            link,
+            checksums: RefCell::default(),
+            vault: None,
+            opened_boot_ms: 0,
+            keyless,
+            once: false,
+            is_requested: false,
+        }
+    }
+
+    /// A worker for a process that ends after one round: it keeps no stream in the spool.
+    pub fn for_one_round(context: Context, drill: Arc<dyn Drill>) -> Worker {
+        Worker { once: true, ..Worker::new(context, drill, Arc::default()) }
+    }
+
+    /// Runs a job.
+    #[holdfast_vault::boxed(?Send)]
+    pub async fn run(&mut self, job: Job) -> JobResult {
+        let label = JobLabel { job: job_label(job) };
+        let directory = &self.context.config.state_directory;
+        notes::take_notes(directory, |found| self.save_damage(found));
+        // Checking for drills of others is quick and not worth a sample.
+        if job != Job::DrillCheck {
+            self.context.metrics.running.get_or_create(&label).set(1);
+        }
+        let done = match job {
+            Job::Round => self.round().await,
+            Job::Prune => self.prune().await,
+            Job::Drill => self.drill().await,
+            Job::Rewrap => self.add_missing_wraps().await,
+            Job::DrillCheck => self.check_drills().await,
+        };
+        match job {
+            Job::DrillCheck => {}
+            _ => drop(self.context.metrics.running.get_or_create(&label).set(0)),
+        }
+        if job == Job::Prune {
+            self.record_prune(&done);
+        }
+        self.update_damage();
+        self.read_catalogue();
+        if let Some(vault) = &self.vault {
+            self.link.saw_commit(vault.head().number);
+            let witness = vault.witness();
+            let mut current = self.context.shared.lock();
+            current.access = Some(vault.access().clone());
+            let known = current.state.witness.as_ref();
+            if known.is_none_or(|known| (known.era, known.number) <= (witness.era, witness.number))
+            {
+                current.state.witness = Some(witness);
+            }
+        }
+        done
+    }
+
+    /// A prune that fails endangers no snapshot, but the store fills up.
+    fn record_prune(&self, done: &JobResult) {
+        self.context.shared.lock().state.prune_failure = done.error.clone().unwrap_or_default();
+    }
+
+    /// Whether this process has opened the vault.
+    pub fn has_read_vault(&self) -> bool {
+        self.vault.is_some()
+    }
+
+    async fn opened(&mut self) -> Result<&mut Vault, RoundError> {
+        let now_boot_ms = SystemClock.boot_ms();
+        if self.vault.is_none() || now_boot_ms - self.opened_boot_ms > SEED_AGE_MS {
+            let opened = match self.context.open_vault().await {
+                Ok(opened) => opened,
+                // Without the key service the open vault stays in use, although its seeds are older
+                // than 30 days.
+                Err(error) if error.key_service().is_some() && self.vault.is_some() => {
+                    tracing::warn!(
+                        %error,
+                        "Cannot open the vault again to renew its seeds; the open one stays in \
+                         use."
+                    );
+                    return Ok(self.vault.as_mut().expect("the vault is open"));
+                }
+                Err(error) => {
+                    self.vault = None;
+                    return Err(error.into());
+                }
+            };
+            if opened.is_unsealed() {
+                tracing::warn!(
+                    "This vault is not encrypted: anybody who can read the store can read the \
+                     cluster's data."
+                );
+            }
+            self.vault = Some(opened);
+            self.opened_boot_ms = now_boot_ms;
+        }
+        Ok(self.vault.as_mut().expect("the vault was opened above"))
+    }
+
+    /// Verdicts on contested records, by revision.
+    fn verdicts(&self) -> BTreeMap<(i64, i64), String> {
+        let current = self.context.shared.lock();
+        let known = current.state.verdicts.iter();
+        known.map(|known| ((known.main, known.sub), known.text.clone())).collect()
+    }
+
+    /// Ids of objects that are known to be missing or damaged.
+    fn damaged(&self) -> BTreeSet<ObjectId> {
+        damage::ids(&self.context.shared.lock().state.damaged)
+    }
+
+    /// Remembers damaged objects and writes the state file before the job goes on, so that the note
+    /// they came from can be deleted.
+    fn save_damage(
+        &self,
+        found: impl IntoIterator<Item = DamagedObject>,
+    ) -> Result<(), StateError> {
+        let mut current = self.context.shared.lock();
+        damage::add(&mut current.state.damaged, found);
+        let saved = current.saved.as_ref().map_or(&[][..], |saved| &saved.damaged);
+        if saved != current.state.damaged {
+            current.save(&self.context.config.state_directory)?;
+        }
+        Ok(())
+    }
+
+    /// Remembers damage that this process found. If the state file cannot be written now, a later
+    /// save includes it.
+    fn add_damage(&self, found: impl IntoIterator<Item = DamagedObject>) {
+        if let Err(error) = self.save_damage(found) {
+            tracing::error!(
+                %error,
+                "Found damaged objects, but cannot write them to the state file yet."
+            );
+        }
+    }
+
+    /// Records the result of a search for damaged objects.
+    fn record_search(&self, snapshot: u64, found: Result<Vec<DamagedObject>, ChainError>) {
+        match found {
+            Ok(found) => {
+                tracing::error!(
+                    snapshot, damaged = ?found,
+                    "Checked every object of the snapshot for damage."
+                );
+                self.add_damage(found);
+            }
+            Err(error) => tracing::warn!(
+                snapshot, %error,
+                "Cannot check the snapshot for damaged objects."
+            ),
+        }
+    }
+
+    /// Updates which damaged objects the newest snapshot still needs. Health is not "ok" while
+    /// there is one.
+    fn update_damage(&self) {
+        let Some(vault) = &self.vault else { return };
+        let (chain, mut current) = (vault.chain(), self.context.shared.lock());
+        damage::update(&mut current.state.damaged, chain);
+        let unrepaired = damage::unrepaired_messages(&current.state.damaged);
+        let broken = damage::broken(&current.state.damaged, chain);
+        self.context.metrics.damaged.set(gauge(unrepaired.len() as u64));
+        self.context.metrics.broken.set(gauge(broken.len() as u64));
+        current.damaged = unrepaired;
+    }
+}
+
+fn job_label(job: Job) -> &'static str {
+    match job {
+        Job::Round => "round",
+        Job::Prune => "prune",
+        Job::Drill => "drill",
+        Job::Rewrap => "wraps",
+        Job::DrillCheck => "proofs",
+    }
+}

@@ -1,0 +1,262 @@
+//! Rounds while the key service is away, and the work that is left when it is back.
+//!
+//! Nothing is ever stored unencrypted, and rounds are not paused:
+//!
+//! - With a recovery key, snapshots go into a relief chain or, if the vault is open already, under
+//!   its data seed. Only the recovery key opens them until the missing wraps are added.
+//! - Without a recovery key, the newest stream waits in the encrypted spool. Each scheduled round
+//!   replaces it. It is stored when the key service is back, if etcd gives no newer one. A process
+//!   that ends after one round keeps nothing and says so.
+//!
+//! Both are an alarm while they last.
+
+use super::reliefs::{ReliefChains, Wait};
+use super::round::run_or_store_waiting;
+use super::{JobResult, Worker};
+use crate::daemon::cycle::{Ending, Job};
+use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::metrics::{gauge, seconds};
+use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
+use crate::vaults;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::vault::Vault;
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What exists only because the key service was away.
+#[derive(Default)]
+pub(super) struct Keyless {
+    /// The relief chain of this process.
+    pub(super) relief: Option<Vault>,
+    /// The snapshot that waits in the spool.
+    pub(super) waiting: Option<MemberSnapshot>,
+    /// Why another relief chain may not begin yet.
+    pub(super) wait: Option<Wait>,
+    /// Relief chains of earlier processes.
+    pub(super) earlier: ReliefChains,
+}
+
+impl Worker {
+    /// Adds the wraps that could not be made while the key service was away, and checks the relief
+    /// chains of earlier processes.
+    pub(super) async fn add_missing_wraps(&mut self) -> JobResult {
+        let error = match self.opened().await {
+            // If the key service is still away, the existing alarm says so.
+            Err(error) => Some(error.to_string()),
+            Ok(_) => {
+                let missing = self.rewrap_open_vaults().await;
+                let locked = self.check_relief_chains(SystemClock.now_ms()).await;
+                let error = missing.first().map(|alarm| alarm.text.clone());
+                let mut current = self.context.shared.lock();
+                let alarms = &mut current.state.alarms;
+                alarms.retain(|alarm| {
+                    !matches!(alarm.id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains)
+                });
+                alarms.extend(missing.into_iter().chain(locked));
+                self.context.metrics.alarms.set(gauge(alarms.len() as u64));
+                error
+            }
+        };
+        match &error {
+            None => self.context.metrics.done("wraps"),
+            Some(error) => {
+                self.context.metrics.failed("wraps", "keys");
+                tracing::warn!(error, "Some seeds can still be opened by the recovery key only.");
+            }
+        }
+        let ending = if error.is_none() { Ending::Done } else { Ending::Failed };
+        JobResult { job: Job::Rewrap, ending, report: None, error }
+    }
+
+    /// Adds missing wraps in the vault and the relief chain of this process; gives an alarm for
+    /// each in which wraps are still missing.
+    pub(super) async fn rewrap_open_vaults(&mut self) -> Vec<Alarm> {
+        let (mut alarms, mut missing, mut away) = (Vec::new(), 0, false);
+        let Worker { vault, keyless, .. } = self;
+        for vault in [vault.as_mut(), keyless.relief.as_mut()].into_iter().flatten() {
+            if vault.recovery_only_seeds() == 0 {
+                continue;
+            }
+            let cluster = vault.access().cluster();
+            match vault.rewrap().await {
+                Ok(report) => {
+                    tracing::info!(
+                        %cluster,
+                        seeds = report.rewrapped,
+                        "Added the wrapped keys that were missing while the key service was away."
+                    );
+                }
+                Err(error) => {
+                    tracing::warn!(%cluster, %error, "Cannot add the missing wrapped keys yet.");
+                    away = true;
+                }
+            }
+            let left = vault.recovery_only_seeds();
+            missing += left;
+            if left > 0 {
+                let action = if away {
+                    "The agent adds the other wraps when the key service is back".to_owned()
+                } else {
+                    format!(
+                        "Run `holdfast vault rewrap --cluster {cluster} --recovery-key-file FILE \
+                         --config FILE`"
+                    )
+                };
+                let text = format!(
+                    "{left} seeds of cluster {cluster} are wrapped for the recovery key alone, so \
+                     only that key opens some snapshots. {action}"
+                );
+                alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
+            }
+        }
+        if missing == 0 && self.keyless.relief.take().is_some() {
+            tracing::info!("The configured keys now open the relief chain.");
+        }
+        let metrics = &self.context.metrics;
+        metrics.key_service.set(i64::from(!away));
+        metrics.recovery_only.set(i64::try_from(missing).unwrap_or(i64::MAX));
+        alarms
+    }
+
+    /// Runs a round while the key service is away, so that the cluster's own chain cannot be
+    /// opened or written.
+    pub(super) async fn round_without_key_service(
+        &mut self,
+        away: &str,
+        now_ms: i64,
+    ) -> Result<RoundReport, RoundError> {
+        self.context.metrics.key_service.set(0);
+        if self.context.config.vault.recovery_recipient.is_some() {
+            return self.round_into_relief_chain(away, now_ms).await;
+        }
+        if self.once {
+            return Err(RoundError::NothingStored { away: away.to_owned() });
+        }
+        let waiting = self.keep_in_spool(now_ms).await?;
+        Err(RoundError::Waiting { away: away.to_owned(), waiting })
+    }
+
+    /// Runs a round into the relief chain; begins one if this process has none yet.
+    async fn round_into_relief_chain(
+        &mut self,
+        away: &str,
+        now_ms: i64,
+    ) -> Result<RoundReport, RoundError> {
+        let context = self.context.clone();
+        let begins = self.keyless.relief.is_none();
+        if begins {
+            self.begin_relief(away, now_ms).await?;
+        }
+        let (verdicts, damaged) = (&BTreeMap::new(), &BTreeSet::new());
+        let Keyless { relief, waiting, earlier, .. } = &mut self.keyless;
+        let relief = relief.as_mut().expect("the relief chain was begun above");
+        let (config, metrics, shared) = (&context.config, &context.metrics, &*context.shared);
+        let round = Round {
+            config,
+            metrics,
+            shared,
+            link: &self.link,
+            checksums: &self.checksums,
+            now_ms,
+            verdicts,
+            damaged,
+            whole: true,
+            unverified: None,
+        };
+        let mut report = match waiting.as_ref() {
+            Some(waiting) if begins => round.run_with(relief, waiting).await?,
+            waiting => run_or_store_waiting(&round, relief, waiting).await?,
+        };
+        *waiting = None;
+        context.metrics.waiting.set(0.0);
+        let missing = relief.recovery_only_seeds();
+        context.metrics.recovery_only.set(i64::try_from(missing).unwrap_or(i64::MAX));
+        if missing > 0 {
+            let (number, cluster) = (report.entry.number, relief.access().cluster());
+            let text = format!(
+                "the key service is away ({away}): snapshot {number} lies in the relief chain \
+                 {cluster}, which only the recovery key opens until the key service is back"
+            );
+            report.alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
+        }
+        report.alarms.extend(earlier.alarm());
+        Ok(report)
+    }
+
+    /// Takes a stream and then begins a relief chain for it, unless another one was begun a short
+    /// time ago.
+    async fn begin_relief(&mut self, away: &str, now_ms: i64) -> Result<(), RoundError> {
+        if let Some(wait) = self.relief_waits(now_ms).await? {
+            let waiting = match self.once {
+                true => "Nothing was stored or kept in the spool: run this again then".to_owned(),
+                false => self.keep_in_spool(now_ms).await?,
+            };
+            let (away, relief) = (away.to_owned(), wait.why);
+            return Err(RoundError::ReliefWaits { away, relief, waiting });
+        }
+        // Without a stream the chain would stay empty.
+        self.keep_in_spool(now_ms).await?;
+
+        let (config, connect) = (&self.context.config, &self.context.connect);
+        let begun = vaults::begin_relief(config, connect, self.context.witness().as_ref()).await?;
+        let cluster = begun.access().cluster();
+        tracing::warn!(
+            %cluster,
+            away,
+            "The key service is away; began a relief chain that only the recovery key opens."
+        );
+        self.keyless.relief = Some(begun);
+        Ok(())
+    }
+
+    /// Makes sure that a stream of the current schedule interval waits in the spool. Gives a text
+    /// that says which one, where, and for how long.
+    async fn keep_in_spool(&mut self, now_ms: i64) -> Result<String, RoundError> {
+        let context = self.context.clone();
+        let rounds = context.rounds();
+        let next = |waiting: &MemberSnapshot| {
+            let taken = Timestamp::from_millisecond(waiting.taken_ms()).ok();
+            taken.and_then(|taken| rounds.next_after(taken))
+        };
+        let replaced_at = self.keyless.waiting.as_ref().and_then(next);
+        if replaced_at.is_none_or(|next| next.as_millisecond() <= now_ms) {
+            let (verdicts, damaged) = (&BTreeMap::new(), &BTreeSet::new());
+            let (config, metrics, shared) = (&context.config, &context.metrics, &*context.shared);
+            let round = Round {
+                config,
+                metrics,
+                shared,
+                link: &self.link,
+                checksums: &self.checksums,
+                now_ms,
+                verdicts,
+                damaged,
+                whole: true,
+                unverified: None,
+            };
+            match (round.take().await, &self.keyless.waiting) {
+                (Ok(taken), _) => self.keyless.waiting = Some(taken),
+                (Err(error), None) => return Err(error),
+                (Err(error), Some(_)) => {
+                    tracing::warn!(
+                        %error,
+                        "Cannot take a newer snapshot; keeping the one in the spool."
+                    );
+                }
+            }
+        }
+        let waiting = self.keyless.waiting.as_ref().expect("one was there or was taken");
+        context.metrics.waiting.set(seconds(waiting.taken_ms()));
+        let directory = context.config.spool_directory();
+        let until = match next(waiting) {
+            Some(next) => format!("; the round at {next:.0} replaces it"),
+            None => String::new(),
+        };
+        Ok(format!(
+            "Revision {} waits in the spool in {} ({} MiB) and is lost if the agent stops{until}",
+            waiting.revision(),
+            directory.display(),
+            waiting.stream_bytes().div_ceil(1 << 20),
+        ))
+    }
+}

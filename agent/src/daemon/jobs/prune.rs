@@ -1,0 +1,111 @@
+//! Prunes the vault by the configured retention policy.
+//!
+//! The decisions are the policy's; this file only gathers its input. The search for orphans lists
+//! every object, so it runs at most once a week. A snapshot that is known to be broken does not
+//! take the place of a good one in a retention rule. If the clocks differ too much, nothing is
+//! deleted and the prune fails with that reason.
+
+use super::{JobResult, Worker};
+use crate::daemon::cycle::{Ending, Job};
+use crate::report::metrics::gauge;
+use crate::snapshot::{RoundError, chain_kind};
+use crate::vaults::damage::{self, DamagedObject};
+use holdfast_policies::prune::Grace;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::prune::{PruneOptions, PruneReport};
+use holdfast_vault::vault::Vault;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time between two searches for orphans.
+const ORPHANS_EVERY_MS: i64 = 7 * 86_400_000;
+
+/// Checks the known damaged objects again. Gives the snapshots that need one that is still damaged,
+/// and the ids of objects that are intact after all.
+async fn broken_snapshots(vault: &Vault, known: &[DamagedObject]) -> (BTreeSet<u64>, Vec<String>) {
+    let (confirmed, intact) = damage::confirm(vault, known).await;
+    (damage::broken(&confirmed, vault.chain()), intact)
+}
+
+impl Worker {
+    pub(super) async fn prune(&mut self) -> JobResult {
+        let now_ms = SystemClock.now_ms();
+        let mut options = self.prune_options(now_ms);
+        let shared = self.context.shared.clone();
+        let known = shared.lock().state.damaged.clone();
+        let pruned = match self.opened().await {
+            Ok(vault) => {
+                let intact;
+                (options.broken, intact) = broken_snapshots(vault, &known).await;
+                shared.lock().state.damaged.retain(|one| !intact.contains(&one.id));
+                vault.prune(&options).await.map_err(RoundError::from)
+            }
+            Err(error) => Err(error),
+        };
+        let metrics = &self.context.metrics;
+        let (kind, text) = match pruned {
+            Ok(report) => match report.stopped.clone() {
+                None => {
+                    self.pruned(&report, options.orphans.then_some(now_ms));
+                    return JobResult {
+                        job: Job::Prune,
+                        ending: Ending::Done,
+                        report: None,
+                        error: None,
+                    };
+                }
+                Some(reason) => ("clocks", format!("nothing was deleted: {reason}")),
+            },
+            Err(RoundError::Chain(error)) => (chain_kind(&error), error.to_string()),
+            Err(error) => (error.kind(), error.to_string()),
+        };
+        metrics.failed("prune", kind);
+        tracing::error!(kind, error = text, "Prune failed.");
+        JobResult { job: Job::Prune, ending: Ending::Failed, report: None, error: Some(text) }
+    }
+
+    fn prune_options(&self, now_ms: i64) -> PruneOptions {
+        let config = &self.context.config;
+        let policy = config.agent_policy();
+        let current = self.context.shared.lock();
+        let longest_ms = u64::try_from(current.state.longest_restore_ms).unwrap_or(0);
+        let since_ms = now_ms.saturating_sub(current.state.last_orphans_ms);
+        PruneOptions {
+            zone: policy.zone,
+            log_window_ms: config.log_window_ms(),
+            grace: Grace {
+                configured: policy.grace,
+                longest_restore: (longest_ms > 0).then(|| Duration::from_millis(longest_ms)),
+            },
+            orphans: !(0..ORPHANS_EVERY_MS).contains(&since_ms),
+            ..PruneOptions::new(policy.retention)
+        }
+    }
+
+    fn pruned(&self, report: &PruneReport, orphans_ms: Option<i64>) {
+        let metrics = &self.context.metrics;
+        if let Some(skew) = &report.skew {
+            tracing::warn!(
+                "{skew}. Set the clock: nothing is deleted when the difference exceeds 10 \
+                 minutes."
+            );
+        }
+        metrics.done("prune");
+        metrics.forgotten.inc_by(report.forgotten.len() as u64);
+        metrics.swept.inc_by(report.swept as u64);
+        if let Some(vault) = &self.vault {
+            metrics.snapshots.set(gauge(vault.chain().catalogue().entries().count() as u64));
+        }
+        if let Some(now_ms) = orphans_ms {
+            self.context.shared.lock().state.last_orphans_ms = now_ms;
+        }
+        tracing::info!(
+            forgotten = ?report.forgotten,
+            condemned = report.condemned,
+            swept = report.swept,
+            freed_bytes = report.freed_bytes,
+            hidden_bytes = report.hidden_bytes,
+            "Prune complete."
+        );
+    }
+}

@@ -1,0 +1,258 @@
+//! The backup round as a job: runs it, with or without the key service, and records the result in
+//! the metrics, the log and the state.
+
+use super::{JobResult, Worker};
+use crate::daemon::cycle::{Ending, Job};
+use crate::etcd::contested::Side;
+use crate::log::Role;
+use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::metrics::{gauge, seconds};
+use crate::report::state::{RecordVerdict, SnapshotMark};
+use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
+use crate::vaults::damage::{self, DamagedObject};
+use holdfast_policies::schedule::Schedule;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::vault::Vault;
+use jiff::Timestamp;
+
+impl Worker {
+    pub(super) async fn round(&mut self) -> JobResult {
+        let now_ms = SystemClock.now_ms();
+        self.context.shared.lock().state.last_started_ms = now_ms;
+        self.context.metrics.read_certificates(&self.context.config.etcd);
+        let report = match self.round_with_keys(now_ms).await {
+            Err(error) => match error.key_service() {
+                Some(away) => self.round_without_key_service(&away, now_ms).await,
+                None => Err(error),
+            },
+            done => done,
+        };
+        match report {
+            Ok(report) => {
+                let why = "it was missing when a round read it";
+                let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why));
+                self.add_damage(lost);
+                self.round_done(report, now_ms)
+            }
+            Err(error) => {
+                if let RoundError::Verify(error) = &error
+                    && let Some(number) = error.damaged_snapshot()
+                    && let Some(vault) = &mut self.vault
+                {
+                    let found = damage::search(vault, number).await;
+                    let is_known = found.is_ok();
+                    self.record_search(number, found);
+                    if is_known {
+                        self.skip_searched(number);
+                    }
+                }
+                if error.is_full() && self.context.config.prune.enabled {
+                    // A prune normally follows a completed round, but a full store lets no round
+                    // complete.
+                    self.prune().await;
+                }
+                self.round_failed(&error)
+            }
+        }
+    }
+
+    /// Whether this round reads the member's whole database: after a failed round, and when the
+    /// last whole reading is older than `etcd.wholeReading` or lies in the future.
+    fn reads_all(&self, now_ms: i64) -> bool {
+        let every = self.context.config.etcd.whole_reading.as_millis();
+        let current = self.context.shared.lock();
+        let since =
+            now_ms.checked_sub(current.state.last_whole_ms).and_then(|ms| u128::try_from(ms).ok());
+        !current.state.last_error.is_empty() || since.is_none_or(|since| since >= every)
+    }
+
+    /// Runs a round into the cluster's own chain. Then adds the wraps that are missing since the
+    /// key service was away, and checks the relief chains of earlier processes.
+    pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
+        self.opened().await?;
+        if let Some(report) = self.left_to_active_agent().await? {
+            return Ok(report);
+        }
+        let (verdicts, damaged) = (&self.verdicts(), &self.damaged());
+        let whole = self.reads_all(now_ms);
+        let unverified = self.mark_unverified();
+        let Worker { context, vault, keyless, link, checksums, .. } = self;
+        let vault = vault.as_mut().expect("the vault was opened above");
+        let (config, metrics, shared) = (&context.config, &context.metrics, &*context.shared);
+        let round = Round {
+            config,
+            metrics,
+            shared,
+            link,
+            checksums,
+            now_ms,
+            verdicts,
+            damaged,
+            whole,
+            unverified,
+        };
+        let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
+        keyless.waiting = None;
+        context.metrics.waiting.set(0.0);
+        self.clear_unverified();
+        report.alarms.extend(self.rewrap_open_vaults().await);
+        report.alarms.extend(self.check_relief_chains(now_ms).await);
+        Ok(report)
+    }
+
+    /// An agent on standby takes no snapshot as long as the active one keeps the schedule.
+    async fn left_to_active_agent(&mut self) -> Result<Option<RoundReport>, RoundError> {
+        let log = &self.link;
+        let has_work = self.is_requested
+            || log.incident().is_some()
+            || !self.context.shared.lock().damaged.is_empty();
+        if has_work || log.role() != Role::Standby {
+            return Ok(None);
+        }
+        let (rounds, now) = (self.context.rounds(), Timestamp::now());
+        let vault = self.opened().await?;
+        vault.refresh().await?;
+        let entry = vault
+            .chain()
+            .catalogue()
+            .latest()
+            .filter(|entry| keeps_schedule(entry.taken_ms, &rounds, now))
+            .cloned();
+        self.context.metrics.store_reachable.set(1);
+        Ok(entry.map(|entry| RoundReport { entry, ..RoundReport::default() }))
+    }
+
+    fn round_done(&mut self, report: RoundReport, now_ms: i64) -> JobResult {
+        let metrics = &self.context.metrics;
+        let entry = &report.entry;
+        metrics.last_success.set(seconds(now_ms));
+        metrics.recovery_point.set(seconds(entry.taken_ms));
+        metrics.snapshot.set(gauge(entry.number));
+        metrics.revision.set(entry.revision);
+        metrics.records.set(gauge(entry.record_count));
+        metrics.live_bytes.set(gauge(entry.live_bytes));
+        metrics.stream_bytes.set(gauge(report.stream_bytes));
+        metrics.failures_in_a_row.set(0);
+        metrics.alarms.set(gauge(report.alarms.len() as u64));
+        if let Some(vault) = &self.vault {
+            metrics.snapshots.set(gauge(vault.chain().catalogue().entries().count() as u64));
+        }
+        if report.stored {
+            metrics.uploaded_bytes.set(gauge(entry.uploaded_bytes));
+            metrics.uploaded_bytes_total.inc_by(entry.uploaded_bytes);
+        }
+        tracing::info!(
+            snapshot = entry.number,
+            revision = entry.revision,
+            records = entry.record_count,
+            uploaded_bytes = if report.stored { entry.uploaded_bytes } else { 0 },
+            received_bytes = report.stream_bytes,
+            whole = report.whole,
+            hash_equal = ?report.hash_equal,
+            alarms = report.alarms.len(),
+            "Round complete."
+        );
+        let mut current = self.context.shared.lock();
+        current.state.snapshot = Some(SnapshotMark {
+            number: entry.number,
+            revision: entry.revision,
+            taken_ms: entry.taken_ms,
+        });
+        let decided = report.verdicts.iter().filter(|(_, verdict)| verdict.side != Side::Undecided);
+        current.state.add_verdicts(decided.map(|((main, sub), verdict)| RecordVerdict {
+            main: *main,
+            sub: *sub,
+            text: verdict.text.clone(),
+        }));
+        if report.compared && report.stored {
+            current.state.last_whole_ms = now_ms;
+        }
+        current.state.last_error.clear();
+        current.state.alarms.clone_from(&report.alarms);
+        current.state.alarms.extend(self.link.incident().map(|open| open.alarm()));
+        current.state.waiting_since_ms = 0;
+        current.state.round_warnings.clone_from(&report.warnings);
+        drop(current);
+        // Counted last, so that everything else is up to date for a reader that waits for the
+        // count.
+        metrics.done("round");
+        let needs_recovery_key =
+            report.alarms.iter().any(|alarm| alarm.id == AlarmId::RecoveryKeyOnly);
+        let ending = if needs_recovery_key { Ending::RecoveryKeyOnly } else { Ending::Done };
+        JobResult { job: Job::Round, ending, report: Some(report), error: None }
+    }
+
+    fn round_failed(&mut self, error: &RoundError) -> JobResult {
+        let metrics = &self.context.metrics;
+        let text = error.to_string();
+        metrics.failures_in_a_row.set(metrics.failures_in_a_row.get().saturating_add(1));
+        if error.is_store() {
+            metrics.store_reachable.set(0);
+        }
+        tracing::error!(kind = error.kind(), error = text, "Round failed.");
+        let without_keys = matches!(
+            error,
+            RoundError::Waiting { .. }
+                | RoundError::NothingStored { .. }
+                | RoundError::ReliefWaits { .. }
+        );
+        if without_keys || error.key_service().is_some() {
+            metrics.key_service.set(0);
+        }
+        let mut current = self.context.shared.lock();
+        current.state.last_error.clone_from(&text);
+        if error.is_alarm() {
+            current.state.alarms = vec![Alarm::new(AlarmId::RoundFailed, text.clone())];
+        }
+        metrics.alarms.set(gauge(current.state.alarms.len() as u64));
+        drop(current);
+        // Counted last, so that everything else is up to date for a reader that waits for the
+        // count.
+        metrics.failed("round", error.kind());
+        JobResult { job: Job::Round, ending: Ending::Failed, report: None, error: Some(text) }
+    }
+}
+
+/// Whether at most one of this agent's rounds was due since a snapshot.
+fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
+    let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
+    taken
+        .and_then(|taken| rounds.next_after(rounds.next_after(taken)?))
+        .is_some_and(|second| now < second)
+}
+
+/// Runs a round. If etcd gives no snapshot, the one that waits in the spool is stored instead.
+pub(super) async fn run_or_store_waiting(
+    round: &Round<'_>,
+    vault: &mut Vault,
+    waiting: Option<&MemberSnapshot>,
+) -> Result<RoundReport, RoundError> {
+    match (round.run(vault).await, waiting) {
+        (Err(error), Some(waiting)) if error.is_etcd() => {
+            tracing::warn!(
+                %error,
+                "etcd gives no snapshot; storing the one that waits in the spool."
+            );
+            round.run_with(vault, waiting).await
+        }
+        (done, _) => done,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ScheduleConfig;
+
+    #[test]
+    fn a_missed_round_and_a_snapshot_from_the_future_do_not_keep_the_schedule() {
+        let hourly = ScheduleConfig::default();
+        let (rounds, now) = (
+            hourly.rounds.schedule(&hourly.time_zone),
+            "2026-12-25T12:00:00Z".parse::<Timestamp>().unwrap(),
+        );
+        let kept = [-1, 1, 59, 61]
+            .map(|minutes| keeps_schedule(now.as_millisecond() - minutes * 60_000, &rounds, now));
+        assert_eq!(kept, [false, true, true, false]);
+    }
+}

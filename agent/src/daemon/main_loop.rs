@@ -1,0 +1,409 @@
+//! The daemon's main loop: carries out what `cycle.rs` decides, handles signals and requests, and
+//! keeps systemd, the pages and the hooks up to date.
+//!
+//! - The loop never waits for a job, so signals, the watchdog and the pages are served while one
+//!   runs.
+//! - A job runs on a thread of its own and is stopped by dropping its future.
+//! - The state is on disk after every job.
+//! - A request for a round is answered by a round that began after the request.
+//! - Only the loop itself notifies systemd's watchdog.
+
+use super::drill::Drill;
+use super::jobs::{JobResult, Worker};
+use crate::context::Context;
+use crate::daemon::background::Background;
+use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
+use crate::daemon::socket::{self, Answer, Listener, PendingRequest, Request};
+use crate::daemon::summary::RoundSummary;
+use crate::log::{LogLink, Role};
+use crate::report::health::is_overdue;
+use crate::report::hooks::HookNotifier;
+use crate::report::http::{Form, Pages};
+use crate::report::metrics::{Metrics, seconds};
+use crate::report::shared::{Shared, StateGuard};
+use crate::report::status::{Plan, StatusWriter};
+use futures::future::OptionFuture;
+use holdfast_policies::schedule::Schedule;
+use jiff::{SignedDuration, Timestamp};
+use prometheus_client::registry::Registry;
+use sd_notify::NotifyState;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+/// The longest wait in the loop, so that a clock that jumps is noticed.
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// `/livez` fails when the loop has not run for this long.
+const STUCK_MS: i64 = 60_000;
+/// Hooks are notified beside a running job only when it has run for longer than this.
+const LONG_JOB: SignedDuration = SignedDuration::from_mins(1);
+
+/// The daemon's loop.
+pub struct Daemon {
+    context: Context,
+    drill: Arc<dyn Drill>,
+    link: Arc<LogLink>,
+    cycle: Cycle,
+    _lock: StateGuard,
+    hooks: Option<HookNotifier>,
+    status: StatusWriter,
+    last_run_ms: Arc<AtomicI64>,
+    running: Option<Running>,
+    worker: Option<Worker>,
+    until: Option<Timestamp>,
+    /// Requests that the next round answers.
+    queued: Vec<oneshot::Sender<Answer>>,
+    /// Requests that the running round answers.
+    in_round: Vec<oneshot::Sender<Answer>>,
+}
+
+/// A job on a thread of its own.
+struct Running {
+    job: Job,
+    ended: oneshot::Receiver<Ended>,
+    abandon: Option<oneshot::Sender<()>>,
+}
+
+/// What the job's thread gives back.
+enum Ended {
+    Done(Box<(Worker, JobResult)>),
+    /// After an abandoned drill the worker can be used again, because a drill opens the vault for
+    /// itself.
+    Abandoned(Option<Box<Worker>>),
+}
+
+/// Why the loop continues.
+enum Wakeup {
+    Timer,
+    /// `None`: the thread panicked.
+    Job(Option<Ended>),
+    Request(PendingRequest),
+    Signal,
+}
+
+impl Daemon {
+    /// A daemon that has locked its state directory.
+    pub fn new(context: Context, drill: Arc<dyn Drill>, cycle: Cycle, lock: StateGuard) -> Daemon {
+        let hooks = HookNotifier::start(&context.config, &context.shared);
+        let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));
+        let daemon = Daemon {
+            context,
+            drill,
+            link: Arc::default(),
+            cycle,
+            _lock: lock,
+            hooks,
+            status: StatusWriter::start(),
+            last_run_ms,
+            running: None,
+            worker: None,
+            until: None,
+            queued: Vec::new(),
+            in_round: Vec::new(),
+        };
+        // Set before the first request for the metrics page.
+        daemon.set_next_run(daemon.cycle.next_round(Timestamp::now()));
+        daemon
+    }
+
+    /// The content of the HTTP pages.
+    pub fn pages(&self, registry: Registry) -> AgentPages {
+        AgentPages {
+            metrics: self.context.metrics.clone(),
+            registry,
+            shared: self.context.shared.clone(),
+            rounds: self.context.rounds(),
+            last_run_ms: self.last_run_ms.clone(),
+        }
+    }
+
+    /// Runs until `cycle.rs` ends the process. Each message on `terminate` is a SIGTERM. `listener`
+    /// accepts requests for rounds.
+    pub async fn run(mut self, mut terminate: mpsc::Receiver<()>, listener: Option<Listener>) {
+        let (sender, mut requests) = mpsc::channel(1);
+        let serving = listener.map(|listener| tokio::spawn(socket::serve(listener, sender)));
+        let background = Background::start(&self.context, &self.link);
+        notify(&[NotifyState::Ready]);
+        let watchdog = sd_notify::watchdog_enabled().map(|limit| limit / 3);
+        let mut event = Event::Wake;
+        loop {
+            let now = Timestamp::now();
+            self.last_run_ms.store(now.as_millisecond(), Ordering::Relaxed);
+            if event == Event::Terminate {
+                tracing::info!(running = ?self.cycle.running(), "Received a signal to stop.");
+                notify(&[NotifyState::Stopping]);
+            }
+            let actions = self.cycle.step(event, now);
+            if self.carry_out(&actions) {
+                break;
+            }
+            self.publish(now);
+            event = self.next_event(&mut terminate, &mut requests, watchdog).await;
+        }
+        background.stop().await;
+        self.save_state();
+        if let Some(serving) = serving {
+            // Removes the socket's file while this agent still holds the state directory.
+            serving.abort();
+            let _ = serving.await;
+        }
+        tracing::info!("Agent stopped.");
+    }
+
+    /// Gives true if the process must end.
+    fn carry_out(&mut self, actions: &[Action]) -> bool {
+        self.until = None;
+        for action in actions {
+            match action {
+                Action::Start(job, cause) => {
+                    match job {
+                        Job::DrillCheck => tracing::debug!(%job, why = %cause, "Starting a job."),
+                        _ => tracing::info!(%job, why = %cause, "Starting a job."),
+                    }
+                    if *job == Job::Round {
+                        self.in_round.append(&mut self.queued);
+                    }
+                    // After a panic there is no worker. A new one opens the vault again.
+                    let worker = self.worker.take();
+                    let mut worker = worker.unwrap_or_else(|| {
+                        Worker::new(self.context.clone(), self.drill.clone(), self.link.clone())
+                    });
+                    worker.is_requested = !self.in_round.is_empty();
+                    self.running = Some(start(*job, worker));
+                }
+                Action::Abandon(job) => {
+                    let abandon = self.running.as_mut().and_then(|running| running.abandon.take());
+                    if let Some(abandon) = abandon {
+                        tracing::warn!(
+                            %job,
+                            "Stopping the job before it has finished; no partial snapshot is \
+                             saved."
+                        );
+                        // If the thread has ended by now, nobody receives this.
+                        let _ = abandon.send(());
+                    }
+                }
+                Action::WaitUntil(moment) => self.until = Some(*moment),
+                Action::Exit => return true,
+            }
+        }
+        false
+    }
+
+    async fn next_event(
+        &mut self,
+        terminate: &mut mpsc::Receiver<()>,
+        requests: &mut mpsc::Receiver<PendingRequest>,
+        watchdog: Option<Duration>,
+    ) -> Event {
+        if watchdog.is_some() {
+            notify(&[NotifyState::Watchdog]);
+        }
+        let pause = self.pause().min(watchdog.unwrap_or(LONGEST_WAIT));
+        let job = OptionFuture::from(self.running.as_mut().map(|running| &mut running.ended));
+        let woken = tokio::select! {
+            Some(ended) = job => Wakeup::Job(ended.ok()),
+            Some(()) = terminate.recv() => Wakeup::Signal,
+            Some(request) = requests.recv() => Wakeup::Request(request),
+            () = self.link.round_wanted.notified() => return Event::RoundRequested,
+            () = tokio::time::sleep(pause) => Wakeup::Timer,
+        };
+        match woken {
+            Wakeup::Timer => Event::Wake,
+            Wakeup::Signal => Event::Terminate,
+            Wakeup::Job(ended) => self.finished(ended),
+            Wakeup::Request(request) => self.handle_request(request),
+        }
+    }
+
+    fn handle_request(&mut self, request: PendingRequest) -> Event {
+        let PendingRequest { request, answer } = request;
+        let ours = &self.context.config.vault.url;
+        let (reply, event) = match request {
+            Request::Round { vault } if vault == *ours => {
+                self.queued.push(answer);
+                return Event::RoundRequested;
+            }
+            Request::Round { vault } => {
+                let reason = format!(
+                    "it backs up to {ours}, but your configuration names {vault}; restart it to \
+                     load the configuration"
+                );
+                (Answer::Refused(reason), Event::Wake)
+            }
+            Request::Drilled => (Answer::Noted, Event::DrillReported),
+        };
+        // The client may have disconnected.
+        let _ = answer.send(reply);
+        event
+    }
+
+    /// Answers every request that waited for the round that has ended.
+    fn answer(&mut self, answer: &Answer) {
+        for client in self.in_round.drain(..) {
+            let _ = client.send(answer.clone());
+        }
+    }
+
+    /// The time to the next moment that `cycle.rs` named, within limits.
+    fn pause(&self) -> Duration {
+        let until = self.until.map(|until| until.duration_since(Timestamp::now()));
+        let until =
+            until.map_or(LONGEST_WAIT, |wait| Duration::try_from(wait).unwrap_or(Duration::ZERO));
+        until.clamp(Duration::from_millis(5), LONGEST_WAIT)
+    }
+
+    fn finished(&mut self, ended: Option<Ended>) -> Event {
+        let job = self.running.take().expect("only a running job ends").job;
+        let (ending, answer) = match ended {
+            Some(Ended::Done(both)) => {
+                let (worker, done) = *both;
+                self.worker = Some(worker);
+                assert_eq!(done.job, job, "the job that ran is the one that ended");
+                (done.ending, self.answer_of(&done))
+            }
+            Some(Ended::Abandoned(worker)) => {
+                self.worker = worker.map(|worker| *worker);
+                let reason = "it was stopped before the round was complete".to_owned();
+                (Ending::Abandoned, Answer::Refused(reason))
+            }
+            None => {
+                tracing::error!(%job, "A job panicked. Please report this with the log.");
+                self.context.metrics.failed("internal", "panic");
+                (
+                    Ending::Failed,
+                    Answer::Failed("it panicked; please report this with the log".to_owned()),
+                )
+            }
+        };
+        if job == Job::Round {
+            self.answer(&answer);
+        }
+        Event::Finished(job, ending)
+    }
+
+    fn answer_of(&self, done: &JobResult) -> Answer {
+        match &done.report {
+            Some(report) => {
+                let mut summary = RoundSummary::from(report);
+                summary.warnings = self.context.shared.lock().state.warnings();
+                Answer::Round(Box::new(summary))
+            }
+            None => Answer::Failed(done.error.clone().unwrap_or_default()),
+        }
+    }
+
+    fn set_next_run(&self, next: Option<Timestamp>) {
+        let next = next.map_or(0.0, |next| seconds(next.as_millisecond()));
+        self.context.metrics.next_run.set(next);
+    }
+
+    /// Updates the state file, the metrics, the hooks, the vault's status and systemd.
+    fn publish(&mut self, now: Timestamp) {
+        let since = self.cycle.running().map(|(_, since)| since);
+        self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
+        if since.is_none() {
+            if self.worker.as_ref().is_some_and(Worker::has_read_vault) {
+                self.context.metrics.show_no_drill_yet();
+            }
+            self.save_state();
+            let (round, drill) = (self.cycle.next_round(now), self.cycle.next_drill(now));
+            let log_overdue = self.context.config.revision_log.map(|log| log.overdue());
+            let plan = Plan { round, drill, is_scheduled: true, log_overdue };
+            // The status of the active agent is the one that counts.
+            if self.link.role() != Role::Standby {
+                self.status.update(&self.context.shared, &self.context.rounds(), plan);
+            }
+        }
+        // What a job finds is reported when the job has ended. A job that hangs must not silence
+        // the hooks.
+        let is_settled = since.is_none_or(|since| now.duration_since(since) > LONG_JOB);
+        if let (Some(hooks), true) = (&self.hooks, is_settled) {
+            hooks.update(self.context.hook_status(now));
+        }
+        let next = self.cycle.next_round(now);
+        self.set_next_run(next);
+        let status = match (self.cycle.running(), next) {
+            (Some((job, since)), _) => format!("{job} since {since:.0}"),
+            (None, Some(next)) => format!("next round at {next:.0}"),
+            (None, None) => "no further round is scheduled".to_owned(),
+        };
+        notify(&[NotifyState::Status(&status)]);
+    }
+
+    /// Writes the state file, if something changed.
+    fn save_state(&mut self) {
+        if let Err(error) = self.context.save_state(&self.cycle.run_history()) {
+            tracing::error!(%error, "Cannot write the state file.");
+        }
+    }
+}
+
+/// Starts a job on a thread of its own. It is stopped by dropping its future there.
+fn start(job: Job, mut worker: Worker) -> Running {
+    let (report, ended) = oneshot::channel();
+    let (abandon, abandoned) = oneshot::channel();
+    let runtime = Handle::current();
+    let work = move || {
+        let outcome = runtime.block_on(async {
+            tokio::select! {
+                done = worker.run(job) => Some(done),
+                Ok(()) = abandoned => None,
+            }
+        });
+        // If the loop has ended by now, nobody receives this.
+        let _ = report.send(match outcome {
+            Some(done) => Ended::Done(Box::new((worker, done))),
+            None => Ended::Abandoned((job == Job::Drill).then(|| Box::new(worker))),
+        });
+    };
+    let thread = std::thread::Builder::new().name(job.to_string()).spawn(work);
+    if let Err(error) = thread {
+        // `report` was dropped with the closure, so the loop treats this as a job that panicked.
+        tracing::error!(%job, %error, "Cannot start a thread for the job.");
+    }
+    Running { job, ended, abandon: Some(abandon) }
+}
+
+/// What the HTTP port shows of a running daemon.
+pub struct AgentPages {
+    metrics: Metrics,
+    registry: Registry,
+    shared: Arc<Shared>,
+    rounds: Schedule,
+    last_run_ms: Arc<AtomicI64>,
+}
+
+impl Pages for AgentPages {
+    fn metrics(&self, form: Form) -> Result<String, String> {
+        let now = Timestamp::now();
+        let current = self.shared.lock();
+        let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
+        let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
+        let has_failed = current.state.failures > 0;
+        drop(current);
+        if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.rounds, now)) {
+            self.metrics.show_no_backup_yet();
+        }
+        let page = self.metrics.page(&self.registry, form, now.as_millisecond());
+        page.map_err(|error| error.to_string())
+    }
+
+    fn health(&self) -> (bool, String) {
+        let report = self.shared.lock().health().evaluate(&self.rounds, Timestamp::now());
+        (report.ok, report.page())
+    }
+
+    fn alive(&self) -> bool {
+        let age = Timestamp::now().as_millisecond() - self.last_run_ms.load(Ordering::Relaxed);
+        age < STUCK_MS
+    }
+}
+
+fn notify(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        tracing::debug!(%error, "Cannot notify systemd.");
+    }
+}

@@ -1,0 +1,320 @@
+//! The checks of `holdfast config check`: whether the agent could work with its configuration.
+//!
+//! Nothing of the user's is changed: a store is tried with objects below `doctor/`, which are
+//! removed. Every finding that is not a pass says what to do. Without `--connect` nothing is asked
+//! over a network. The disk is checked with the rights of the user who runs the command.
+
+use crate::config::{Config, HooksConfig, Sealing};
+use crate::etcd::survey;
+use crate::vaults::{ConnectKms, VaultPlace};
+use futures::future::join_all;
+use holdfast_api::client::Member;
+use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, parse_encryption_config};
+use holdfast_vault::store::doctor::{self, Verdict};
+use holdfast_vault::vault::Vault;
+use holdfast_vault::{Store, VaultError};
+use serde::Serialize;
+use std::path::Path;
+
+/// Less free space than this is a warning, whatever the database's size.
+const LITTLE_SPACE_BYTES: u64 = 1 << 30;
+
+/// One line of the check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// What was checked: a field of the configuration, with the member or file if there are
+    /// several.
+    pub check: String,
+    /// The result.
+    pub verdict: Verdict,
+    /// What was found.
+    pub detail: String,
+    /// What to do; empty for a pass.
+    pub advice: String,
+}
+
+impl Finding {
+    /// A check that passed.
+    fn pass(check: impl Into<String>, detail: impl Into<String>) -> Finding {
+        let (check, detail) = (check.into(), detail.into());
+        Finding { check, verdict: Verdict::Pass, detail, advice: String::new() }
+    }
+
+    #[expect(clippy::needless_pass_by_value, reason = "errors and texts are given alike")]
+    fn fail(check: impl Into<String>, detail: impl ToString, advice: &str) -> Finding {
+        let (check, detail) = (check.into(), detail.to_string());
+        Finding { check, verdict: Verdict::Fail, detail, advice: advice.to_owned() }
+    }
+
+    fn warn(check: impl Into<String>, detail: impl ToString, advice: &str) -> Finding {
+        Finding { verdict: Verdict::Warn, ..Finding::fail(check, detail, advice) }
+    }
+}
+
+/// Checks that need only this machine. Must be called in a runtime, because a client of etcd needs
+/// one.
+pub fn on_this_machine(config: &Config) -> Vec<Finding> {
+    let mut findings = vec![files(config)];
+    if let Some(keys) = &config.vault.encryption_config {
+        findings.push(key_file(keys));
+    } else if config.vault.sealing == Sealing::None {
+        let detail = "sealing: none, so anybody who can read the store can read the cluster's \
+            secrets";
+        let advice = "for an encrypted vault, set encryptionConfig and make a new vault";
+        findings.push(Finding::warn("vault.sealing", detail, advice));
+    }
+    findings.push(directory("stateDirectory", &config.state_directory));
+    findings.push(directory("spool.directory", config.spool_directory()));
+    if let Some(drill) = &config.drill {
+        findings.push(directory("drill.directory", &drill.directory));
+        let advice = "remove the field to use the bundled server";
+        let server = drill.server_binary.as_deref();
+        findings.extend(server.map(|server| program("drill.serverBinary", server, advice)));
+    }
+    findings.extend(config.hooks.as_ref().map(hooks));
+    findings
+}
+
+/// Checks the hooks without calling them; `holdfast agent --test-hooks` does that.
+fn hooks(hooks: &HooksConfig) -> Finding {
+    for file in [&hooks.headers_file, &hooks.ca_file].into_iter().flatten() {
+        if let Err(error) = std::fs::File::open(file) {
+            let detail = format!("{}: {error}", file.display());
+            return Finding::fail("hooks", detail, "correct the file's name or its permissions");
+        }
+    }
+    match &hooks.command {
+        Some(command) => {
+            program("hooks.command", &command.parts().0, "install it, or correct its path")
+        }
+        None => Finding::pass(
+            "hooks",
+            "configured; send a test message with `holdfast agent --test-hooks`",
+        ),
+    }
+}
+
+/// Checks the certificates and the password of etcd's client.
+fn files(config: &Config) -> Finding {
+    let etcd = &config.etcd;
+    match survey::connect(etcd) {
+        Ok(_) if etcd.ca_file.is_some() => {
+            Finding::pass("etcd", "certificates and key are readable")
+        }
+        Ok(_) => Finding::pass("etcd", "no TLS"),
+        Err(error) => {
+            let advice =
+                "correct the file's name or its permissions, or run this as the agent's user";
+            Finding::fail("etcd", error, advice)
+        }
+    }
+}
+
+fn read_keys(path: &Path) -> Result<EncryptionConfig, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let bytes = zeroize::Zeroizing::new(bytes);
+    let text = holdfast_policies::document::read_document(&bytes).map_err(|e| e.to_string())?;
+    parse_encryption_config(&text).map_err(|error| error.to_string())
+}
+
+fn key_file(path: &Path) -> Finding {
+    let check = "vault.encryptionConfig";
+    let config = match read_keys(path) {
+        Ok(config) => config,
+        Err(error) => {
+            let detail = format!("{}: {error}", path.display());
+            return Finding::fail(
+                check,
+                detail,
+                "correct the file; etc/encryption.yaml shows its form",
+            );
+        }
+    };
+    let published = |provider: &ProviderConfig| match provider {
+        ProviderConfig::Local { keys, .. } => keys.iter().any(|key| key.is_example()),
+        _ => false,
+    };
+    if config.providers.iter().any(published) {
+        let detail =
+            format!("{} holds the key of the example file, which is public", path.display());
+        let advice = "replace it with a new key: head -c 32 /dev/urandom | base64";
+        return Finding::fail(check, detail, advice);
+    }
+    Finding::pass(check, format!("{} providers; the first one encrypts", config.providers.len()))
+}
+
+/// Checks a directory that the agent writes to: it exists or can be created, and has free space.
+fn directory(check: &str, path: &Path) -> Finding {
+    let there = path.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("/"));
+    if !there.is_dir() {
+        let detail = format!("{} is a file", there.display());
+        return Finding::fail(check, detail, "name a directory");
+    }
+    let access = rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK;
+    if let Err(error) = rustix::fs::access(there, access) {
+        let detail = format!("{} cannot be written to: {error}", there.display());
+        let advice = "give it to the agent's user, or run this check as that user";
+        return Finding::fail(check, detail, advice);
+    }
+    let free = free_bytes(there);
+    let made = if there == path { "" } else { "; it will be created when it is needed" };
+    let detail = format!("{}: {} MiB free{made}", path.display(), free >> 20);
+    if free < LITTLE_SPACE_BYTES {
+        let advice = "a snapshot needs as much space as etcd's database; free some space or use \
+            another disk";
+        return Finding::warn(check, detail, advice);
+    }
+    Finding::pass(check, detail)
+}
+
+fn free_bytes(folder: &Path) -> u64 {
+    let space = rustix::fs::statvfs(folder);
+    space.map_or(u64::MAX, |space| space.f_bavail.saturating_mul(space.f_frsize))
+}
+
+/// Checks a program. A name without a slash is looked up in PATH.
+fn program(check: &str, path: &Path, advice: &str) -> Finding {
+    let found = if path.components().count() > 1 {
+        path.is_file()
+    } else {
+        let folders = std::env::var_os("PATH").unwrap_or_default();
+        std::env::split_paths(&folders).any(|folder| folder.join(path).is_file())
+    };
+    if found {
+        return Finding::pass(check, path.display().to_string());
+    }
+    let detail = format!("{} does not exist", path.display());
+    Finding::fail(check, detail, advice)
+}
+
+/// Checks etcd, the key services and the store.
+pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Finding> {
+    let mut findings = members(config).await;
+    if let Some(Ok(keys)) = config.vault.encryption_config.as_deref().map(read_keys) {
+        let services = keys.providers.iter().filter_map(|provider| match provider {
+            ProviderConfig::Kms(service) => Some(service),
+            _ => None,
+        });
+        for service in services {
+            let check = format!("key service {}", service.name);
+            findings.push(match connect(service).status().await {
+                Ok(status) if status.healthz == "ok" => {
+                    Finding::pass(check, format!("ok, key id {}", status.key_id))
+                }
+                Ok(status) => Finding::fail(check, status.healthz, "check the plugin's log"),
+                Err(error) => {
+                    let detail = format!("{}: {error}", service.endpoint);
+                    Finding::fail(check, detail, "start the plugin, or correct its endpoint")
+                }
+            });
+        }
+    }
+    findings.extend(store(config, connect, token).await);
+    findings
+}
+
+async fn members(config: &Config) -> Vec<Finding> {
+    // The findings of this machine already say why there is no client.
+    let Ok(client) = survey::connect(&config.etcd) else { return Vec::new() };
+    let statuses = join_all(client.members().iter().map(Member::status)).await;
+    let room = free_bytes(existing(config.spool_directory()));
+    let finding = |(member, status): (&Member, Result<_, _>)| {
+        let check = format!("etcd {}", member.endpoint());
+        let status: holdfast_api::etcdserverpb::StatusResponse = match status {
+            Ok(status) => status,
+            Err(error) => {
+                let advice = "compare the address with the member's --listen-client-urls, and the \
+                              certificates with its flags";
+                return Finding::fail(check, error, advice);
+            }
+        };
+        let size = u64::try_from(status.db_size).unwrap_or_default();
+        let detail = format!("etcd {}, database {} MiB", status.version, size >> 20);
+        if !status.errors.is_empty() {
+            let detail = format!("{detail}; it reports: {}", status.errors.join("; "));
+            return Finding::warn(check, detail, "run `holdfast ctl alarm list`");
+        }
+        if size > room || size > config.spool.size_limit.bytes() {
+            let advice = "the spool needs room for the database: set spool.directory to a larger \
+                disk, or raise spool.sizeLimit";
+            return Finding::fail(check, detail, advice);
+        }
+        Finding::pass(check, detail)
+    };
+    client.members().iter().zip(statuses).map(finding).collect()
+}
+
+fn existing(path: &Path) -> &Path {
+    path.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new("/"))
+}
+
+/// Checks that the store supports what a backup needs, and that the keys open the vault.
+async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Finding> {
+    let place = match VaultPlace::configured(&config.vault, connect) {
+        Ok(place) => place,
+        Err(error) => return vec![Finding::fail("vault", error, "correct the key files first")],
+    };
+    let create = "create the vault: holdfast vault init";
+    let store = match place.store(false) {
+        Ok(store) => store,
+        // A missing folder is only a warning, because this check may run before `vault init`.
+        Err(error) if place.address.is_missing_folder() => {
+            return vec![Finding::warn("vault.url", error, create)];
+        }
+        Err(error) => return vec![Finding::fail("vault.url", error, "correct the address")],
+    };
+    let mut findings = try_store("vault.url", &store, token).await;
+    for replica in place.replicas(&config.vault).unwrap_or_default() {
+        let field = "vault.replicas";
+        match replica.store(false) {
+            _ if replica.is_unused_folder() => findings.push(Finding::warn(
+                field,
+                format!("{} has no vault", replica.address),
+                &replica.first_copy_advice(),
+            )),
+            Ok(store) => findings.extend(try_store(field, &store, token).await),
+            Err(error) => {
+                findings.push(Finding::fail(field, error, "correct the address or its variables"));
+            }
+        }
+    }
+    let options = match place.options() {
+        Ok(options) => options,
+        Err(error) => return vec![Finding::fail("vault", error, "correct the key files first")],
+    };
+    findings.push(match Vault::open(store, options).await {
+        Ok(vault) => {
+            let count = vault.snapshots().len();
+            let print = vault.fingerprint();
+            Finding::pass(
+                "vault",
+                format!("the keys open it; {count} snapshots; fingerprint {print}"),
+            )
+        }
+        Err(error @ VaultError::NoVault { .. }) => Finding::warn("vault", error, create),
+        Err(error) => Finding::fail(
+            "vault",
+            error,
+            "compare the keys with those that the vault was created with",
+        ),
+    });
+    findings
+}
+
+async fn try_store(field: &str, store: &Store, token: &str) -> Vec<Finding> {
+    let report = doctor::examine(store, token, jiff::Timestamp::now().as_millisecond()).await;
+    let wrong = report.outcomes.iter().filter(|outcome| outcome.verdict != Verdict::Pass);
+    let mut findings: Vec<Finding> = wrong
+        .map(|outcome| Finding {
+            check: format!("{field}, {}", outcome.check),
+            verdict: outcome.verdict,
+            detail: outcome.detail.clone(),
+            advice: outcome.advice.to_owned(),
+        })
+        .collect();
+    if findings.is_empty() {
+        let detail = format!("{}: objects can be written, read and deleted", report.address);
+        findings.push(Finding::pass(field, detail));
+    }
+    findings
+}

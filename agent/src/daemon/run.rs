@@ -1,0 +1,305 @@
+//! Runs the agent: one round, or the daemon until SIGTERM.
+
+use super::jobs::Worker;
+use crate::config::Config;
+use crate::config::machine;
+use crate::context::Context;
+use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
+use crate::daemon::drill::{Drill, SandboxDrill};
+use crate::daemon::main_loop::Daemon;
+use crate::daemon::socket::{self, Answer, AskError, Request};
+use crate::report::hooks;
+use crate::report::http::{self, ListenError};
+use crate::report::metrics::Metrics;
+use crate::report::shared::{Shared, StateGuard};
+use crate::report::state::{AgentState, Lock, RunHistory, StateError};
+use crate::report::status::{self, Plan};
+use crate::snapshot::RoundReport;
+use crate::stores::replica;
+use crate::vaults::ConnectKms;
+use jiff::Timestamp;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+/// How long threads may take to end with the process.
+const SHUTDOWN: Duration = Duration::from_secs(3);
+
+/// How the agent runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// By schedule, until SIGTERM.
+    Daemon,
+    /// One round now, and the prune that follows it. If an agent runs already, it does the round.
+    Once,
+}
+
+/// Parts that the caller provides.
+#[derive(Clone)]
+pub struct Parts {
+    /// Makes the client of a KMS plugin.
+    pub connect_kms: ConnectKms,
+    /// Runs drills.
+    pub drill: Arc<dyn Drill>,
+}
+
+impl Parts {
+    /// With drills of the restore library.
+    pub fn new(connect_kms: ConnectKms) -> Parts {
+        Parts { connect_kms, drill: Arc::new(SandboxDrill) }
+    }
+}
+
+/// How the agent ended.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Outcome {
+    /// It was stopped by a signal.
+    Stopped,
+    /// The one round is complete; the agent that was already running may have done it.
+    Round(Box<RoundReport>),
+}
+
+/// Why the agent failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    /// The state directory cannot be used.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The port cannot be opened.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// The one round failed.
+    #[error("the {job} failed: {reason}")]
+    Job {
+        /// The job.
+        job: Job,
+        /// The reason.
+        reason: String,
+    },
+    /// SIGTERM came before the one round was complete.
+    #[error("stopped by a signal before the {0} was complete; no partial snapshot was saved")]
+    Interrupted(Job),
+    /// The running agent refused the request.
+    #[error("the agent that uses this state directory refused to run a round: {0}")]
+    Refused(String),
+    /// The running agent ended before it answered.
+    #[error("{0}; see its log")]
+    Lost(AskError),
+    /// The system gave no threads, timers or signals.
+    #[error("the runtime cannot be started: {0}")]
+    Runtime(#[from] io::Error),
+}
+
+/// Runs the agent.
+///
+/// # Errors
+/// See [`AgentError`].
+pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<Outcome, AgentError> {
+    // Few threads, because the allocator keeps an arena for each.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .max_blocking_threads(16)
+        .thread_name("agent")
+        .enable_all()
+        .build()?;
+    let outcome = runtime.block_on(async {
+        let terminate = signals()?;
+        match mode {
+            Mode::Daemon => daemon(config, parts, terminate).await,
+            Mode::Once => once(config, parts, terminate).await,
+        }
+    });
+    runtime.shutdown_timeout(SHUTDOWN);
+    outcome
+}
+
+/// Runs the daemon until a message on `terminate`.
+///
+/// # Errors
+/// See [`AgentError`].
+pub async fn daemon(
+    config: Config,
+    parts: Parts,
+    terminate: mpsc::Receiver<()>,
+) -> Result<Outcome, AgentError> {
+    let (metrics, registry) = Metrics::new();
+    let (context, lock, state) = prepare(config, parts.connect_kms, metrics)?;
+    let cycle = Cycle::new(Settings::of(&context.config, &context.machine), state.run_history());
+    let listen = context.config.listen;
+    let directory = context.config.state_directory.clone();
+    let daemon = Daemon::new(context, parts.drill, cycle, lock);
+    let pages = Arc::new(daemon.pages(registry));
+    let serving = match listen {
+        Some(address) => {
+            let listener = http::listen(address).await?;
+            tracing::info!(%address, "Serving /metrics, /healthz and /livez.");
+            Some(tokio::spawn(http::serve(listener, pages)))
+        }
+        None => None,
+    };
+    let listener = socket::Listener::bind(&directory).inspect_err(|error| {
+        tracing::warn!(
+            %error,
+            "Cannot accept requests; `holdfast agent --once` will fail while this agent runs."
+        );
+    });
+    daemon.run(terminate, listener.ok()).await;
+    if let Some(serving) = serving {
+        serving.abort();
+    }
+    Ok(Outcome::Stopped)
+}
+
+/// Runs one round, and the prune that follows it.
+///
+/// # Errors
+/// See [`AgentError`]. What fails after the snapshot was stored is in the report's warnings.
+pub async fn once(
+    config: Config,
+    parts: Parts,
+    mut terminate: mpsc::Receiver<()>,
+) -> Result<Outcome, AgentError> {
+    let (metrics, _) = Metrics::new();
+    let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
+    let (context, _lock, state) = match prepare(config, parts.connect_kms, metrics) {
+        Err(error @ StateError::Locked { .. }) => {
+            tracing::info!("An agent already uses this state directory; asking it for a round.");
+            let request = Request::Round { vault };
+            let asking = socket::ask(&directory, &request);
+            return tokio::select! {
+                answer = asking => outcome_of(answer, error),
+                Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Round)),
+            };
+        }
+        prepared => prepared?,
+    };
+    let outcome = one_round(&context, parts.drill, state.run_history(), &mut terminate).await;
+    if !matches!(outcome, Err(AgentError::Interrupted(_))) {
+        let status = context.hook_status(Timestamp::now());
+        let (config, shared, rounds) = (&context.config, &context.shared, context.rounds());
+        let reporting = async {
+            tokio::join!(
+                status::write_once(shared, &rounds, Plan::default()),
+                hooks::notify_once(config, shared, &status)
+            )
+        };
+        tokio::select! {
+            _ = reporting => {}
+            Some(()) = terminate.recv() => {}
+        }
+    }
+    outcome
+}
+
+/// Turns the running agent's answer into an outcome. `locked` is the error for an agent that
+/// accepts no requests.
+fn outcome_of(answer: Result<Answer, AskError>, locked: StateError) -> Result<Outcome, AgentError> {
+    match answer {
+        Ok(Answer::Round(summary)) => Ok(Outcome::Round(Box::new((*summary).into()))),
+        Ok(Answer::Failed(reason)) => Err(AgentError::Job { job: Job::Round, reason }),
+        Ok(Answer::Refused(reason)) => Err(AgentError::Refused(reason)),
+        Err(AskError::NoAgent(_)) | Ok(Answer::Noted) => Err(locked.into()),
+        Err(error) => Err(AgentError::Lost(error)),
+    }
+}
+
+async fn one_round(
+    context: &Context,
+    drill: Arc<dyn Drill>,
+    mut history: RunHistory,
+    terminate: &mut mpsc::Receiver<()>,
+) -> Result<Outcome, AgentError> {
+    let started = Timestamp::now();
+    let mut worker = Worker::for_one_round(context.clone(), drill);
+    let done = tokio::select! {
+        done = worker.run(Job::Round) => done,
+        Some(()) = terminate.recv() => return Err(AgentError::Interrupted(Job::Round)),
+    };
+    history.last_attempt = Some(Timestamp::now());
+    match done.ending {
+        Ending::Done | Ending::RecoveryKeyOnly => {
+            (history.last_round, history.failures) = (Some(started), 0);
+        }
+        Ending::Failed | Ending::Abandoned => history.failures = history.failures.saturating_add(1),
+    }
+    let saved = context.save_state(&history);
+    let Some(mut report) = done.report else {
+        if let Err(error) = saved {
+            tracing::error!(%error, "Cannot write the state file.");
+        }
+        let reason = done.error.unwrap_or_else(|| "the reason is unknown".to_owned());
+        return Err(AgentError::Job { job: Job::Round, reason });
+    };
+    // The snapshot is stored. What fails from here on is a warning.
+    let (mut unsaved, mut interrupted) = (saved.err(), false);
+    if context.config.prune.enabled && done.ending == Ending::Done {
+        tokio::select! {
+            _ = worker.run(Job::Prune) => unsaved = context.save_state(&history).err(),
+            Some(()) = terminate.recv() => interrupted = true,
+        }
+    }
+    report.warnings = context.shared.lock().state.warnings();
+    if !interrupted {
+        tokio::select! {
+            failed = replica::copy_once(context) => report.warnings.extend(failed),
+            Some(()) = terminate.recv() => {}
+        }
+    }
+    report.warnings.extend(interrupted.then(|| "the prune was stopped by a signal".to_owned()));
+    report.warnings.extend(unsaved.map(|error| error.to_string()));
+    Ok(Outcome::Round(Box::new(report)))
+}
+
+/// Locks the state directory and reads the state.
+fn prepare(
+    config: Config,
+    connect: ConnectKms,
+    metrics: Metrics,
+) -> Result<(Context, StateGuard, AgentState), StateError> {
+    let lock = Lock::take(&config.state_directory)?;
+    let mut state = AgentState::load(&config.state_directory)?;
+    if let Some(failure) = state.drill_failure.take_if(|_| config.drill.is_none()) {
+        tracing::warn!(
+            %failure,
+            "No drill is configured; the failure of the last one no longer counts."
+        );
+    }
+    if !config.prune.enabled {
+        state.prune_failure.clear();
+    }
+    if config.hooks.is_none() {
+        state.notified.clear();
+    }
+    let now = Timestamp::now();
+    match state.last_round_ms {
+        0 if state.waiting_since_ms == 0 => state.waiting_since_ms = now.as_millisecond(),
+        0 => {}
+        _ => state.waiting_since_ms = 0,
+    }
+    metrics.restore(&state);
+    metrics.read_certificates(&config.etcd);
+    let context = Context {
+        config: Arc::new(config),
+        machine: machine::name().into(),
+        connect,
+        metrics,
+        shared: Arc::new(Shared::new(state.clone(), now)),
+    };
+    let guard = StateGuard::new(context.shared.clone(), lock);
+    Ok((context, guard, state))
+}
+
+/// Gives SIGTERM and SIGINT as messages.
+fn signals() -> io::Result<mpsc::Receiver<()>> {
+    let (sender, receiver) = mpsc::channel(4);
+    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
+        let mut signal = signal(kind)?;
+        let sender = sender.clone();
+        tokio::spawn(async move {
+            while signal.recv().await.is_some() && sender.send(()).await.is_ok() {}
+        });
+    }
+    Ok(receiver)
+}

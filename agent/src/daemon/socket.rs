@@ -1,0 +1,83 @@
+//! The running agent accepts requests on a Unix socket in its state directory.
+//!
+//! ```text
+//! <stateDirectory>/agent.sock     mode 0600
+//!     request   one line of JSON   {"ask":"round","vault":"s3://backups/prod"}
+//!     answer    one line of JSON   {"round":{"snapshot":12,…}}  {"failed":"…"}  {"refused":"…"}
+//! ```
+//!
+//! - Only users who may write the state directory can send requests.
+//! - A request is short and must arrive within [`REQUEST_TIMEOUT`]. At most [`MOST_REQUESTS`] are
+//!   open at once. A request whose client has disconnected is dropped.
+//! - The answer comes when the round is complete.
+//! - The state directory's path may have any length. A socket's address has room for 107 bytes, so
+//!   a longer path is replaced by one through an open handle of the directory.
+
+mod client;
+mod server;
+
+pub use client::{AskError, ask, notify_of_drill};
+pub use server::{Listener, PendingRequest, SocketError, serve};
+
+use crate::daemon::summary::RoundSummary;
+use holdfast_api::client::MOST_SOCKET_PATH_BYTES;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const SOCKET: &str = "agent.sock";
+/// How long a request may take to arrive.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Requests that are open at once; more wait in the kernel's queue.
+const MOST_REQUESTS: usize = 8;
+const REQUEST_LIMIT_BYTES: u64 = 8 << 10;
+const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
+
+/// A request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "camelCase")]
+pub enum Request {
+    /// Run a round that begins now or later.
+    Round {
+        /// The vault in the client's configuration.
+        vault: String,
+    },
+    /// A drill has run elsewhere; read its result from the vault.
+    Drilled,
+}
+
+/// An answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Answer {
+    /// The round is complete.
+    Round(Box<RoundSummary>),
+    /// The round failed, for this reason.
+    Failed(String),
+    /// There will be no round, for this reason.
+    Refused(String),
+    /// The request was received.
+    Noted,
+}
+
+/// A path of the socket that fits into its address. It is valid while `directory` is open.
+fn address(path: &Path, directory: &File) -> PathBuf {
+    if path.as_os_str().len() <= MOST_SOCKET_PATH_BYTES {
+        return path.to_owned();
+    }
+    let name = path.file_name().unwrap_or_default();
+    PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd())).join(name)
+}
+
+/// One line of JSON.
+fn line(message: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    Ok(line)
+}
+
+#[cfg(test)]
+mod tests;

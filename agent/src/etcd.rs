@@ -1,0 +1,12 @@
+//! Everything that the agent asks of etcd, except for the watch of the revision log.
+
+pub mod contested;
+pub(crate) mod continuity;
+pub mod encryption_keys;
+pub mod failures;
+pub mod hash;
+pub(crate) mod leases;
+pub mod member;
+pub mod progress;
+pub mod stream;
+pub mod survey;

@@ -1,0 +1,122 @@
+//! Asks the members for HashKV at the revision of a stream.
+//!
+//! An answer is compared only if it is for that revision and its compaction revision lies between
+//! the stream's and that revision (C of the stream ≤ C of the answer ≤ R), because the stream can
+//! be hashed only in that range. A member remembers the hashes of its last compactions and answers
+//! for such a revision with an earlier one. A member that lags has an earlier one, too. In both
+//! cases another member is asked.
+
+use crate::etcd::member::Choice;
+use holdfast_api::client::{Client, Member};
+use holdfast_api::etcdserverpb::{HashKvRequest, HashKvResponse};
+use holdfast_vault::proto::HashKv;
+use std::collections::BTreeSet;
+
+/// The result of asking the members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HashAnswer {
+    /// A hash to compare with.
+    Hash {
+        /// The hash, with the answer's compaction revision.
+        hash: HashKv,
+        /// The member that gave it.
+        endpoint: String,
+    },
+    /// No member gave a usable hash; the text has each member's reason.
+    NoHash(String),
+}
+
+/// Asks the members in this order for the hash at `revision`, until one gives a usable answer.
+pub async fn ask(
+    client: &Client,
+    endpoints: &[String],
+    revision: i64,
+    compacted: i64,
+) -> HashAnswer {
+    let mut reasons = Vec::new();
+    for endpoint in endpoints {
+        let answer = match client.member(endpoint) {
+            Ok(member) => ask_one(member, revision).await,
+            Err(error) => Err(error.to_string()),
+        };
+        match answer.and_then(|answer| usable(&answer, revision, compacted)) {
+            Ok(hash) => return HashAnswer::Hash { hash, endpoint: endpoint.clone() },
+            Err(reason) => reasons.push(format!("{endpoint}: {reason}")),
+        }
+    }
+    HashAnswer::NoHash(reasons.join("; "))
+}
+
+/// The hash of every other member in the same scope, for the operator who must find the wrong one.
+pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Vec<String> {
+    let mut hashes = Vec::new();
+    let mut answered_ids = BTreeSet::from([first.status.member_id]);
+    for member in client.members().iter().filter(|member| member.endpoint() != first.endpoint) {
+        let answer = ask_one(member, hash.revision).await;
+        let header = answer.as_ref().ok().and_then(|answer| answer.header);
+        if header.is_some_and(|header| !answered_ids.insert(header.member_id)) {
+            // This URL belongs to a member that has answered already.
+            continue;
+        }
+        let result = match answer {
+            Ok(answer) if answer.compact_revision != hash.compact_revision => {
+                format!("answers for compaction {}", answer.compact_revision)
+            }
+            Ok(answer) if answer.hash == hash.hash => "has the same hash".to_owned(),
+            Ok(answer) => format!("has {:08x}", answer.hash),
+            Err(reason) => reason,
+        };
+        hashes.push(format!("{} {result}", member.endpoint()));
+    }
+    hashes
+}
+
+async fn ask_one(member: &Member, revision: i64) -> Result<HashKvResponse, String> {
+    let answer = member.maintenance().hash_kv(HashKvRequest { revision }).await;
+    member.check("HashKV", answer).map_err(|error| error.to_string())
+}
+
+/// Whether an answer can be compared with a stream of that revision and compaction revision.
+fn usable(answer: &HashKvResponse, revision: i64, compacted: i64) -> Result<HashKv, String> {
+    // etcd 3.5 does not report the hashed revision; it hashes the one it was asked for.
+    if answer.hash_revision != 0 && answer.hash_revision != revision {
+        return Err(format!("it hashed revision {}, not {revision}", answer.hash_revision));
+    }
+    let compact_revision = answer.compact_revision;
+    if compact_revision < compacted {
+        return Err(format!(
+            "its answer is for compaction {compact_revision}, the snapshot is compacted at \
+             {compacted}"
+        ));
+    }
+    if compact_revision > revision {
+        return Err(format!("its answer is for compaction {compact_revision}, beyond {revision}"));
+    }
+    Ok(HashKv { revision, compact_revision, hash: answer.hash })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_answers_in_the_streams_scope_are_usable() {
+        let answer = |compact_revision, hash_revision| HashKvResponse {
+            compact_revision,
+            hash_revision,
+            hash: 7,
+            ..HashKvResponse::default()
+        };
+        let hash = HashKv { revision: 100, compact_revision: 50, hash: 7 };
+        assert_eq!(usable(&answer(50, 100), 100, 50), Ok(hash));
+        assert_eq!(usable(&answer(50, 0), 100, 50), Ok(hash), "3.5");
+        assert_eq!(usable(&answer(60, 100), 100, 50).map(|hash| hash.compact_revision), Ok(60));
+        assert_eq!(usable(&answer(-1, 100), 100, -1).map(|hash| hash.compact_revision), Ok(-1));
+        for (compact, hashed, says) in
+            [(49, 100, "compacted at 50"), (-1, 0, "-1"), (101, 100, "beyond")]
+        {
+            assert!(usable(&answer(compact, hashed), 100, 50).unwrap_err().contains(says));
+        }
+        assert!(usable(&answer(50, 99), 100, 50).unwrap_err().contains("99"));
+    }
+}

@@ -1,0 +1,102 @@
+//! Asks all members for their status, and the quorum for its revision. The decision which member
+//! gives the snapshot is in `member.rs`.
+//!
+//! All members are asked at the same time, after a linearizable read, each within the request
+//! timeout. A member that does not answer is recorded with its error. Passwords and certificates
+//! are read again for every round, so that renewed ones are used.
+
+use crate::config::EtcdConfig;
+use crate::etcd::member::{self, MemberStatus, Probe, Survey};
+use futures::future::join_all;
+use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
+use holdfast_api::etcdserverpb::StatusResponse;
+use std::path::PathBuf;
+use zeroize::Zeroizing;
+
+/// The largest message taken from a member, and so the largest piece of a stream. Upstream sends
+/// pieces of 32 KiB.
+const MESSAGE_LIMIT_BYTES: usize = 8 << 20;
+
+/// Why the cluster cannot be asked.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The client's own configuration.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The password's file.
+    #[error("{}: the password cannot be read: {source}", path.display())]
+    Password {
+        /// The file.
+        path: PathBuf,
+        /// The system's error.
+        source: std::io::Error,
+    },
+}
+
+/// A client of the cluster. It does not connect yet.
+///
+/// # Errors
+/// A file cannot be read, or an endpoint is not valid.
+pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
+    connect_with_limit(config, MESSAGE_LIMIT_BYTES)
+}
+
+/// Like [`connect`], for answers of up to `limit` bytes.
+pub(crate) fn connect_with_limit(
+    config: &EtcdConfig,
+    limit: usize,
+) -> Result<Client, ConnectError> {
+    let mut client = ClientConfig::new(config.endpoints.iter().cloned());
+    client.request_timeout = config.request_timeout;
+    client.walk_timeout = config.hash_timeout;
+    client.max_message_bytes = limit;
+    if let Some(ca) = &config.ca_file {
+        let mut tls = Tls::new(Pem::File(ca.clone()));
+        if let (Some(cert), Some(key)) = (&config.cert_file, &config.key_file) {
+            tls.identity = Some((Pem::File(cert.clone()), Pem::File(key.clone())));
+        }
+        tls.server_name.clone_from(&config.server_name);
+        client = client.with_tls(tls);
+    }
+    if let (Some(user), Some(path)) = (&config.user, &config.password_file) {
+        let text = std::fs::read_to_string(path)
+            .map_err(|source| ConnectError::Password { path: path.clone(), source })?;
+        let text = Zeroizing::new(text);
+        client = client.with_credentials(user, text.trim_end_matches(['\r', '\n']));
+    }
+    Ok(Client::lazy(client)?)
+}
+
+/// Asks all members.
+pub async fn survey(client: &Client) -> Survey {
+    let quorum_revision = client.serving().await.map(|(_, header)| header.revision);
+    let quorum_revision =
+        quorum_revision.inspect_err(|error| tracing::debug!(%error, "There is no quorum.")).ok();
+    // Asked after the read, because the member that answered it has applied everything that was
+    // committed before.
+    let statuses = join_all(client.members().iter().map(Member::status)).await;
+    let probes = client.members().iter().zip(statuses).map(|(member, status)| Probe {
+        endpoint: member.endpoint().to_owned(),
+        status: status.map(member_status).map_err(|error| error.to_string()),
+    });
+    let probes: Vec<Probe> = probes.collect();
+    let answers = probes.iter().filter_map(|probe| probe.status.as_ref().ok());
+    let corrupt = answers.flat_map(|answer| member::corrupt_members(&answer.errors)).collect();
+    Survey { probes, corrupt, quorum_revision, ..Survey::default() }
+}
+
+fn member_status(status: StatusResponse) -> MemberStatus {
+    let header = status.header.unwrap_or_default();
+    MemberStatus {
+        cluster_id: header.cluster_id,
+        member_id: header.member_id,
+        leader_id: status.leader,
+        revision: header.revision,
+        raft_index: status.raft_index,
+        applied_index: status.raft_applied_index,
+        learner: status.is_learner,
+        errors: status.errors,
+        version: status.version,
+        quota_bytes: status.db_size_quota.max(0),
+    }
+}

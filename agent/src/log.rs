@@ -1,0 +1,210 @@
+//! The revision log: follows every revision of etcd and stores it within seconds.
+//!
+//! ```text
+//! election → take over in the vault (term) → watch (events, leases) → seal (recorder)
+//!   → spool on disk → upload
+//! ```
+//!
+//! etcd is the source of everything that is not stored yet. After any failure the watch goes on
+//! from the last complete revision, and only a compaction beyond it makes a gap.
+
+mod election;
+mod events;
+
+mod link;
+mod recorder;
+mod spool;
+mod term;
+mod upload;
+mod watch;
+
+pub use link::LogLink;
+pub(crate) use link::{Incident, Role, Sealed};
+
+use crate::config::RevisionLogConfig;
+use crate::context::Context;
+use crate::etcd::survey::ConnectError;
+use crate::report::outage::Outage;
+use crate::stop::Shutdown;
+use holdfast_api::client::ClientError;
+use holdfast_vault::Vault;
+use holdfast_vault::access::Access;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::format::ClusterId;
+pub(crate) use holdfast_vault::log::Place;
+use holdfast_vault::snapshot::SnapshotError;
+use spool::LogSpool;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Why the log cannot be taken over.
+#[derive(Debug, thiserror::Error)]
+enum LogError {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Etcd(#[from] ClientError),
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+}
+
+/// What the parts of the log share.
+struct Log<'a> {
+    context: &'a Context,
+    link: &'a LogLink,
+    config: RevisionLogConfig,
+    shutdown: &'a Shutdown,
+    access: Arc<Access>,
+    spool: Arc<LogSpool>,
+}
+
+/// Runs until the agent ends.
+pub(crate) async fn run(
+    context: &Context,
+    link: &LogLink,
+    config: RevisionLogConfig,
+    shutdown: &Shutdown,
+) {
+    context.metrics.log.active.set(0);
+    let Some((vault, spool)) = shutdown.unless(open(context, config)).await else { return };
+    let log = Log {
+        context,
+        link,
+        config,
+        shutdown,
+        access: vault.access().clone(),
+        spool: Arc::new(spool),
+    };
+    tokio::select! {
+        () = log.serve(vault) => {}
+        () = log.upload() => {}
+        () = log.request_rounds() => {}
+    }
+}
+
+/// The log objects in the spool of a state directory.
+pub fn spooled(state_directory: &Path, cluster: ClusterId) -> Vec<Place> {
+    let found = spool::list(&spool_folder(state_directory, cluster)).unwrap_or_default();
+    found.into_iter().map(|(place, _)| place).collect()
+}
+
+fn spool_folder(state_directory: &Path, cluster: ClusterId) -> PathBuf {
+    state_directory.join("log").join(cluster.to_string())
+}
+
+async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool) {
+    let mut outage = context.outage("cannot begin the revision log");
+    loop {
+        let opened =
+            context.open_vault().await.map_err(|error| error.to_string()).and_then(|vault| {
+                let folder =
+                    spool_folder(&context.config.state_directory, vault.access().cluster());
+                let spool = LogSpool::open(&folder, config.spool_limit.bytes());
+                Ok((vault, spool.map_err(|error| format!("{}: {error}", folder.display()))?))
+            });
+        match opened {
+            Ok(opened) => return opened,
+            Err(error) => outage.failed(error).await,
+        }
+    }
+}
+
+impl Log<'_> {
+    fn set_role(&self, role: Role) {
+        if self.link.role.send_replace(role) != role {
+            tracing::info!(?role, "This agent's part in the revision log has changed.");
+        }
+        self.context.metrics.log.active.set(i64::from(role == Role::Active));
+        if role == Role::Standby {
+            self.context.metrics.log.stand_by();
+        }
+    }
+
+    /// Stands for election and writes the log, again and again.
+    async fn serve(&self, mut vault: Vault) {
+        let mut outage = self.context.outage("cannot take over the revision log");
+        while let Some(elected) = self.shutdown.unless(self.campaign(&mut vault, &mut outage)).await
+        {
+            let ended = match elected {
+                Ok(lease) => self.term(&mut vault, lease, &mut outage).await,
+                Err(error) => Err(error),
+            };
+            self.set_role(Role::Undecided);
+            if let Err(error) = ended {
+                self.shutdown.unless(outage.failed(error)).await;
+            }
+        }
+    }
+
+    /// Waits until there is a snapshot to continue, and no other agent does it.
+    async fn campaign(
+        &self,
+        vault: &mut Vault,
+        outage: &mut Outage<'_>,
+    ) -> Result<election::Lease, LogError> {
+        let mut commits = self.link.head.subscribe();
+        vault.refresh().await?;
+        while vault.chain().catalogue().is_empty() {
+            let _ = tokio::time::timeout(term::READ_CHAIN_EVERY, commits.changed()).await;
+            vault.refresh().await?;
+        }
+        self.spool.emptied().await;
+        let client = crate::etcd::survey::connect(&self.context.config.etcd)?;
+        loop {
+            if let Some(lease) = election::try_acquire(&client, self.access.cluster()).await? {
+                return Ok(lease);
+            }
+            outage.ended();
+            self.set_role(Role::Standby);
+            // A takeover then has few commits to read.
+            if commits.has_changed().unwrap_or(false) {
+                commits.mark_unchanged();
+                vault.refresh().await?;
+            }
+            tokio::time::sleep(election::ASK_EVERY).await;
+        }
+    }
+
+    /// Raises an alarm, and has the whole database read.
+    fn report(&self, incident: Incident) {
+        tracing::error!(alarm = incident.text, "Raised an alarm.");
+        let (metrics, alarms) =
+            (&self.context.metrics, &mut self.context.shared.lock().state.alarms);
+        alarms.retain(|alarm| alarm.id != incident.alarm().id);
+        alarms.push(incident.alarm());
+        metrics.alarms.set(crate::report::metrics::gauge(alarms.len() as u64));
+        self.link.add_incident(incident);
+        metrics.log.incidents.inc();
+    }
+
+    /// Reports that etcd has another history, and waits until a round has stored that.
+    async fn leave_lineage(&self, lineage: bytes::Bytes, reason: &str) {
+        let text = format!("etcd does not continue the revision log: {reason}");
+        self.report(Incident { text, revision: 0, left_lineage: Some(lineage) });
+        drop(self.link.incident.subscribe().wait_for(Option::is_none).await);
+    }
+
+    /// Asks for a round while an incident is open. The pauses grow, so that a watch that keeps
+    /// failing does not have etcd read all the time. Failed rounds have their own pauses.
+    async fn request_rounds(&self) {
+        let schedule = &self.context.config.schedule;
+        let (mut incidents, mut pause) = (self.link.incident.subscribe(), schedule.retry_after);
+        loop {
+            let waiting = Instant::now();
+            drop(incidents.wait_for(Option::is_some).await);
+            if waiting.elapsed() > schedule.longest_retry {
+                pause = schedule.retry_after;
+            }
+            if *self.link.is_in_round.borrow() || self.context.shared.lock().state.failures > 0 {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                continue;
+            }
+            self.link.round_wanted.notify_one();
+            tokio::time::sleep(pause).await;
+            pause = schedule.longest_retry.min(pause * 2);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! What the revision log, the rounds and the replicas tell each other. None of it is saved: a new
+//! process finds the same in the vault and in etcd.
+
+use super::Place;
+use super::spool::LogSpool;
+use crate::report::alarm::{Alarm, AlarmId};
+
+use bytes::Bytes;
+use holdfast_vault::access::Access;
+use std::sync::Arc;
+use tokio::sync::Notify;
+use tokio::sync::watch::Sender;
+
+/// The shared values.
+#[derive(Debug, Default)]
+pub struct LogLink {
+    pub(super) role: Sender<Role>,
+    pub(super) incident: Sender<Option<Incident>>,
+    /// The commit with which the last incident was closed.
+    closed_in: Sender<u64>,
+    /// The revision up to which a round needs the log.
+    pub(super) wanted: Sender<i64>,
+    /// The revision up to which the log is stored.
+    pub(super) stored: Sender<i64>,
+    /// The newest commit that this process has seen.
+    pub(crate) head: Sender<u64>,
+    pub(crate) sealed: Sender<Option<Sealed>>,
+    pub(crate) round_wanted: Notify,
+    pub(crate) is_in_round: Sender<bool>,
+}
+
+/// Who writes the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Nobody is known to: there is no log, or no quorum.
+    #[default]
+    Undecided,
+    Standby,
+    Active,
+}
+
+/// Something that only a whole reading of the database puts right.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Incident {
+    pub(crate) text: String,
+    /// The snapshot must have at least this revision.
+    pub(crate) revision: i64,
+    /// The lineage that etcd no longer continues.
+    pub(crate) left_lineage: Option<Bytes>,
+}
+
+/// The newest log object that this agent has sealed.
+#[derive(Debug, Clone)]
+pub(crate) struct Sealed {
+    pub(crate) place: Place,
+    /// The recovery point that it gives; 0: none.
+    pub(crate) complete_ms: i64,
+    /// The commit of the snapshot after the last gap. The recovery point holds only in a store
+    /// that has it.
+    pub(crate) needed_commit: u64,
+    pub(crate) access: Arc<Access>,
+    pub(crate) spool: Arc<LogSpool>,
+}
+
+impl Incident {
+    pub(super) fn until(revision: i64, text: String) -> Incident {
+        Incident { text, revision, left_lineage: None }
+    }
+
+    pub(crate) fn alarm(&self) -> Alarm {
+        Alarm::new(AlarmId::RevisionLog, &self.text)
+    }
+}
+
+impl LogLink {
+    pub(crate) fn role(&self) -> Role {
+        *self.role.borrow()
+    }
+
+    pub(crate) fn incident(&self) -> Option<Incident> {
+        self.incident.borrow().clone()
+    }
+
+    pub(super) fn add_incident(&self, mut new: Incident) {
+        self.incident.send_modify(|open| {
+            match open.take().filter(|_| new.left_lineage.is_none()) {
+                Some(old) if old.left_lineage.is_some() => new = old,
+                Some(old) => new.revision = new.revision.max(old.revision),
+                None => {}
+            }
+            *open = Some(new);
+        });
+    }
+
+    /// The commit that a store needs to restore the end of the log; `None`: it is not made yet.
+    pub(super) fn needed_commit(&self) -> Option<u64> {
+        self.incident().is_none().then(|| *self.closed_in.borrow())
+    }
+
+    /// Closes an incident with the snapshot in `commit`, unless another one has happened since.
+    pub(crate) fn close(&self, incident: &Incident, commit: u64) {
+        self.closed_in.send_replace(commit);
+        self.incident.send_if_modified(|open| open.take_if(|open| open == incident).is_some());
+    }
+
+    pub(crate) fn saw_commit(&self, number: u64) {
+        self.head.send_if_modified(|head| std::mem::replace(head, number.max(*head)) < number);
+    }
+
+    /// Has the log sealed early, and waits until it is stored up to `revision`.
+    pub(crate) async fn flush(&self, revision: i64) {
+        self.wanted.send_replace(revision);
+        drop(self.stored.subscribe().wait_for(|stored| *stored >= revision).await);
+    }
+}

@@ -1,0 +1,196 @@
+//! Collects revisions into the next log object, and seals it into the spool.
+
+use super::events::{Revision, stored};
+use super::{Incident, Log, Sealed};
+use crate::etcd::continuity::{HistoryEnd, RECORDS};
+use crate::etcd::encryption_keys::is_sensitive;
+use crate::etcd::leases::KnownLeases;
+use crate::report::metrics::gauge;
+
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::format::{LogRecords, Record};
+use holdfast_vault::log::LogWriter;
+use holdfast_vault::proto::{LeaseList, LogGap, LogLease, LogObject};
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// An object with this many bytes of records is sealed early.
+const OBJECT_BYTES: u64 = 4 << 20;
+/// Above this number, leases are asked for again instead of being remembered.
+const KNOWN_LEASES: usize = 200_000;
+
+/// The writer of one epoch, with the object that it is filling.
+pub(super) struct Recorder<'a> {
+    pub(super) log: &'a Log<'a>,
+    pub(super) writer: LogWriter,
+    pub(super) object: LogObject,
+    /// The last revision that it has.
+    pub(super) end: HistoryEnd,
+    pub(super) leases: KnownLeases,
+    /// The leases that the object's records name, each with its first revision.
+    pub(super) used_leases: BTreeMap<i64, i64>,
+    /// When the object got its first revision.
+    pub(super) unsealed_since: Option<Instant>,
+    pub(super) sealed_at: Instant,
+    records: LogRecords,
+    last_time_ms: i64,
+    /// A list that waits until the watch has reached its revision.
+    lease_list: Option<LeaseList>,
+    sensitive_prefixes: Vec<Vec<u8>>,
+}
+
+/// An empty object with what each one takes over from the one before.
+fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
+    LogObject {
+        after_revision: end.revision,
+        after_record_digest: end.digest(),
+        complete_ms: before.complete_ms,
+        served_revision: before.served_revision,
+        unbroken_after: before.unbroken_after,
+        compact_revision: before.compact_revision,
+        late_through: before.late_through,
+        late_since_ms: before.late_since_ms,
+        ..LogObject::default()
+    }
+}
+
+impl<'a> Recorder<'a> {
+    pub(super) fn new(
+        log: &'a Log<'a>,
+        writer: LogWriter,
+        start: &LogObject,
+        end: HistoryEnd,
+    ) -> Recorder<'a> {
+        Recorder {
+            log,
+            writer,
+            object: following(start, &end),
+            end,
+            leases: KnownLeases::new(),
+            used_leases: BTreeMap::new(),
+            unsealed_since: None,
+            sealed_at: Instant::now(),
+            records: LogRecords::default(),
+            last_time_ms: 0,
+            lease_list: None,
+            sensitive_prefixes: log.context.config.vault.sensitive_prefixes(),
+        }
+    }
+
+    /// The last revision that it has.
+    pub(super) fn through(&self) -> i64 {
+        self.end.revision
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        self.unsealed_since.is_some()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.records.bytes() >= OBJECT_BYTES
+    }
+
+    /// Adds the next revision.
+    pub(super) fn add(&mut self, revision: &Revision, now_ms: i64) {
+        assert_eq!(revision.main, self.through() + 1, "revisions are contiguous");
+        let (mut value, mut left) = (Vec::new(), revision.events.len());
+        for (sub, event) in (0..).zip(&revision.events) {
+            let content = stored(event);
+            value.clear();
+            content.encode(&mut value);
+            let record =
+                Record { main: revision.main, sub, tombstone: event.is_delete(), value: &value };
+            self.records.push(
+                &record,
+                content.key,
+                is_sensitive(content.key, content.value, &self.sensitive_prefixes),
+            );
+            left -= 1;
+            if left < usize::from(RECORDS) {
+                self.end.add(&record);
+            }
+            if content.lease != 0 {
+                self.used_leases.entry(content.lease).or_insert(revision.main);
+            }
+        }
+
+        self.object.time_deltas_ms.push(now_ms - std::mem::replace(&mut self.last_time_ms, now_ms));
+        self.unsealed_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Records that the revisions up to this one are received some unknown time after etcd served
+    /// them.
+    pub(super) fn late_through(&mut self, revision: i64) {
+        if self.object.late_through <= self.through() && self.through() < revision {
+            self.object.late_since_ms = self.object.complete_ms;
+        }
+        self.object.late_through = self.object.late_through.max(revision);
+    }
+
+    /// Takes a list of leases that differs from the one before.
+    pub(super) fn add_leases(&mut self, list: LeaseList) {
+        self.leases.retain(|id, _| self.used_leases.contains_key(id));
+        self.leases.extend(list.leases.iter().map(|lease| (lease.id, *lease)));
+        self.lease_list = Some(list);
+    }
+
+    /// Gives up the revisions up to `last`, and records that. Everything before is sealed.
+    pub(super) fn skip_to(&mut self, last: i64, reason: String) -> Result<(), ChainError> {
+        assert!(!self.has_news(), "a gap lies between objects");
+        let after_revision = self.through();
+        let text = format!(
+            "revisions {} to {last} are missing in the revision log: {reason}",
+            after_revision + 1
+        );
+        let gap = Some(LogGap { after_revision, before_revision: last + 1, reason });
+        self.end.skip_to(last);
+        self.object = LogObject { gap, unbroken_after: last, ..following(&self.object, &self.end) };
+        self.log.report(Incident::until(last, text));
+        self.seal()
+    }
+
+    /// Seals the object into the spool and begins the next.
+    pub(super) fn seal(&mut self) -> Result<(), ChainError> {
+        let (through, Log { context, access, spool, .. }) = (self.through(), self.log);
+        self.object.served_revision = self.object.served_revision.max(through);
+        let known = |(id, revision): (&i64, &i64)| {
+            Some(LogLease {
+                revision: *revision,
+                ..*self.leases.get(id).filter(|lease| lease.ttl_seconds > 0)?
+            })
+        };
+        let used_leases = self.used_leases.iter().filter_map(known).collect();
+        let lease_list = self.lease_list.take_if(|list| list.to_revision <= through);
+        let message = LogObject {
+            used_leases,
+            lease_list,
+            last_record_digest: self.end.digest(),
+            etcd_cluster_id: self.end.cluster_id,
+            ..self.object.clone()
+        };
+        let sealed =
+            self.writer.seal(message, &self.records, context.config.vault.compression_level)?;
+        (self.object, self.records) = (following(&self.object, &self.end), LogRecords::default());
+        (self.last_time_ms, self.unsealed_since, self.sealed_at) = (0, None, Instant::now());
+        self.used_leases.clear();
+        if self.leases.len() > KNOWN_LEASES {
+            self.leases.clear();
+        }
+        // After a gap the log restores nothing until a snapshot follows.
+        let (complete_ms, needed_commit) = self
+            .log
+            .link
+            .needed_commit()
+            .map_or((0, 0), |commit| (self.object.complete_ms, commit));
+        let place = spool.push(sealed, complete_ms);
+        context.metrics.log.spool_bytes.set(gauge(spool.bytes()));
+        self.log.link.sealed.send_replace(Some(Sealed {
+            place,
+            complete_ms,
+            needed_commit,
+            access: access.clone(),
+            spool: spool.clone(),
+        }));
+        Ok(())
+    }
+}

@@ -1,0 +1,234 @@
+//! Sealed log objects on their way to the store: one file each, named `<epoch>-<number>`.
+//!
+//! The files outlast the process. If one cannot be written, its object waits in memory and the
+//! spool counts as full, so a full disk does not stop the log while the store works.
+//!
+//! The newest stored objects can stay in memory. A replica that is behind them when the store goes
+//! away could get them nowhere else, and the log after a hole is of no use to it.
+
+use bytes::Bytes;
+use holdfast_vault::format::{MAX_LOG_BYTES, has_sound_trailer};
+use holdfast_vault::log::{Place, SealedLog};
+use holdfast_vault::ownership::{create_private_folders, replace_file};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use tokio::sync::watch;
+
+/// A file takes at least a block of the disk.
+const BLOCK_BYTES: u64 = 4096;
+
+/// How much of the stored log stays in memory.
+const KEPT_BYTES: u64 = 8 << 20;
+
+/// An object that is not stored yet.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Waiting {
+    /// Its last revision and the time up to which it is complete; `None` after a restart.
+    pub(super) end: Option<(i64, i64)>,
+    size: u64,
+    in_memory: Option<Bytes>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    objects: BTreeMap<Place, Waiting>,
+    bytes: u64,
+    kept: BTreeMap<Place, Bytes>,
+    kept_bytes: u64,
+}
+
+/// The spool of one cluster.
+#[derive(Debug)]
+pub(crate) struct LogSpool {
+    folder: PathBuf,
+    limit: u64,
+    queue: watch::Sender<Queue>,
+}
+
+/// The objects in a spool's folder, with their lengths.
+pub(super) fn list(folder: &Path) -> io::Result<Vec<(Place, u64)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let parts = name.to_str().and_then(|name| name.split_once('-'));
+        if let Some(place) =
+            parts.and_then(|(epoch, number)| epoch.parse().ok().zip(number.parse().ok()))
+        {
+            found.push((place, entry.metadata()?.len()));
+        }
+    }
+    Ok(found)
+}
+
+impl LogSpool {
+    /// Finds what earlier processes have left.
+    pub(super) fn open(folder: &Path, limit: u64) -> io::Result<LogSpool> {
+        create_private_folders(folder)?;
+        let spool = LogSpool { folder: folder.to_owned(), limit, queue: watch::Sender::default() };
+        for (place, size) in list(folder)? {
+            spool.insert(place, Waiting { size, ..Waiting::default() });
+        }
+        Ok(spool)
+    }
+
+    fn path(&self, (epoch, number): Place) -> PathBuf {
+        self.folder.join(format!("{epoch}-{number}"))
+    }
+
+    fn insert(&self, place: Place, mut waiting: Waiting) {
+        waiting.size = waiting.size.next_multiple_of(BLOCK_BYTES);
+        self.queue.send_modify(|queue| {
+            queue.bytes += waiting.size;
+            queue.objects.insert(place, waiting);
+        });
+    }
+
+    /// Adds an object, also beyond the limit: the writer waits with [`LogSpool::has_room`].
+    pub(super) fn push(&self, sealed: SealedLog, complete_ms: i64) -> Place {
+        let SealedLog { position, bytes } = sealed;
+        let (place, size) = ((position.epoch, position.number), bytes.len() as u64);
+        let in_memory = replace_file(&self.path(place), &bytes).err().map(|error| {
+            tracing::warn!(%error, "Cannot write to the revision log's spool.");
+
+            bytes
+        });
+        self.insert(
+            place,
+            Waiting { end: Some((position.through_revision, complete_ms)), size, in_memory },
+        );
+        place
+    }
+
+    /// The bytes of an object; `None`: it has left the spool, or is damaged.
+    pub(crate) fn read(&self, place: Place) -> Option<Bytes> {
+        // In this order, since an object is kept before its file is removed.
+        self.read_waiting(place).or_else(|| self.queue.borrow().kept.get(&place).cloned())
+    }
+
+    fn read_waiting(&self, place: Place) -> Option<Bytes> {
+        let in_memory = self.queue.borrow().objects.get(&place)?.in_memory.clone();
+        in_memory.or_else(|| {
+            let mut bytes = Vec::new();
+            File::open(self.path(place)).ok()?.take(MAX_LOG_BYTES).read_to_end(&mut bytes).ok()?;
+            has_sound_trailer(&bytes).then(|| bytes.into())
+        })
+    }
+
+    /// Keeps an object readable after its removal, until newer ones take its room.
+    pub(super) fn keep(&self, place: Place, bytes: &[u8]) {
+        let size = |bytes: &[u8]| (bytes.len() as u64).next_multiple_of(BLOCK_BYTES);
+        self.queue.send_modify(|queue| {
+            queue.kept_bytes += size(bytes);
+            queue.kept.insert(place, Bytes::copy_from_slice(bytes));
+            while queue.kept_bytes > KEPT_BYTES
+                && let Some((_, oldest)) = queue.kept.pop_first()
+            {
+                queue.kept_bytes -= size(&oldest);
+            }
+        });
+    }
+
+    pub(super) fn remove(&self, place: Place) {
+        // A file that stays is uploaded again by the next process, which changes nothing.
+        let _ = fs::remove_file(self.path(place));
+        self.queue.send_modify(|queue| {
+            queue.bytes -= queue.objects.remove(&place).map_or(0, |waiting| waiting.size);
+        });
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.queue.borrow().bytes
+    }
+
+    async fn until(&self, holds: impl Fn(&Queue) -> bool) {
+        drop(self.queue.subscribe().wait_for(holds).await);
+    }
+
+    /// Waits for the oldest object.
+    pub(super) async fn oldest(&self) -> (Place, Waiting) {
+        loop {
+            self.until(|queue| !queue.objects.is_empty()).await;
+            if let Some((place, waiting)) = self.queue.borrow().objects.first_key_value() {
+                return (*place, waiting.clone());
+            }
+        }
+    }
+
+    pub(super) async fn has_room(&self) {
+        self.until(|queue| {
+            queue
+                .objects
+                .last_key_value()
+                .is_none_or(|(_, last)| last.in_memory.is_none() && queue.bytes < self.limit)
+        })
+        .await;
+    }
+
+    pub(super) async fn emptied(&self) {
+        self.until(|queue| queue.objects.is_empty()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use holdfast_vault::proto::LogPosition;
+
+    const OBJECT: &[u8] = include_bytes!("../../../vault/tests/golden/ledger.bin");
+
+    fn push(spool: &LogSpool, number: u64) -> Place {
+        spool.push(
+            SealedLog {
+                position: LogPosition { epoch: 2, number, ..LogPosition::default() },
+                bytes: OBJECT.into(),
+            },
+            0,
+        )
+    }
+
+    #[test]
+    fn objects_outlast_the_process_in_order_and_within_the_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = LogSpool::open(folder.path(), 2 * BLOCK_BYTES).unwrap();
+        let (first, second) = (push(&spool, 9), push(&spool, 10));
+        fs::write(spool.path(second), &OBJECT[1..]).unwrap();
+        let spool = LogSpool::open(folder.path(), 2 * BLOCK_BYTES).unwrap();
+        assert_eq!(spool.has_room().now_or_never(), None);
+        assert_eq!(spool.oldest().now_or_never().unwrap().0, first);
+        assert_eq!((spool.read(first), spool.read(second)), (Some(OBJECT.into()), None));
+        spool.remove(first);
+        assert_eq!(spool.has_room().now_or_never(), Some(()));
+    }
+
+    #[test]
+    fn the_newest_stored_objects_are_kept_and_take_no_room_from_waiting_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = LogSpool::open(folder.path(), BLOCK_BYTES).unwrap();
+        let half = vec![7; usize::try_from(KEPT_BYTES / 2).unwrap()];
+        for number in 1..=3 {
+            spool.keep(push(&spool, number), &half);
+            spool.remove((2, number));
+        }
+        let kept = [1, 2, 3].map(|number| spool.read((2, number)).is_some_and(|one| one == half));
+        assert_eq!(kept, [false, true, true]);
+        assert_eq!((spool.bytes(), spool.has_room().now_or_never()), (0, Some(())));
+    }
+
+    #[test]
+    fn without_a_disk_one_object_waits_in_memory() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = LogSpool::open(folder.path(), u64::MAX).unwrap();
+        folder.close().unwrap();
+        let place = push(&spool, 1);
+        assert_eq!(
+            (spool.read(place), spool.has_room().now_or_never()),
+            (Some(OBJECT.into()), None)
+        );
+        spool.remove(place);
+        assert_eq!(spool.has_room().now_or_never(), Some(()));
+    }
+}

@@ -1,0 +1,134 @@
+//! One term of the elected agent: takes over in the vault, records, and hands over.
+
+use super::LogError;
+use super::election::Lease;
+use super::recorder::Recorder;
+use super::{Incident, Log, Role};
+use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::report::outage::Outage;
+use holdfast_policies::duration::millis;
+use holdfast_vault::Vault;
+use holdfast_vault::log::{self, NewEpoch};
+use holdfast_vault::proto::{LogObject, LogPosition};
+use std::time::{Duration, Instant};
+
+/// How often the writer looks for another writer's epoch, and for a new lineage.
+pub(super) const READ_CHAIN_EVERY: Duration = Duration::from_secs(15);
+/// After this time a new epoch brings a new data seed.
+const LONGEST_TERM: Duration = Duration::from_secs(30 * 86_400);
+
+enum End {
+    /// Another agent has the lease or the epoch.
+    Replaced,
+    /// The log needs a new epoch, or this agent ends.
+    Over,
+}
+
+impl Log<'_> {
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn term(
+        &self,
+        vault: &mut Vault,
+        mut lease: Lease,
+        outage: &mut Outage<'_>,
+    ) -> Result<(), LogError> {
+        let mut recorder = match self.shutdown.unless(self.take_over(vault, &lease)).await {
+            Some(Ok(Some(recorder))) => recorder,
+            other => {
+                lease.resign().await;
+                return other.transpose().map(drop);
+            }
+        };
+        outage.ended();
+        self.set_role(Role::Active);
+        self.link.saw_commit(vault.head().number);
+        let own = recorder.writer.last().clone();
+        let ended = tokio::select! {
+            () = lease.lost() => Ok(End::Replaced),
+            end = self.watch_chain(vault, &own) => Ok(end),
+            ended = self.shutdown.unless(recorder.run()) => ended.transpose().map(|_| End::Over),
+        };
+        self.set_role(Role::Undecided);
+        if recorder.has_news() {
+            recorder.seal()?;
+        }
+        if !matches!(ended, Ok(End::Replaced)) {
+            // The successor then begins after the last object. If it does not, the epochs overlap.
+            let _ = tokio::time::timeout(Duration::from_secs(3), self.spool.emptied()).await;
+            lease.resign().await;
+        }
+        Ok(ended.map(drop)?)
+    }
+
+    /// Continues after the last log object of the lineage, or else after the newest snapshot.
+    /// `None`: a new lineage had to begin first.
+    async fn take_over(
+        &self,
+        vault: &mut Vault,
+        lease: &Lease,
+    ) -> Result<Option<Recorder<'_>>, LogError> {
+        vault.refresh().await?;
+        let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+        let stored = log::Log::list(vault.chain()).await?;
+        let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
+        let (end, last) = HistoryEnd::of(vault, &stored).await?;
+        // The agent of another cluster has a lease of its own, and must not replace the right one.
+        if let Continuity::Differs(reason) = end.ask(lease.client.serving().await?.0).await? {
+            self.leave_lineage(latest.lineage_id, &reason).await;
+            return Ok(None);
+        }
+        let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
+        let start = last.map_or(from_snapshot, |last| last.message.clone());
+        let new = NewEpoch {
+            lineage_id: latest.lineage_id,
+            after_revision: end.revision,
+            served_revision,
+            window_ms: millis(self.config.window),
+            host: self.context.machine.to_string(),
+        };
+        let writer = vault.begin_epoch(&new).await?;
+        tracing::info!(
+            epoch = writer.last().epoch,
+            after_revision = new.after_revision,
+            "Took over the revision log."
+        );
+        if start.unbroken_after > latest.revision {
+            let text =
+                format!("the revision log has a gap up to revision {}", start.unbroken_after);
+            self.report(Incident::until(start.unbroken_after, text));
+        }
+        self.link.stored.send_replace(new.after_revision);
+        self.context.metrics.log.revision.set(new.after_revision);
+        Ok(Some(Recorder::new(self, writer, &start, end)))
+    }
+
+    /// Ends when the chain ends the epoch. While the store is away, nothing can.
+    async fn watch_chain(&self, vault: &mut Vault, own: &LogPosition) -> End {
+        let index_seed = |vault: &Vault| vault.access().sealing_seed().map(|seed| seed.id());
+        let (began, first_seed, mut commits) =
+            (Instant::now(), index_seed(vault), self.link.head.subscribe());
+        loop {
+            if vault.refresh().await.is_ok() {
+                let head = vault.head();
+                self.link.saw_commit(head.number);
+
+                if head.epoch > own.epoch {
+                    return End::Replaced;
+                }
+                let is_listed = head.log_epochs().iter().any(|epoch| epoch.epoch == own.epoch);
+                let is_current = head
+                    .lineage
+                    .as_ref()
+                    .is_some_and(|lineage| lineage.lineage_id == own.lineage_id);
+                if !is_listed
+                    || !is_current
+                    || index_seed(vault) != first_seed
+                    || began.elapsed() > LONGEST_TERM
+                {
+                    return End::Over;
+                }
+            }
+            let _ = tokio::time::timeout(READ_CHAIN_EVERY, commits.changed()).await;
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Moves the spool into the vault's own store, in order, whichever agent is active by now.
+
+use super::{Incident, Log};
+
+use crate::report::metrics::gauge;
+use holdfast_vault::StoreError;
+use holdfast_vault::log::store_verified;
+use std::time::Duration;
+
+/// The time limit of the first attempt. It doubles, so that a slow line gets through too.
+const FIRST_LIMIT: Duration = Duration::from_secs(10);
+
+impl Log<'_> {
+    /// Never ends.
+    pub(super) async fn upload(&self) {
+        let (store, metrics) = (self.access.store(), &self.context.metrics.log);
+        let mut outage = self.context.outage("the revision log waits in the spool");
+        let mut limit = FIRST_LIMIT;
+        loop {
+            metrics.spool_bytes.set(gauge(self.spool.bytes()));
+            let (place, waiting) = self.spool.oldest().await;
+            let name = self.access.names().log(place.0, place.1);
+            let give_up = |reason: &str| {
+                let text = format!("{name} of the revision log is lost: {reason}");
+                self.report(Incident::until(waiting.end.map_or(0, |end| end.0), text));
+                self.spool.remove(place);
+            };
+            let Some(bytes) = self.spool.read(place) else {
+                give_up("its file in the spool is damaged");
+                continue;
+            };
+            match tokio::time::timeout(limit, store_verified(store, &name, &bytes)).await {
+                Ok(Ok(())) => {
+                    outage.ended();
+                    limit = FIRST_LIMIT;
+                    metrics.uploaded_bytes.inc_by(bytes.len() as u64);
+                    if let Some((revision, complete_ms)) = waiting.end {
+                        metrics.stored(store.address(), complete_ms);
+                        metrics.revision.set(revision);
+                        self.link.stored.send_replace(revision);
+                    }
+                    if !self.context.config.vault.replicas.is_empty() {
+                        self.spool.keep(place, &bytes);
+                    }
+                    self.spool.remove(place);
+                }
+                Ok(Err(StoreError::AlreadyExists { .. })) => {
+                    give_up("the store has another object of this name");
+                }
+                Ok(Err(error)) => outage.failed(error).await,
+                Err(_) => {
+                    limit = (limit * 2).min(FIRST_LIMIT * 32);
+                    outage.failed("the store did not answer in time").await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! Keeps a watch on all keys, and decides when an object is sealed.
+//!
+//! Once in each `recoveryPoint` a linearizable read gives the cluster's revision. The object is
+//! sealed when the watch has reached it. That proves up to which time the log is complete, and
+//! shows a member that has fallen silent. Each new watch first asks whether etcd still has the
+//! log's last records.
+//!
+//! Upstream's etcd splits a response into fragments in quadratic time, minutes for a deletion of
+//! 70,000 keys. So fragments are asked for only to get past large values.
+
+use super::Incident;
+use super::events::{Assembler, WatchFault, stored};
+use super::recorder::Recorder;
+use crate::etcd::continuity::{Continuity, compact_revision};
+use crate::etcd::leases;
+use crate::etcd::survey::{ConnectError, connect_with_limit};
+use crate::report::outage::Outage;
+use futures::{Stream, StreamExt, stream};
+use holdfast_api::client::{ClientError, Member};
+use holdfast_api::etcdserverpb::watch_request::RequestUnion;
+use holdfast_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::proto::LeaseList;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior, timeout};
+
+/// The largest response.
+const MESSAGE_LIMIT_BYTES: usize = 64 << 20;
+/// The most revisions in a response.
+const RESPONSE_REVISIONS: i64 = 1_000;
+/// So many deletions in one response take upstream's etcd about a second to split.
+const FRAGMENTED_DELETIONS: i64 = 10_000;
+/// How long revisions wait beyond their time for a read or for a lease.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// After this many faults at one revision, it counts as lost.
+const FAULTS: u32 = 3;
+
+/// Why a watch has ended.
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Etcd(#[from] ClientError),
+    #[error("the watch has ended: {0}")]
+    Closed(String),
+    #[error("the watch does not send revision {0}")]
+    Silent(i64),
+    #[error(transparent)]
+    Fault(#[from] WatchFault),
+    #[error("etcd has compacted revision {0}")]
+    Compacted(i64),
+    #[error("etcd sends more than 64 MiB at once")]
+    Oversized,
+    #[error("the watch needs no fragments any more")]
+    CaughtUp,
+    #[error("a deletion of about {0} keys is too large for it")]
+    MassDeletion(i64),
+    #[error("{0}")]
+    OtherHistory(String),
+    #[error(transparent)]
+    Seal(#[from] ChainError),
+}
+
+/// Everything that etcd had acknowledged at this time has at most this revision.
+#[derive(Clone, Copy)]
+struct Mark {
+    revision: i64,
+    compact_revision: i64,
+    time_ms: i64,
+    asked: Instant,
+}
+
+/// One watch.
+struct Session {
+    assembler: Assembler,
+    heard: Instant,
+    /// When the last mark that the watch has reached was asked for.
+    marked: Instant,
+    /// Whether the last questions about leases were not all answered.
+    lacks_leases: bool,
+}
+
+impl Recorder<'_> {
+    /// Records until sealing fails, or until a new lineage has begun because etcd left this one.
+    pub(super) async fn run(&mut self) -> Result<(), ChainError> {
+        let mut outage = self.log.context.outage("cannot follow etcd's revisions");
+        let (mut faults, mut fragments_through) = ((0, 0), 0);
+        loop {
+            let Err(error) = self.follow(fragments_through, &mut outage).await;
+            if self.has_news() {
+                self.seal()?;
+            }
+            self.log.spool.has_room().await;
+            let (text, next) = (error.to_string(), self.through() + 1);
+            match error {
+                Interruption::Seal(error) => return Err(error),
+                Interruption::OtherHistory(_) => {
+                    self.log.leave_lineage(self.writer.last().lineage_id.clone(), &text).await;
+                    break;
+                }
+                // A compaction may have removed records of its own revision too.
+                Interruption::Compacted(revision) => self.skip_to(
+                    revision.max(next),
+                    "etcd compacted them before they were read".to_owned(),
+                )?,
+                Interruption::CaughtUp => continue,
+                Interruption::Fault(WatchFault::TooLarge(revision)) => {
+                    self.skip_to(revision, text.clone())?;
+                }
+                Interruption::MassDeletion(_) => {
+                    self.skip_to(self.object.served_revision.max(next), text.clone())?;
+                }
+                Interruption::Oversized if fragments_through < next => {
+                    fragments_through = self.object.served_revision.max(next);
+                    continue;
+                }
+                // etcd does not split what it has queued before it confirmed the watch.
+                Interruption::Oversized | Interruption::Fault(_) => {
+                    faults = (next, if faults.0 == next { faults.1 + 1 } else { 1 });
+                    match faults.1 {
+                        1 if matches!(error, Interruption::Fault(_)) => {
+                            self.log.report(Incident::until(next - 1, text.clone()));
+                        }
+                        FAULTS.. if self.object.served_revision >= next => {
+                            self.skip_to(self.object.served_revision, text.clone())?;
+                        }
+                        _ => {}
+                    }
+                }
+                _ => {}
+            }
+            outage.failed(text).await;
+        }
+
+        Ok(())
+    }
+
+    /// Asks for fragments until it has revision `fragments_through`.
+    async fn follow(
+        &mut self,
+        fragments_through: i64,
+        outage: &mut Outage<'_>,
+    ) -> Result<Infallible, Interruption> {
+        let (etcd, every) = (&self.log.context.config.etcd, self.log.config.recovery_point);
+        let client = connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?;
+        let (member, has_fragments) =
+            (client.serving().await?.0, self.through() < fragments_through);
+        let (mut session, mut responses) = self.begin(member, has_fragments).await?;
+        let mut marks = pin!(marks(member, every, self.object.compact_revision));
+        let mut lists = pin!(lease_lists(member, every));
+        let (mut wanted, mut due) = (self.log.link.wanted.subscribe(), None::<Mark>);
+        loop {
+            let latest = self.unsealed_since.unwrap_or_else(Instant::now) + every + PATIENCE;
+            tokio::select! {
+                           response = responses.message() => {
+                               if response.as_ref().is_err_and(is_too_large) {
+              return Err(self.oversized(member).await?);
+            }
+            let response = member.check("Watch", response.map(tonic::Response::new))?;
+                               self.receive(member, &mut session, response).await?;
+                           }
+                           Some(mark) = marks.next() => {
+                    due = Some(self.next_mark(due, mark?, &session)?);
+                }
+                           Some(list) = lists.next() => self.add_leases(list),
+                           _ = wanted.changed() => {}
+                           () = tokio::time::sleep_until(latest) => {}
+                       }
+            let (after, through) = (self.object.after_revision, self.through());
+            let is_wanted = (after + 1..=through).contains(&wanted.borrow());
+            let mut seals = is_wanted || self.has_news() && Instant::now() >= latest;
+            if let Some(mark) = due.take_if(|mark| mark.revision <= through) {
+                outage.ended();
+                (self.object.complete_ms, session.marked) = (mark.time_ms, mark.asked);
+                let is_first = self.writer.last().number == 0;
+                seals |= is_first
+                    || self.has_news()
+                    || self.sealed_at.elapsed() + PATIENCE >= self.log.config.heartbeat();
+            }
+            if seals {
+                self.seal_and_wait().await?;
+            }
+            if has_fragments && through >= fragments_through {
+                return Err(Interruption::CaughtUp);
+            }
+        }
+    }
+
+    /// Finds out whether a response was too large because of its values, or because of a deletion.
+    async fn oversized(&mut self, member: &Member) -> Result<Interruption, ClientError> {
+        let (served, through) = (member.linearizable_header().await?.revision, self.through());
+        self.object.served_revision = self.object.served_revision.max(served);
+        let count = async |revision| {
+            let all = RangeRequest {
+                key: vec![0],
+                range_end: vec![0],
+                count_only: true,
+                revision,
+                ..RangeRequest::default()
+            };
+            member.check("Range", member.kv().range(all).await).map(|answer| answer.count)
+        };
+        let deleted =
+            count(through).await? - count(served.min(through + RESPONSE_REVISIONS)).await?;
+        Ok(if deleted > FRAGMENTED_DELETIONS {
+            Interruption::MassDeletion(deleted)
+        } else {
+            Interruption::Oversized
+        })
+    }
+
+    /// While the spool is full, etcd keeps the revisions, until it compacts them.
+    async fn seal_and_wait(&mut self) -> Result<(), ChainError> {
+        self.seal()?;
+        self.log.spool.has_room().await;
+        Ok(())
+    }
+
+    fn next_mark(
+        &mut self,
+        due: Option<Mark>,
+        new: Mark,
+        session: &Session,
+    ) -> Result<Mark, Interruption> {
+        self.object.served_revision = self.object.served_revision.max(new.revision);
+        self.object.compact_revision = new.compact_revision;
+        let mark = due.unwrap_or(new);
+        if new.asked.duration_since(session.heard.max(mark.asked))
+            >= self.log.context.config.etcd.request_timeout
+        {
+            return Err(Interruption::Silent(self.through() + 1));
+        }
+        Ok(mark)
+    }
+
+    async fn begin(
+        &mut self,
+        member: &Member,
+        fragment: bool,
+    ) -> Result<(Session, tonic::Streaming<WatchResponse>), Interruption> {
+        let through = self.through();
+        let create = WatchCreateRequest {
+            key: vec![0],
+            range_end: vec![0],
+            start_revision: through + 1,
+            fragment,
+            ..WatchCreateRequest::default()
+        };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut watch = member.watch();
+        let watching = watch.watch(stream::iter([request]).chain(stream::pending()));
+        let responses = timeout(self.log.context.config.etcd.request_timeout, watching).await;
+        let responses =
+            member.check("Watch", responses.map_err(|_| Interruption::Silent(through + 1))?)?;
+        // Asked second, because the watch ends if etcd is replaced from now on.
+        let (header, compact_revision) = match self.end.ask(member).await? {
+            Continuity::Continues { header, compact_revision } => (header, compact_revision),
+            Continuity::Differs(reason) => return Err(Interruption::OtherHistory(reason)),
+        };
+        (self.end.cluster_id, self.object.compact_revision) = (header.cluster_id, compact_revision);
+        self.object.served_revision = self.object.served_revision.max(header.revision);
+        if compact_revision > through {
+            return Err(Interruption::Compacted(compact_revision));
+        }
+        self.late_through(header.revision);
+        let session = Session {
+            assembler: Assembler::new(through + 1),
+            heard: Instant::now(),
+            marked: Instant::now(),
+            lacks_leases: false,
+        };
+        Ok((session, responses))
+    }
+
+    async fn receive(
+        &mut self,
+        member: &Member,
+        session: &mut Session,
+        response: Option<WatchResponse>,
+    ) -> Result<(), Interruption> {
+        let response = response.ok_or_else(|| Interruption::Closed("etcd closed it".to_owned()))?;
+        if response.compact_revision > 0 {
+            return Err(Interruption::Compacted(response.compact_revision));
+        }
+        if response.canceled {
+            return Err(Interruption::Closed(response.cancel_reason));
+        }
+
+        let now_ms = SystemClock.now_ms();
+        let revisions = session.assembler.add(response.events, response.fragment)?;
+        // The agent was paused, or has waited for its spool.
+        if let Some(last) = revisions.last()
+            && session.marked.elapsed() > 2 * (self.log.config.recovery_point + PATIENCE)
+        {
+            self.late_through(last.main);
+        }
+        let events = revisions.iter().flat_map(|revision| &revision.events);
+        let earlier = session.lacks_leases.then(|| self.used_leases.keys().copied());
+        let ids = events.map(|event| stored(event).lease).chain(earlier.into_iter().flatten());
+        // At once, because a lease may end soon. Without an answer a restore creates the lease.
+        let learned = timeout(PATIENCE, leases::learn(member, &mut self.leases, ids)).await;
+        session.lacks_leases = !matches!(learned, Ok(Ok(())));
+        for revision in &revisions {
+            self.add(revision, now_ms);
+            if self.is_full() {
+                self.seal_and_wait().await?;
+            }
+        }
+        session.heard = Instant::now();
+        Ok(())
+    }
+}
+
+fn is_too_large(status: &tonic::Status) -> bool {
+    status.code() == tonic::Code::OutOfRange
+}
+
+/// `compacted`: the compaction revision so far.
+fn marks(
+    member: &Member,
+    every: Duration,
+    compacted: i64,
+) -> impl Stream<Item = Result<Mark, ClientError>> {
+    let mut ticks = tokio::time::interval(every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    stream::try_unfold((ticks, compacted), move |(mut ticks, compacted)| async move {
+        ticks.tick().await;
+        let (time_ms, asked) = (SystemClock.now_ms(), Instant::now());
+        let revision = member.linearizable_header().await?.revision;
+        let compact_revision = compact_revision(member, compacted, revision).await?;
+        Ok(Some((Mark { revision, compact_revision, time_ms, asked }, (ticks, compact_revision))))
+    })
+}
+
+/// The list of all leases whenever it has changed. A long list is asked for less often.
+fn lease_lists(member: &Member, every: Duration) -> impl Stream<Item = LeaseList> {
+    stream::unfold(
+        (leases::KnownLeases::new(), Vec::new()),
+        move |(mut known, before)| async move {
+            loop {
+                tokio::time::sleep(every.max(Duration::from_millis(5 * known.len() as u64))).await;
+                match leases::list(member, &mut known).await {
+                    Ok(list) if list.leases == before => {}
+                    Ok(list) => return Some((list.clone(), (known, list.leases))),
+                    Err(error) => tracing::debug!(%error, "Cannot list the leases."),
+                }
+            }
+        },
+    )
+}

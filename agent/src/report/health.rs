@@ -1,0 +1,336 @@
+//! Whether the cluster is protected: evaluates the agent's state for `/healthz`, the hooks and the
+//! vault's status, and gives every reason.
+//!
+//! The result is never "ok" while there is an alarm, a damaged object that the newest snapshot
+//! needs, or a failed drill, or while the recovery point is older than two scheduled rounds. A
+//! process that has just started gets the same time for its first round. Every problem is listed;
+//! none hides another.
+
+use crate::report::state::AgentState;
+use holdfast_policies::schedule::Schedule;
+use holdfast_vault::format::hex;
+use jiff::{SignedDuration, Timestamp};
+use sha2::{Digest, Sha256};
+use std::fmt::Write as _;
+
+/// Added to the time of two scheduled rounds, because a round itself takes time.
+pub const ROUND_ALLOWANCE: SignedDuration = SignedDuration::from_mins(10);
+
+/// The agent's state, and what is known of this process alone.
+#[derive(Debug, Clone, Copy)]
+pub struct Health<'a> {
+    /// Alarms, the last round, the last drill, warnings.
+    pub state: &'a AgentState,
+    /// When the process started.
+    pub started: Timestamp,
+    /// One message for each damaged object that the newest snapshot needs.
+    pub damaged: &'a [String],
+}
+
+/// The kind of a problem, in the order of the `/healthz` page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    /// An alarm.
+    Alarm,
+    /// Objects are missing or damaged.
+    Damage,
+    /// The last drill failed.
+    Drill,
+    /// Rounds fail, or none was completed for too long.
+    Rounds,
+    /// It should be corrected, but endangers no snapshot yet.
+    Warning,
+}
+
+/// One problem.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// Its kind.
+    pub kind: Kind,
+    /// A description in one line.
+    pub text: String,
+}
+
+/// The result of the evaluation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthReport {
+    /// Whether there is no problem.
+    pub ok: bool,
+    /// One line: the first problem, or when the last round began.
+    pub reason: String,
+    /// All problems.
+    pub problems: Vec<Problem>,
+    /// What should be corrected, but endangers no snapshot yet.
+    pub warnings: Vec<String>,
+}
+
+impl Kind {
+    /// Its name in the state file and in hook messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Alarm => "alarm",
+            Kind::Damage => "damage",
+            Kind::Drill => "drill",
+            Kind::Rounds => "rounds",
+            Kind::Warning => "warning",
+        }
+    }
+}
+
+impl Problem {
+    /// An id that stays the same from round to round. Digits in the text are left out, because
+    /// they change while the cause stays.
+    pub fn id(&self) -> String {
+        let name = self.kind.name();
+        if matches!(self.kind, Kind::Drill | Kind::Rounds) {
+            return name.to_owned();
+        }
+        let lasting: String = self.text.chars().filter(|char| !char.is_ascii_digit()).collect();
+        let digest = Sha256::digest(lasting);
+        format!("{name}-{}", hex(&digest[..4]))
+    }
+}
+
+impl Health<'_> {
+    /// Lists the problems and says whether the cluster is protected.
+    pub fn evaluate(&self, rounds: &Schedule, now: Timestamp) -> HealthReport {
+        let mut problems = Vec::new();
+        let mut add = |kind, text: String| problems.push(Problem { kind, text: one_line(&text) });
+        for alarm in &self.state.alarms {
+            add(Kind::Alarm, format!("alarm: {alarm}"));
+        }
+        for (part, error) in &self.state.outages {
+            add(Kind::Alarm, format!("alarm: {part}: {error}"));
+        }
+        for damage in self.damaged {
+            add(Kind::Damage, format!("damaged: {damage}"));
+        }
+        if let Some(failure) = &self.state.drill_failure {
+            add(Kind::Drill, format!("the last drill failed: {failure}"));
+        }
+        let late = is_overdue(self.last_round().unwrap_or(self.started), rounds, now);
+        let last_round = self.describe_last_round(late);
+        if late {
+            add(Kind::Rounds, last_round.clone());
+        }
+        let reason = match problems.first() {
+            Some(first) => self.first_line(first),
+            None => one_line(&last_round),
+        };
+        let warnings = self.state.warnings().iter().map(|text| one_line(text)).collect();
+        HealthReport { ok: problems.is_empty(), reason, problems, warnings }
+    }
+
+    /// The problems that hooks report: those of `report`, and rounds that failed `after` times in
+    /// a row, long before the recovery point is too old.
+    pub fn problems_for_hooks(&self, report: &HealthReport, after: u32) -> Vec<Problem> {
+        let mut problems = report.problems.clone();
+        let is_listed = problems.iter().any(|problem| problem.kind == Kind::Rounds);
+        if !is_listed && self.state.failures >= after.max(1) {
+            let (failures, error) = (self.state.failures, one_line(&self.state.last_error));
+            let text = match failures {
+                1 => format!("the last round failed: {error}"),
+                _ => format!("the last {failures} rounds failed; the latest error: {error}"),
+            };
+            problems.push(Problem { kind: Kind::Rounds, text });
+        }
+        problems
+    }
+
+    /// All problems and, behind them, all warnings.
+    pub fn problems_and_warnings(&self, rounds: &Schedule, now: Timestamp) -> Vec<Problem> {
+        let mut all = self.problems_for_hooks(&self.evaluate(rounds, now), 1);
+        let warning = |text: &String| Problem { kind: Kind::Warning, text: one_line(text) };
+        all.extend(self.state.warnings().iter().map(warning));
+        all
+    }
+
+    /// The page's first line: the first problem, with a count if there are more of its kind.
+    fn first_line(&self, first: &Problem) -> String {
+        match first.kind {
+            Kind::Alarm if self.state.alarms.len() > 1 => {
+                format!("{} (and {} more)", first.text, self.state.alarms.len() - 1)
+            }
+            Kind::Damage => format!("{} {}", self.damaged.len(), first.text),
+            _ => first.text.clone(),
+        }
+    }
+
+    fn last_round(&self) -> Option<Timestamp> {
+        self.state.run_history().last_round
+    }
+
+    fn describe_last_round(&self, late: bool) -> String {
+        let error = match self.state.last_error.as_str() {
+            "" => String::new(),
+            error => format!("; {} attempts failed, the last: {error}", self.state.failures),
+        };
+        match self.last_round() {
+            Some(last) => format!("the last completed round began {last}{error}"),
+            None if late => {
+                format!("no round was completed since the start at {}{error}", self.started)
+            }
+            None => format!("waiting for the first round{error}"),
+        }
+    }
+}
+
+/// Whether two scheduled rounds and [`ROUND_ALLOWANCE`] have passed since a moment.
+pub fn is_overdue(since: Timestamp, rounds: &Schedule, now: Timestamp) -> bool {
+    overdue_at(since.min(now), rounds).is_some_and(|moment| now > moment)
+}
+
+/// When two scheduled rounds and [`ROUND_ALLOWANCE`] will have passed.
+pub fn overdue_at(since: Timestamp, rounds: &Schedule) -> Option<Timestamp> {
+    let second = rounds.next_after(since).and_then(|tick| rounds.next_after(tick))?;
+    second.checked_add(ROUND_ALLOWANCE).ok()
+}
+
+impl HealthReport {
+    /// The `/healthz` page: the result and its reason, then a line for each further problem and
+    /// each warning.
+    pub fn page(&self) -> String {
+        let mut page = format!("{}: {}\n", if self.ok { "ok" } else { "not ok" }, self.reason);
+        for problem in self.problems.iter().skip(1) {
+            let _ = writeln!(page, "also: {}", problem.text);
+        }
+        for warning in &self.warnings {
+            let _ = writeln!(page, "warning: {warning}");
+        }
+        page
+    }
+}
+
+/// Joins the lines of an error message.
+fn one_line(text: &str) -> String {
+    let mut joined = String::new();
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        joined.push_str(match joined.chars().last() {
+            None => "",
+            Some(':') => " ",
+            Some(_) => "; ",
+        });
+        joined.push_str(line);
+    }
+    joined
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::alarm::{Alarm, AlarmId};
+    use crate::report::state::DrillFailure;
+    use holdfast_policies::zone::Zone;
+
+    fn at(minutes: i64) -> Timestamp {
+        Timestamp::from_second(1_700_000_000 / 3600 * 3600 + minutes * 60).unwrap()
+    }
+
+    fn hourly() -> Schedule {
+        Schedule::parse("0 * * * *", &Zone::utc()).unwrap()
+    }
+
+    /// A state whose last completed round began at this minute.
+    fn completed(minutes: i64) -> AgentState {
+        AgentState { last_round_ms: at(minutes).as_millisecond(), ..AgentState::default() }
+    }
+
+    fn alarm(text: &str) -> Alarm {
+        Alarm::new(AlarmId::SnapshotFinding, text)
+    }
+
+    fn drill_failure(level: &str, reason: &str) -> Option<DrillFailure> {
+        let (level, reason) = (level.to_owned(), reason.to_owned());
+        Some(DrillFailure { level, reason, ..DrillFailure::default() })
+    }
+
+    /// Evaluates a state of a process that started at this minute.
+    fn evaluate(
+        state: &AgentState,
+        damaged: &[String],
+        started: i64,
+        minutes: i64,
+    ) -> HealthReport {
+        Health { state, started: at(started), damaged }.evaluate(&hourly(), at(minutes))
+    }
+
+    #[test]
+    fn health_fails_ten_minutes_after_the_second_missed_round() {
+        let mut state = AgentState::default();
+        assert!(evaluate(&state, &[], 5, 6).ok);
+        assert!(evaluate(&state, &[], 5, 130).ok);
+        assert!(!evaluate(&state, &[], 5, 131).ok);
+        state.last_round_ms = at(60).as_millisecond();
+        assert!(evaluate(&state, &[], 5, 190).ok);
+        (state.failures, state.last_error) = (3, "store: no route".into());
+        let report = evaluate(&state, &[], 5, 191);
+        assert!(!report.ok && report.reason.contains("no route"), "{report:?}");
+    }
+
+    #[test]
+    fn alarms_and_failed_drills_are_never_ok() {
+        let evaluate = |state: &AgentState, damaged: &[String]| evaluate(state, damaged, 0, 1);
+        let fresh = completed(0);
+        assert!(evaluate(&fresh, &[]).ok);
+        let drill = drill_failure("L5", "HashKV differs");
+        let drill = AgentState { drill_failure: drill, ..fresh.clone() };
+        assert!(evaluate(&drill, &[]).reason.contains("L5"));
+        assert!(!evaluate(&drill, &[]).ok);
+        let damaged = evaluate(&fresh, &["object ab: gone".to_owned()]);
+        assert!(damaged.reason.contains("1 damaged: object ab"));
+        assert!(!damaged.ok);
+        let alarms = vec![alarm("record 7.0 vanished"), alarm("another")];
+        let report = evaluate(&AgentState { alarms, ..fresh }, &[]);
+        assert!(!report.ok && report.reason.contains("7.0") && report.reason.contains("1 more"));
+    }
+
+    #[test]
+    fn the_page_lists_every_problem() {
+        let mut state = completed(0);
+        let page = |state: &AgentState, damaged: &[String], minutes| {
+            evaluate(state, damaged, 0, minutes).page()
+        };
+        let last = at(0);
+        assert_eq!(page(&state, &[], 1), format!("ok: the last completed round began {last}\n"));
+        state.round_warnings = vec!["the clocks are 5m apart".into()];
+        let warned = page(&state, &[], 1);
+        assert!(
+            warned.starts_with("ok: ") && warned.ends_with("\nwarning: the clocks are 5m apart\n")
+        );
+        state.drill_failure = drill_failure("", "\n  no etcd\n");
+        state.alarms = vec![alarm("record 7.0 vanished")];
+        let damaged = ["object ab: gone".to_owned(), "object cd: rotten".to_owned()];
+        assert_eq!(
+            page(&state, &damaged, 1_000),
+            format!(
+                "not ok: alarm: record 7.0 vanished\n\
+                 also: damaged: object ab: gone\n\
+                 also: damaged: object cd: rotten\n\
+                 also: the last drill failed: it could not be done: no etcd\n\
+                 also: the last completed round began {last}\n\
+                 warning: the clocks are 5m apart\n"
+            )
+        );
+    }
+
+    #[test]
+    fn hooks_report_failed_rounds_before_the_recovery_point_is_old() {
+        let mut state = completed(0);
+        let reported = |state: &AgentState, minutes, after| {
+            let health = Health { state, started: at(0), damaged: &[] };
+            let report = health.evaluate(&hourly(), at(minutes));
+            let problems = health.problems_for_hooks(&report, after);
+            problems.into_iter().map(|problem| problem.text).collect::<Vec<_>>()
+        };
+        assert!(reported(&state, 1, 0).is_empty());
+        (state.failures, state.last_error) = (1, "no route".into());
+        assert_eq!(reported(&state, 1, 1), ["the last round failed: no route"]);
+        assert!(reported(&state, 1, 2).is_empty());
+        state.failures = 2;
+        assert_eq!(
+            reported(&state, 1, 2),
+            ["the last 2 rounds failed; the latest error: no route"]
+        );
+        assert_eq!(reported(&state, 1_000, 2).len(), 1, "late rounds are one problem");
+    }
+}

@@ -1,0 +1,182 @@
+//! The message that hooks get, and the decision when to send one. No input or output happens here.
+
+use crate::config::Config;
+use crate::report::health::Problem;
+use crate::report::state::AgentState;
+use jiff::Timestamp;
+use serde::Serialize;
+
+/// The agent's status, as hooks report it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HookStatus {
+    /// The kinds of the current problems, each once; empty if there is none.
+    pub kinds: Vec<String>,
+    /// Whether any round was ever completed. Without one, "no problem" does not mean that the
+    /// cluster is protected.
+    pub has_completed_round: bool,
+    problems: Vec<String>,
+    cluster: String,
+    vault: String,
+    snapshot: Option<Snapshot>,
+    commit: Option<Commit>,
+}
+
+/// Why a hook is called.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Event {
+    /// There is a problem of a kind that was not reported yet.
+    Failure,
+    /// There is no problem any more.
+    Recovery,
+    /// A test message.
+    Test,
+}
+
+/// The body of a webhook, and a command's standard input.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Message {
+    /// Why it is sent.
+    pub event: Event,
+    /// `failing` or `ok`.
+    pub state: &'static str,
+    /// A summary in one line.
+    pub text: String,
+    /// The cluster's id in the vault, or its configured name; empty before the first round.
+    pub cluster: String,
+    /// The vault's address.
+    pub vault: String,
+    /// This machine's host name.
+    pub host: String,
+    /// When it was sent.
+    pub time: String,
+    /// All current problems.
+    pub problems: Vec<String>,
+    /// The newest snapshot known to the agent.
+    pub snapshot: Option<Snapshot>,
+    /// The newest commit: `holdfast restore --at-least NUMBER:SHA256` refuses an older vault.
+    pub commit: Option<Commit>,
+}
+
+/// A snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Snapshot {
+    number: u64,
+    revision: i64,
+    taken: String,
+}
+
+/// A commit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Commit {
+    number: u64,
+    sha256: String,
+}
+
+impl HookStatus {
+    /// From the agent's state and its current problems.
+    pub fn of(state: &AgentState, problems: Vec<Problem>, config: &Config) -> HookStatus {
+        let mut kinds: Vec<String> = Vec::new();
+        for problem in &problems {
+            if !kinds.iter().any(|kind| kind == problem.kind.name()) {
+                kinds.push(problem.kind.name().to_owned());
+            }
+        }
+        let cluster = state.witness.as_ref().map(|witness| witness.cluster.clone());
+        let snapshot = state.snapshot.as_ref().map(|mark| Snapshot {
+            number: mark.number,
+            revision: mark.revision,
+            taken: moment(Timestamp::from_millisecond(mark.taken_ms).unwrap_or_default()),
+        });
+        let commit = state
+            .witness
+            .as_ref()
+            .map(|witness| Commit { number: witness.number, sha256: witness.sha256.clone() });
+        HookStatus {
+            kinds,
+            has_completed_round: state.last_round_ms > 0,
+            problems: problems.into_iter().map(|problem| problem.text).collect(),
+            cluster: cluster.or_else(|| config.vault.cluster_id.clone()).unwrap_or_default(),
+            vault: config.vault.url.clone(),
+            snapshot,
+            commit,
+        }
+    }
+}
+
+/// The event to report to a hook that was notified of the problem kinds in `notified`.
+pub(super) fn event(notified: &[String], status: &HookStatus) -> Option<Event> {
+    if status.kinds.iter().any(|kind| !notified.contains(kind)) {
+        return Some(Event::Failure);
+    }
+    let has_recovered = status.kinds.is_empty() && status.has_completed_round;
+    (has_recovered && !notified.is_empty()).then_some(Event::Recovery)
+}
+
+impl Message {
+    /// A message about this status.
+    pub fn new(event: Event, status: &HookStatus, now: Timestamp) -> Message {
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let cluster = match status.cluster.as_str() {
+            "" => &status.vault,
+            cluster => cluster,
+        };
+        let text = match event {
+            Event::Failure => {
+                format!("Holdfast on {host}, cluster {cluster}: {}", status.problems.join("; "))
+            }
+            Event::Recovery => format!("Holdfast on {host}, cluster {cluster}: all is well again"),
+            Event::Test => format!("Holdfast on {host}, cluster {cluster}: this is a test"),
+        };
+        Message {
+            event,
+            state: if status.kinds.is_empty() { "ok" } else { "failing" },
+            text,
+            cluster: status.cluster.clone(),
+            vault: status.vault.clone(),
+            host,
+            time: moment(now),
+            problems: status.problems.clone(),
+            snapshot: status.snapshot.clone(),
+            commit: status.commit.clone(),
+        }
+    }
+}
+
+fn moment(time: Timestamp) -> String {
+    format!("{time:.0}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(kinds: &[&str], has_completed_round: bool) -> HookStatus {
+        let kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
+        HookStatus { kinds, has_completed_round, ..HookStatus::default() }
+    }
+
+    #[test]
+    fn each_change_is_reported_once() {
+        let reported = |notified: &[&str], now: &[&str]| {
+            let notified: Vec<String> = notified.iter().map(|kind| (*kind).to_owned()).collect();
+            event(&notified, &status(now, true))
+        };
+        assert_eq!(reported(&[], &[]), None);
+        assert_eq!(reported(&[], &["drill"]), Some(Event::Failure));
+        assert_eq!(reported(&["drill"], &["drill"]), None);
+        assert_eq!(
+            reported(&["drill"], &["drill", "rounds"]),
+            Some(Event::Failure),
+            "another kind"
+        );
+        assert_eq!(reported(&["drill", "rounds"], &["rounds"]), None, "one problem is left");
+        assert_eq!(reported(&["rounds"], &[]), Some(Event::Recovery));
+    }
+
+    #[test]
+    fn a_restart_before_the_first_round_is_no_recovery() {
+        assert_eq!(event(&["rounds".to_owned()], &status(&[], false)), None);
+    }
+}

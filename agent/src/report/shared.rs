@@ -1,0 +1,111 @@
+//! The agent's state while it runs, for the jobs, the log, the pages and the hooks.
+
+use super::health::Health;
+use super::state::{AgentState, Lock, StateError};
+use crate::vaults::damage;
+use holdfast_vault::access::Access;
+use jiff::Timestamp;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The agent's state behind a lock.
+#[derive(Debug, Default)]
+pub struct Shared {
+    current: Mutex<CurrentState>,
+}
+
+/// The state of the running process.
+#[derive(Debug, Default)]
+pub struct CurrentState {
+    /// What the state file holds.
+    pub state: AgentState,
+    /// The state as it was last written to the state file; `None`: not written yet.
+    pub saved: Option<AgentState>,
+    /// When the process started.
+    pub started: Timestamp,
+    /// One message for each damaged object that the newest snapshot needs. Updated when a job has
+    /// ended, so damage that a round repairs is not reported.
+    pub damaged: Vec<String>,
+    /// The open vault's store and keys, for what is written outside of jobs.
+    pub access: Option<Arc<Access>>,
+    /// Whether the [`StateGuard`] was dropped.
+    pub is_released: bool,
+}
+
+/// Holds the state directory. Dropping it waits for a write of the state file that has begun, and
+/// refuses later ones: aborted tasks and abandoned jobs run on for a moment.
+#[derive(Debug)]
+pub struct StateGuard {
+    shared: Arc<Shared>,
+    _lock: Lock,
+}
+
+impl StateGuard {
+    /// `lock` is that of the directory in which `shared` is saved.
+    pub fn new(shared: Arc<Shared>, lock: Lock) -> StateGuard {
+        StateGuard { shared, _lock: lock }
+    }
+}
+
+impl Drop for StateGuard {
+    fn drop(&mut self) {
+        self.shared.lock().is_released = true;
+    }
+}
+
+impl CurrentState {
+    /// Writes the state file, unless it holds this state already.
+    ///
+    /// # Errors
+    /// [`StateError::Io`] and [`StateError::Released`].
+    pub fn save(&mut self, directory: &Path) -> Result<(), StateError> {
+        if self.is_released {
+            return Err(StateError::Released);
+        }
+        if self.saved.as_ref() != Some(&self.state) {
+            self.state.save(directory)?;
+            self.saved = Some(self.state.clone());
+        }
+        Ok(())
+    }
+
+    /// The state as `/healthz` evaluates it.
+    pub fn health(&self) -> Health<'_> {
+        Health { state: &self.state, started: self.started, damaged: &self.damaged }
+    }
+}
+
+impl Shared {
+    /// With a state that was read from the state file.
+    pub fn new(state: AgentState, started: Timestamp) -> Shared {
+        let damaged = damage::unrepaired_messages(&state.damaged);
+        let current = CurrentState { state, started, damaged, ..CurrentState::default() };
+        Shared { current: Mutex::new(current) }
+    }
+
+    /// Locks the state.
+    pub fn lock(&self) -> MutexGuard<'_, CurrentState> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_file_is_not_written_after_the_lock_was_released() {
+        let folder = tempfile::tempdir().unwrap();
+        let shared = Arc::new(Shared::default());
+        let guard = StateGuard::new(shared.clone(), Lock::take(folder.path()).unwrap());
+        let save = |failures| {
+            shared.lock().state.failures = failures;
+            shared.lock().save(folder.path())
+        };
+        save(1).unwrap();
+        drop(guard);
+        let _next_agent = Lock::take(folder.path()).unwrap();
+        assert!(matches!(save(2), Err(StateError::Released)));
+        assert_eq!(AgentState::load(folder.path()).unwrap().failures, 1);
+    }
+}

@@ -1,0 +1,449 @@
+//! The agent's state on its own disk: the newest head it has seen (the witness), and the results of
+//! the last jobs.
+//!
+//! - The file is replaced as a whole and is on disk before `save` returns.
+//! - A file that cannot be read is an error and never counts as an empty state, because the witness
+//!   is what detects a store that was rolled back.
+//! - One agent at a time uses a state directory ([`Lock`]).
+//! - Files get the directory's owner, so that a round run by root does not lock out the service's
+//!   user.
+
+use crate::report::alarm::Alarm;
+
+use crate::etcd::failures::FailedMember;
+use crate::vaults::damage::DamagedObject;
+use holdfast_bolt::LockedFile;
+use holdfast_vault::chain::Witness;
+use holdfast_vault::ownership::{adopt_owner, create_private_folders, replace_file};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+const STATE_FILE: &str = "agent.json";
+const LOCK_FILE: &str = "agent.lock";
+
+/// Why the state directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum StateError {
+    /// Another agent uses the directory.
+    #[error("{}: in use by another agent (process {holder}); stop it, or give each agent its own \
+        stateDirectory", directory.display())]
+    Locked {
+        /// The state directory.
+        directory: PathBuf,
+        /// The other agent's process id, as it stands in the lock file.
+        holder: String,
+    },
+    /// The agent has stopped, and another one may use the directory by now.
+    #[error("the agent has stopped and released its state directory")]
+    Released,
+    /// The file belongs to another user.
+    #[error("{}: this file belongs to another user, who ran an agent here; give it to the \
+        directory's owner: chown --reference={} {}", path.display(), directory.display(),
+        path.display())]
+    Foreign {
+        /// The file.
+        path: PathBuf,
+        /// Its directory.
+        directory: PathBuf,
+    },
+    /// An operation on a file failed.
+    #[error("{}: {source}; check that stateDirectory exists and is writable", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The file does not hold an agent's state.
+    #[error("{}: not an agent's state ({reason}); restore the file, or remove it and lose the \
+        protection against a store that was rolled back", path.display())]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// serde's message.
+        reason: String,
+    },
+}
+
+/// The agent's state.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AgentState {
+    /// The newest head that was seen. A store that is behind it was rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<Witness>,
+    /// When the last completed round began, milliseconds since 1970; 0: never.
+    #[serde(default)]
+    pub last_round_ms: i64,
+    /// When the last attempt ended, milliseconds since 1970.
+    #[serde(default)]
+    pub last_attempt_ms: i64,
+    /// When the last completed round began that read the member's whole database; 0: never.
+    #[serde(default)]
+    pub last_whole_ms: i64,
+    /// Attempts that failed since the last completed round.
+    #[serde(default)]
+    pub failures: u32,
+    /// Why the last attempt failed; empty after a success.
+    #[serde(default)]
+    pub last_error: String,
+    /// When the last drill began, milliseconds since 1970.
+    #[serde(default)]
+    pub last_drill_ms: i64,
+    /// When the last search for orphans ran, milliseconds since 1970.
+    #[serde(default)]
+    pub last_orphans_ms: i64,
+    /// The longest recovery that a drill measured. A prune's grace period is at least twice as
+    /// long.
+    #[serde(default)]
+    pub longest_restore_ms: i64,
+    /// The newest snapshot known to this agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<SnapshotMark>,
+    /// Verdicts on contested records. Undecided ones are not stored, so the members are asked
+    /// again.
+    #[serde(default)]
+    pub verdicts: Vec<RecordVerdict>,
+    /// Missing or damaged objects, until the chain no longer refers to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<DamagedObject>,
+    /// Members whose last snapshot stream failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_members: Vec<FailedMember>,
+    /// Alarms, until a completed round no longer finds them.
+    #[serde(default)]
+    pub alarms: Vec<Alarm>,
+    /// What keeps the revision log or a replica from working now, by the part that is affected.
+    #[serde(skip)]
+    pub outages: BTreeMap<String, String>,
+    /// The last drill, if it failed. It stays over restarts, because the next drill may be a week
+    /// away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drill_failure: Option<DrillFailure>,
+    /// The first commit whose snapshot was not read back yet; `None`: all were.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unverified_from: Option<u64>,
+    /// Since when the agent has waited for its first completed round, milliseconds since 1970; 0:
+    /// there was one, or no agent has started yet.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub waiting_since_ms: i64,
+    /// Why the last prune failed; empty if it did not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub prune_failure: String,
+    /// Warnings of the last completed round, such as a wrong clock.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub round_warnings: Vec<String>,
+    /// The last known values of the metrics.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub metrics: BTreeMap<String, i64>,
+    /// When each current problem began, milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub problems_since: BTreeMap<String, i64>,
+    /// When the last attempt began, milliseconds since 1970; 0: not known.
+    #[serde(default)]
+    pub last_started_ms: i64,
+    /// For each hook, the kinds of the current problems that it was notified of.
+    #[serde(rename = "told", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub notified: BTreeMap<String, Vec<String>>,
+}
+
+fn is_zero(value: &i64) -> bool {
+    *value == 0
+}
+
+/// The results of earlier jobs, which survive a restart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RunHistory {
+    /// When the last completed round began.
+    pub last_round: Option<Timestamp>,
+    /// When the last attempt ended.
+    pub last_attempt: Option<Timestamp>,
+    /// Attempts that failed since the last completed round.
+    pub failures: u32,
+    /// When the last drill began that was not stopped.
+    pub last_drill: Option<Timestamp>,
+    /// Drills that failed since the last one that passed.
+    pub failed_drills: u32,
+}
+
+/// A failed drill.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DrillFailure {
+    /// The snapshot; 0: the drill could not be done.
+    #[serde(default)]
+    pub snapshot: u64,
+    /// The level that failed, `L0` to `L7`; empty: the drill could not be done.
+    #[serde(default)]
+    pub level: String,
+    /// The reason.
+    pub reason: String,
+    /// When the drill ended, milliseconds since 1970.
+    #[serde(default)]
+    pub at_ms: i64,
+}
+
+impl std::fmt::Display for DrillFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.level.as_str() {
+            "" => write!(f, "it could not be done: {}", self.reason),
+            level => write!(f, "snapshot {} at {level}: {}", self.snapshot, self.reason),
+        }
+    }
+}
+
+/// The verdict on a contested record.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordVerdict {
+    /// Main revision.
+    pub main: i64,
+    /// Sub revision.
+    pub sub: i64,
+    /// The decision, and which version each member has.
+    pub text: String,
+}
+
+/// The number of verdicts that are kept; the oldest are dropped first.
+const MOST_VERDICTS: usize = 1000;
+
+/// A snapshot in the vault.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotMark {
+    /// Its number.
+    pub number: u64,
+    /// Its revision.
+    pub revision: i64,
+    /// When its stream began, milliseconds since 1970: the recovery point.
+    pub taken_ms: i64,
+}
+
+/// The lock on a state directory, until it is dropped.
+#[derive(Debug)]
+pub struct Lock {
+    _file: LockedFile,
+}
+
+impl Lock {
+    /// Creates the directory (0700) if needed, and locks it.
+    ///
+    /// # Errors
+    /// [`StateError::Locked`] if another agent holds it; [`StateError::Io`].
+    pub fn take(directory: &Path) -> Result<Lock, StateError> {
+        let io = |path: &Path| {
+            let path = path.to_owned();
+            move |source: io::Error| StateError::of(path, source)
+        };
+        create_private_folders(directory).map_err(io(directory))?;
+        let path = directory.join(LOCK_FILE);
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let mut file = options.open(&path).map_err(io(&path))?;
+        adopt_owner(&file, directory).map_err(io(&path))?;
+        let locked = file.try_clone().and_then(LockedFile::exclusive).map_err(io(&path))?;
+        let Some(locked) = locked else {
+            let mut holder = String::new();
+            let read = (&mut file).take(32).read_to_string(&mut holder);
+            let holder = match read {
+                Ok(1..) => holder.trim().to_owned(),
+                _ => "unknown".to_owned(),
+            };
+            return Err(StateError::Locked { directory: directory.to_owned(), holder });
+        };
+        let write = file
+            .set_len(0)
+            .and_then(|()| file.rewind())
+            .and_then(|()| writeln!(file, "{}", std::process::id()));
+        write.map_err(io(&path))?;
+        Ok(Lock { _file: locked })
+    }
+}
+
+impl StateError {
+    fn of(path: PathBuf, source: io::Error) -> StateError {
+        let directory = path.parent().map(Path::to_owned).unwrap_or_default();
+        match source.kind() {
+            io::ErrorKind::PermissionDenied if path.is_file() => {
+                StateError::Foreign { path, directory }
+            }
+            _ => StateError::Io { path, source },
+        }
+    }
+}
+
+impl AgentState {
+    /// Reads the state file; without one, gives an empty state.
+    ///
+    /// # Errors
+    /// [`StateError::Io`] and [`StateError::Unreadable`].
+    pub fn load(directory: &Path) -> Result<AgentState, StateError> {
+        let path = directory.join(STATE_FILE);
+        let text = match std::fs::read(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(AgentState::default());
+            }
+            Err(source) => return Err(StateError::of(path, source)),
+        };
+        // serde also reads a struct from a list, so `[]` would be an empty state.
+        let object: serde_json::Result<serde_json::Map<_, _>> = serde_json::from_slice(&text);
+        object
+            .and_then(|object| serde_json::from_value(serde_json::Value::Object(object)))
+            .map_err(|error| StateError::Unreadable { path, reason: error.to_string() })
+    }
+
+    /// Replaces the state file; it is on disk when this returns.
+    ///
+    /// # Errors
+    /// [`StateError::Io`].
+    pub fn save(&self, directory: &Path) -> Result<(), StateError> {
+        let path = directory.join(STATE_FILE);
+        let text = serde_json::to_vec_pretty(self).map_err(io::Error::from);
+        text.and_then(|text| replace_file(&path, &text))
+            .map_err(|source| StateError::Io { path, source })
+    }
+
+    /// Adds verdicts on contested records.
+    pub fn add_verdicts(&mut self, verdicts: impl Iterator<Item = RecordVerdict>) {
+        self.verdicts.extend(verdicts);
+        let excess = self.verdicts.len().saturating_sub(MOST_VERDICTS);
+        self.verdicts.drain(..excess);
+    }
+
+    /// The part that `cycle.rs` works with.
+    pub fn run_history(&self) -> RunHistory {
+        let moment = |ms: i64| (ms > 0).then(|| Timestamp::from_millisecond(ms).ok()).flatten();
+        RunHistory {
+            last_round: moment(self.last_round_ms),
+            last_attempt: moment(self.last_attempt_ms),
+            failures: self.failures,
+            last_drill: moment(self.last_drill_ms),
+            failed_drills: u32::from(self.drill_failure.is_some()),
+        }
+    }
+
+    /// Updates the list of current problems. A known problem keeps its time.
+    pub fn note_problems(&mut self, ids: impl Iterator<Item = String>, now_ms: i64) {
+        let known = std::mem::take(&mut self.problems_since);
+        self.problems_since = ids
+            .map(|id| {
+                let since_ms = known.get(&id).copied().unwrap_or(now_ms);
+                (id, since_ms)
+            })
+            .collect();
+    }
+
+    /// What should be corrected, but endangers no snapshot yet.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.round_warnings.clone();
+        if !self.prune_failure.is_empty() {
+            warnings.push(format!("the last prune failed: {}", self.prune_failure));
+        }
+        warnings
+    }
+
+    /// Takes over the run history of `cycle.rs`.
+    pub fn set_run_history(&mut self, history: &RunHistory) {
+        let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
+        self.last_round_ms = ms(history.last_round);
+        self.last_attempt_ms = ms(history.last_attempt);
+        self.failures = history.failures;
+        self.last_drill_ms = ms(history.last_drill);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{MetadataExt, chown};
+
+    #[test]
+    fn a_saved_state_is_read_back_unchanged() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(AgentState::load(directory.path()).unwrap(), AgentState::default());
+        let mut state = AgentState {
+            witness: Some(Witness::new("ab".into(), 0, 7, &[3; 32], 99)),
+            snapshot: Some(SnapshotMark { number: 7, revision: 99, taken_ms: 5 }),
+            ..AgentState::default()
+        };
+        let now = Timestamp::from_millisecond(1_700_000_000_123).unwrap();
+        let history = RunHistory { last_round: Some(now), failures: 2, ..RunHistory::default() };
+        state.set_run_history(&history);
+        state.save(directory.path()).unwrap();
+        let read = AgentState::load(directory.path()).unwrap();
+        assert_eq!((read.run_history(), read), (history, state));
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    /// Released versions read and write an alarm as a text.
+    #[test]
+    fn alarms_are_read_and_written_as_texts() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(STATE_FILE);
+        std::fs::write(&path, "{\"alarms\": [\"record 7.0 vanished\"]}").unwrap();
+        let state = AgentState::load(directory.path()).unwrap();
+        assert_eq!(state.alarms, [Alarm::from("record 7.0 vanished".to_owned())]);
+        state.save(directory.path()).unwrap();
+        let written: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+        assert_eq!(written["alarms"], serde_json::json!(["record 7.0 vanished"]));
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn files_get_the_directorys_owner() {
+        let directory = tempfile::tempdir().unwrap();
+        chown(directory.path(), Some(12_345), Some(23_456)).unwrap();
+        assert_only_the_owner_has_access(&directory);
+    }
+
+    #[test]
+    fn files_are_private() {
+        assert_only_the_owner_has_access(&tempfile::tempdir().unwrap());
+    }
+
+    fn assert_only_the_owner_has_access(directory: &tempfile::TempDir) {
+        let owner = |path: &Path| {
+            let file = std::fs::metadata(path).unwrap();
+            (file.uid(), file.gid())
+        };
+        let inner = directory.path().join("a/state");
+        // A file as a killed process of another user leaves it.
+        let _lock = Lock::take(&inner).unwrap();
+        std::fs::write(inner.join("agent.json.new"), "{").unwrap();
+        AgentState::default().save(&inner).unwrap();
+        let files = ["a", "a/state", "a/state/agent.lock", "a/state/agent.json"];
+        for file in files.map(|name| directory.path().join(name)) {
+            assert_eq!(owner(&file), owner(directory.path()), "{}", file.display());
+            assert_eq!(std::fs::metadata(&file).unwrap().mode() & 0o077, 0, "{}", file.display());
+        }
+    }
+
+    #[test]
+    fn an_unreadable_state_file_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        for garbage in ["", "{", "[]", "{\"lastRoundMs\": \"x\"}"] {
+            std::fs::write(directory.path().join(STATE_FILE), garbage).unwrap();
+            let error = AgentState::load(directory.path()).unwrap_err();
+            assert!(matches!(error, StateError::Unreadable { .. }), "{garbage}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_second_agent_is_refused_with_the_process_id_of_the_first() {
+        let directory = tempfile::tempdir().unwrap();
+        let inner = directory.path().join("state");
+        let lock = Lock::take(&inner).unwrap();
+        let error = Lock::take(&inner).unwrap_err();
+        let StateError::Locked { holder, .. } = &error else { panic!("{error}") };
+        assert_eq!(*holder, std::process::id().to_string());
+        drop(lock);
+        Lock::take(&inner).unwrap();
+    }
+}

@@ -1,0 +1,232 @@
+//! Writes the agent's status into the vault, for `holdfast status` on any machine.
+//!
+//! The status is written only when it has changed and no job runs, so a bucket that keeps versions
+//! gets few of them. Writing delays no round, and a failure is only a warning.
+
+use super::shared::{CurrentState, Shared};
+use crate::report::health::overdue_at;
+use holdfast_policies::duration::millis;
+use holdfast_policies::schedule::Schedule;
+use holdfast_vault::access::Access;
+use holdfast_vault::proto::{self, FailedDrill, LastRound, Status};
+use holdfast_vault::status::write;
+use jiff::Timestamp;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// The time limit for writing. After a timeout the status is written again when it changes.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same while a person waits for the process to end.
+const WRITE_TIMEOUT_ONCE: Duration = Duration::from_secs(15);
+
+/// The next scheduled jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Plan {
+    /// The next round.
+    pub round: Option<Timestamp>,
+    /// The next drill.
+    pub drill: Option<Timestamp>,
+    /// Whether this process runs by a schedule. Without one, nobody can say when a snapshot is too
+    /// old.
+    pub is_scheduled: bool,
+    /// The age at which the end of the revision log is too old; `None`: there is no log.
+    pub log_overdue: Option<Duration>,
+}
+
+/// The agent's status, except for the time of writing.
+pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timestamp) -> Status {
+    let (state, health) = (&current.state, current.health());
+    let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
+    let last = state.run_history().last_round;
+    let overdue = last.filter(|_| plan.is_scheduled).and_then(|last| overdue_at(last, rounds));
+    let mut problems: Vec<proto::Problem> = health
+        .problems_and_warnings(rounds, now)
+        .into_iter()
+        .map(|problem| {
+            let id = problem.id();
+            let since_ms = state.problems_since.get(&id).copied().unwrap_or(0);
+            proto::Problem { id, text: problem.text, since_ms }
+        })
+        .collect();
+    problems.sort_by_key(|problem| problem.since_ms);
+    let witness = state.witness.as_ref();
+    Status {
+        host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+        next_run_ms: ms(plan.round),
+        overdue_ms: ms(overdue),
+        next_drill_ms: ms(plan.drill),
+        log_overdue_ms: plan.log_overdue.map_or(0, millis),
+        last_round: last_round(current),
+        problems,
+        failed_drill: state.drill_failure.as_ref().map(|failure| FailedDrill {
+            ended_ms: failure.at_ms,
+            snapshot: failure.snapshot,
+            level: failure.level.clone(),
+            reason: failure.reason.clone(),
+        }),
+        head_era: witness.map_or(0, |witness| witness.era),
+        head_number: witness.map_or(0, |witness| witness.number),
+        head_sha256: witness.map(|witness| decode_hex(&witness.sha256)).unwrap_or_default().into(),
+        ..Status::default()
+    }
+}
+
+fn last_round(current: &CurrentState) -> Option<LastRound> {
+    let state = &current.state;
+    let completed = state.failures == 0;
+    let snapshot = state.snapshot.as_ref();
+    let outcome = match (completed, snapshot) {
+        (false, _) => state.last_error.clone(),
+        (true, Some(mark)) => format!("snapshot {}, revision {}", mark.number, mark.revision),
+        (true, None) => String::new(),
+    };
+    (state.last_attempt_ms > 0).then(|| LastRound {
+        started_ms: if completed { state.last_round_ms } else { state.last_started_ms },
+        ended_ms: state.last_attempt_ms,
+        completed,
+        outcome,
+        snapshot: snapshot.map_or(0, |mark| mark.number),
+        failures: state.failures,
+    })
+}
+
+/// Decodes hex digits; leaves out pairs that are none.
+fn decode_hex(hex: &str) -> Vec<u8> {
+    let digit = |at: usize| hex.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
+    (0..hex.len()).step_by(2).filter_map(digit).collect()
+}
+
+/// The status to write, and the vault that it goes into.
+type Pending = Option<(Arc<Access>, Status)>;
+
+/// Writes the status of a running agent, in a task of its own.
+#[derive(Debug)]
+pub struct StatusWriter {
+    pending: watch::Sender<Pending>,
+    task: JoinHandle<()>,
+}
+
+impl StatusWriter {
+    /// Starts the task.
+    pub fn start() -> StatusWriter {
+        let (pending, mut latest) = watch::channel(None::<(Arc<Access>, Status)>);
+        let task = tokio::spawn(async move {
+            while latest.changed().await.is_ok() {
+                let pending = latest.borrow_and_update().clone();
+                if let Some((access, status)) = pending {
+                    store(&access, status, WRITE_TIMEOUT).await;
+                }
+            }
+        });
+        StatusWriter { pending, task }
+    }
+
+    /// Writes the current status if it has changed. Called while no job runs.
+    pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan) {
+        let Some((access, status)) = pending(shared, rounds, plan) else { return };
+        self.pending.send_if_modified(|known| {
+            if known.as_ref().is_some_and(|(_, known)| *known == status) {
+                return false;
+            }
+            *known = Some((access, status));
+            true
+        });
+    }
+}
+
+impl Drop for StatusWriter {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Writes the status of a process that ends after its round and schedules nothing.
+pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
+    if let Some((access, status)) = pending(shared, rounds, plan) {
+        store(&access, status, WRITE_TIMEOUT_ONCE).await;
+    }
+}
+
+fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Pending {
+    let current = shared.lock();
+    Some((current.access.clone()?, status(&current, rounds, plan, Timestamp::now())))
+}
+
+async fn store(access: &Access, status: Status, timeout: Duration) {
+    let status = Status { written_ms: Timestamp::now().as_millisecond(), ..status };
+    let error = match tokio::time::timeout(timeout, write(access, &status)).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the store did not answer in time".to_owned(),
+    };
+    tracing::warn!(
+        error,
+        "Cannot write the agent's status into the vault; `holdfast status` shows the previous \
+         one."
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::alarm::{Alarm, AlarmId};
+    use crate::report::health::Problem;
+    use crate::report::state::{AgentState, SnapshotMark};
+    use holdfast_policies::zone::Zone;
+    use holdfast_vault::chain::Witness;
+
+    #[test]
+    fn the_status_has_the_schedule_and_the_age_of_every_problem() {
+        let rounds = Schedule::parse("0 * * * *", &Zone::utc()).unwrap();
+        let hour =
+            |hour: i64| Timestamp::from_second(1_700_000_000 / 3600 * 3600 + hour * 3600).unwrap();
+        let vanished = |snapshot: u64| {
+            let text = format!("snapshot {snapshot}: record 7.0 vanished");
+            vec![Alarm::new(AlarmId::SnapshotFinding, text)]
+        };
+        let state = AgentState {
+            witness: Some(Witness::new("ab".into(), 0, 7, &[3; 32], 99)),
+            snapshot: Some(SnapshotMark { number: 6, revision: 99, taken_ms: 5 }),
+            last_round_ms: hour(0).as_millisecond(),
+            last_attempt_ms: hour(0).as_millisecond() + 9,
+            alarms: vanished(6),
+            round_warnings: vec!["the clocks are apart".into()],
+            ..AgentState::default()
+        };
+        let mut current = CurrentState { state, ..CurrentState::default() };
+        let ids = |current: &CurrentState| -> Vec<String> {
+            let problems = current.health().problems_and_warnings(&rounds, hour(0));
+            problems.iter().map(Problem::id).collect()
+        };
+        let first = ids(&current);
+        current.state.note_problems(first.clone().into_iter(), 77);
+        // The same finding in the next round.
+        current.state.alarms = vanished(8);
+        assert_eq!(first, ids(&current));
+        current.state.round_warnings.push("the prune failed".into());
+        let second = ids(&current);
+        current.state.note_problems(second.into_iter(), 99);
+        let plan = Plan { round: Some(hour(1)), is_scheduled: true, ..Plan::default() };
+        let written = status(&current, &rounds, plan, hour(0));
+        assert_eq!(written.next_run_ms, hour(1).as_millisecond());
+        assert_eq!(written.overdue_ms, hour(2).as_millisecond() + 600_000);
+        assert_eq!((written.next_drill_ms, written.head_number), (0, 7));
+        assert_eq!(written.head_sha256[..], [3; 32]);
+        let problems: Vec<_> =
+            written.problems.iter().map(|one| (one.text.as_str(), one.since_ms)).collect();
+        assert_eq!(
+            problems,
+            [
+                ("alarm: snapshot 8: record 7.0 vanished", 77),
+                ("the clocks are apart", 77),
+                ("the prune failed", 99)
+            ]
+        );
+        let round = written.last_round.unwrap();
+        assert!(round.completed && round.snapshot == 6 && round.outcome.contains("revision 99"));
+        assert_eq!(status(&current, &rounds, Plan::default(), hour(0)).overdue_ms, 0);
+    }
+}

@@ -1,0 +1,282 @@
+//! Why a round stored no snapshot.
+
+use crate::etcd::member::NoMember;
+use crate::etcd::stream::SourceError;
+use crate::etcd::survey::ConnectError;
+use crate::snapshot::changes::ChangesError;
+use crate::snapshot::whole::ReaderError;
+use crate::vaults::OpenError;
+use crate::vaults::verify::VerifyError;
+use holdfast_api::client::ClientError;
+use holdfast_vault::StoreError;
+use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::init::VaultError;
+use holdfast_vault::snapshot::SnapshotError;
+use std::error::Error;
+use tonic::Code;
+
+/// Why a round stored no snapshot.
+#[derive(Debug, thiserror::Error)]
+pub enum RoundError {
+    /// The vault cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The chain cannot be read, or the store cannot be reached.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    /// The client of the cluster cannot be created.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// No member can give a snapshot.
+    #[error(transparent)]
+    Member(#[from] NoMember),
+    /// The member refused the stream.
+    #[error(transparent)]
+    Etcd(#[from] ClientError),
+    /// The snapshot stream or the spool failed.
+    #[error(transparent)]
+    Stream(#[from] SourceError),
+    /// The stream of changes failed.
+    #[error(transparent)]
+    Changes(#[from] ChangesError),
+    /// The received database is damaged.
+    #[error(
+        "{0}; the stream's digest was right, so the member's own file is damaged: check that \
+         member"
+    )]
+    Database(ReaderError),
+    /// The vault refused the snapshot, or storing it failed.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The member is behind the newest snapshot.
+    #[error("{endpoint} is behind the vault: {reason}; the next round asks the members again")]
+    Late {
+        /// The member that was asked.
+        endpoint: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The cluster is not the one in the vault.
+    #[error(
+        "this is not the cluster in the vault: {reason}; nothing was stored; correct \
+         etcd.endpoints or vault.clusterId, or make a vault for it with `holdfast vault init`"
+    )]
+    Unrelated {
+        /// The reason.
+        reason: String,
+    },
+    /// The snapshot was stored, but reading it back failed.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+    /// The key service is away and no recovery key is configured.
+    #[error(
+        "the key service is away: {away}; nothing can be stored until it is back. {waiting}. With \
+         a recovery key (`vault.recoveryRecipient`, made by `holdfast vault recovery-key`) \
+         backups would continue"
+    )]
+    Waiting {
+        /// The key service's error.
+        away: String,
+        /// Which snapshot waits in the spool, where, and for how long.
+        waiting: String,
+    },
+    /// The same in a process that ends now and keeps nothing.
+    #[error(
+        "the key service is away: {away}; nothing was stored or kept in the spool. Run this again \
+         when it is back. With a recovery key (`holdfast vault recovery-key` makes one; its \
+         public half goes into `vault.recoveryRecipient`) a round needs no key service"
+    )]
+    NothingStored {
+        /// The key service's error.
+        away: String,
+    },
+    /// The key service is away, and it is too early for another relief chain.
+    #[error("the key service is away: {away}; {relief}. {waiting}")]
+    ReliefWaits {
+        /// The key service's error.
+        away: String,
+        /// Which relief chain exists, and when another one may begin.
+        relief: String,
+        /// Which snapshot waits in the spool.
+        waiting: String,
+    },
+    /// A thread of the round panicked.
+    #[error("a thread of the round ended: {0}")]
+    Thread(String),
+}
+
+impl RoundError {
+    /// The kind of failure, as the metrics show it.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            RoundError::Open(error) => open_kind(error),
+            RoundError::Chain(error) | RoundError::Snapshot(SnapshotError::Chain(error)) => {
+                chain_kind(error)
+            }
+            RoundError::Connect(_) | RoundError::Etcd(_) => "etcd",
+            RoundError::Member(_) => "member",
+            RoundError::Stream(SourceError::Spool(_) | SourceError::Thread(_)) => "spool",
+            RoundError::Changes(ChangesError::Spool(_) | ChangesError::Thread(_)) => "spool",
+            RoundError::Changes(ChangesError::Naming(SnapshotError::Chain(error))) => {
+                chain_kind(error)
+            }
+            RoundError::Changes(ChangesError::Naming(_)) => "vault",
+            RoundError::Stream(_) | RoundError::Changes(_) => "stream",
+            RoundError::Database(_) | RoundError::Snapshot(SnapshotError::Source(_)) => "database",
+            RoundError::Snapshot(_) => "vault",
+            RoundError::Late { .. } => "late",
+            RoundError::Unrelated { .. } => "unrelated",
+            RoundError::Verify(VerifyError::Store { .. }) => "store",
+            RoundError::Verify(VerifyError::Snapshot {
+                source: SnapshotError::Chain(error),
+                ..
+            }) if is_outage(error) => "store",
+            RoundError::Verify(_) => "verify",
+            RoundError::Waiting { .. }
+            | RoundError::NothingStored { .. }
+            | RoundError::ReliefWaits { .. } => "keys",
+            RoundError::Thread(_) => "internal",
+        }
+    }
+
+    /// Whether it is an alarm: trying again is not likely to help, so an operator must look at it.
+    pub fn is_alarm(&self) -> bool {
+        matches!(self.kind(), "rolledback" | "unrelated" | "verify" | "database" | "keys")
+    }
+
+    /// Whether the error is the member's, so that another member may give the snapshot. If so,
+    /// whether its data is damaged.
+    pub(super) fn of_member(&self) -> Option<bool> {
+        use crate::snapshot::changes::ChangesError as Changes;
+        let refused = |code: Code| {
+            let is_ours = matches!(
+                code,
+                Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
+            );
+            (!is_ours).then_some(code == Code::DataLoss)
+        };
+        match self {
+            RoundError::Etcd(error) => error.code().and_then(refused),
+            RoundError::Stream(SourceError::Failed { status, .. })
+            | RoundError::Changes(Changes::Failed { status, .. }) => refused(status.code()),
+            RoundError::Stream(
+                SourceError::Stalled { .. } | SourceError::Cut { .. } | SourceError::Digest { .. },
+            )
+            | RoundError::Changes(
+                Changes::Stalled { .. }
+                | Changes::Cut { .. }
+                | Changes::Digest { .. }
+                | Changes::Malformed { .. },
+            ) => Some(false),
+            // A read error of the spool does not concern the member.
+            RoundError::Database(error @ ReaderError::Database(_)) => {
+                let first: &(dyn Error + 'static) = error;
+                let mut causes = std::iter::successors(Some(first), |&cause| cause.source());
+                let is_ours = causes.any(|cause| cause.is::<std::io::Error>());
+                (!is_ours).then_some(true)
+            }
+            _ => None,
+        }
+    }
+
+    /// The error of the key service, if that is the cause.
+    pub fn key_service(&self) -> Option<String> {
+        let of_chain = |error: &ChainError| match error {
+            ChainError::Keys(error) if error.is_key_service() => Some(error.to_string()),
+            _ => None,
+        };
+        match self {
+            RoundError::Open(error) => error.key_service().map(ToString::to_string),
+            RoundError::Chain(error) | RoundError::Snapshot(SnapshotError::Chain(error)) => {
+                of_chain(error)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether etcd gave no snapshot, so that one that waits in the spool is the best available.
+    pub fn is_etcd(&self) -> bool {
+        matches!(self.kind(), "etcd" | "member" | "stream" | "spool" | "database")
+    }
+
+    /// Whether the store is full.
+    pub fn is_full(&self) -> bool {
+        let chain = match self {
+            RoundError::Chain(error) | RoundError::Snapshot(SnapshotError::Chain(error)) => error,
+            _ => return false,
+        };
+        matches!(
+            chain,
+            ChainError::Store(StoreError::Full { .. })
+                | ChainError::Keys(AccessError::Store(StoreError::Full { .. }))
+        )
+    }
+
+    /// Whether the store could not be reached.
+    pub fn is_store(&self) -> bool {
+        self.kind() == "store"
+    }
+}
+
+fn open_kind(error: &OpenError) -> &'static str {
+    match error {
+        OpenError::Vault(VaultError::Chain(error)) => chain_kind(error),
+        OpenError::Store(_) | OpenError::ClusterGone { .. } => "store",
+        OpenError::Keys { .. } | OpenError::RecoveryKey { .. } | OpenError::NoKeys => "keys",
+        OpenError::Vault(_) | OpenError::OtherCluster { .. } => "configuration",
+    }
+}
+
+/// Whether the store did not answer. That does not mean that its objects are damaged.
+fn is_outage(error: &ChainError) -> bool {
+    match error {
+        ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)) => {
+            error.is_temporary()
+        }
+        _ => false,
+    }
+}
+
+/// The kind of a chain's failure, as the metrics show it.
+pub fn chain_kind(error: &ChainError) -> &'static str {
+    match error {
+        // A folder whose disk is not mounted looks like a vault without commits.
+        ChainError::Store(_)
+        | ChainError::Unknown { .. }
+        | ChainError::Empty { .. }
+        | ChainError::NothingDue { .. }
+        // The wrapped keys lie in the store, too.
+        | ChainError::Keys(AccessError::Store(_)) => "store",
+        ChainError::RolledBack { .. } | ChainError::Replaced { .. } => "rolledback",
+        ChainError::Keys(_) | ChainError::ReadOnly => "keys",
+        _ => "chain",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreachable_store_has_the_kind_store_and_is_no_alarm() {
+        let away = || StoreError::Unreachable { name: "keys/a".into(), detail: "timeout".into() };
+        let keys = || ChainError::Keys(AccessError::Store(away()));
+        let verify = |source| RoundError::Verify(VerifyError::Snapshot { number: 7, source });
+        for error in [
+            RoundError::Chain(away().into()),
+            RoundError::Chain(keys()),
+            RoundError::Snapshot(SnapshotError::Chain(keys())),
+            RoundError::Open(OpenError::Vault(VaultError::Chain(keys()))),
+            verify(SnapshotError::Chain(keys())),
+        ] {
+            assert!(error.is_store() && !error.is_alarm(), "{error:?}");
+        }
+        let lost = StoreError::NotFound { name: "body/a".into() };
+        assert_eq!(verify(SnapshotError::Chain(lost.into())).kind(), "verify");
+        let races = RoundError::Chain(ChainError::LostRaces { times: 16 });
+        assert!(races.to_string().contains("other writers"), "{races}");
+        let full = StoreError::Full { name: "keys/a".into(), detail: "no space".into() };
+        assert!(RoundError::Chain(ChainError::Keys(AccessError::Store(full))).is_full());
+    }
+}

@@ -1,0 +1,284 @@
+//! A round of the agent that writes the revision log: audits the log, and makes the snapshot of it.
+//!
+//! Nothing is committed from the log unless HashKV is equal. In every other case the same round
+//! reads the database.
+
+mod buckets;
+
+use super::facts::StreamFacts;
+use super::take::{Content, MemberSnapshot, Target};
+use super::{Round, RoundError, RoundReport};
+use crate::etcd::continuity::{Continuity, HistoryEnd};
+use crate::log::Role;
+use crate::report::alarm::{Alarm, AlarmId};
+use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
+use crate::stop::Stop;
+use buckets::OtherBuckets;
+use holdfast_api::client::Member;
+use holdfast_api::etcdserverpb::HashKvRequest;
+use holdfast_vault::format::ObjectId;
+use holdfast_vault::log::Log;
+use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
+use holdfast_vault::snapshot::{Differences, ReadOptions};
+use holdfast_vault::{SnapshotReader, Vault};
+use std::sync::Arc;
+use tokio::task::spawn_blocking;
+
+/// The result of an audit.
+pub(super) enum Audit {
+    /// There was none, or the database must be read although it passed.
+    NoSnapshot,
+    Passed(Box<MemberSnapshot>),
+    /// The stored log has lost objects.
+    Incomplete(String),
+    Failed(Box<Mismatch>),
+}
+
+/// A log that does not give a member's HashKV.
+pub(super) struct Mismatch {
+    base: CatalogueEntry,
+    history: Arc<History>,
+    text: String,
+}
+
+impl Round<'_> {
+    /// Why etcd does not continue the log after the newest snapshot. The active agent's watch finds
+    /// that out itself.
+    pub(super) async fn left_log(&self, vault: &Vault) -> Option<String> {
+        let latest = vault.chain().catalogue().latest()?;
+        if self.link.role() == Role::Active || vault.head().log_epochs().is_empty() {
+            return None;
+        }
+        let asking = async {
+            // The log is read first, since it may be ahead of an earlier answer of etcd.
+            let (end, _) = HistoryEnd::of(vault, &Log::list(vault.chain()).await?).await?;
+            if end.revision <= latest.revision {
+                return Ok(None);
+            }
+            let client = crate::etcd::survey::connect(&self.config.etcd)?;
+            Ok::<_, RoundError>(match end.ask(client.serving().await?.0).await? {
+                Continuity::Continues { .. } => None,
+                Continuity::Differs(reason) => {
+                    Some(format!("etcd does not continue the revision log: {reason}"))
+                }
+            })
+        };
+        // A restore compares the snapshot with the log too, so the round goes on.
+        asking.await.unwrap_or_else(|error| {
+            tracing::info!(%error, "Cannot compare etcd with the end of the revision log.");
+            None
+        })
+    }
+
+    /// Audits the log. A failure is recorded in the vault at once, so that restores warn of it.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn audit(&self, vault: &mut Vault) -> Result<Audit, RoundError> {
+        if self.link.role() != Role::Active {
+            return Ok(Audit::NoSnapshot);
+        }
+        let target = self.choose().await?;
+        match self.timed("audit", self.try_audit(vault, target)).await {
+            Ok(Audit::Failed(mismatch)) => {
+                self.metrics.log.incidents.inc();
+                vault.record_failed_audit(&mismatch.base, mismatch.history.revision).await?;
+                Ok(Audit::Failed(mismatch))
+            }
+            Ok(audit) => Ok(audit),
+            Err(error @ AuditError::Incomplete(_)) => Ok(Audit::Incomplete(error.to_string())),
+            Err(reason) => {
+                tracing::info!(%reason, "The revision log gives no snapshot in this round.");
+                Ok(Audit::NoSnapshot)
+            }
+        }
+    }
+
+    async fn try_audit(&self, vault: &mut Vault, target: Target) -> Result<Audit, AuditError> {
+        let latest = vault.chain().catalogue().latest().filter(|entry| !entry.contested);
+        let base = latest
+            .cloned()
+            .ok_or(AuditError::Unfit("the newest snapshot differs from its source"))?;
+        if target.survey.quorum_revision.is_none() {
+            return Err(AuditError::Unfit("there is no quorum"));
+        }
+        if self.link.incident().is_some_and(|open| open.left_lineage.is_some()) {
+            return Err(AuditError::Unfit("etcd has another history"));
+        }
+        let reader = vault.reader(base.number).await?;
+        let checksums = self.checksums(&reader).await?;
+        let member = target.client.member(&target.choice.endpoint)?;
+        let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
+        let mut asked = ask_hash(member, 0).await?;
+        if asked.revision < base.revision {
+            return Err(AuditError::Unfit("the member is behind the newest snapshot"));
+        }
+        let flushed =
+            tokio::time::timeout(self.config.etcd.stall_timeout, self.link.flush(asked.revision));
+        flushed.await.map_err(|_| {
+            AuditError::Unfit("the log did not reach the member's revision in time")
+        })?;
+        vault.refresh().await?;
+        let history = Arc::new(
+            History::read(self.config, vault.chain(), (&base, checksums), asked.revision).await?,
+        );
+        let mut found =
+            self.compact(&history, asked.compact_revision.max(base.compact_revision)).await?;
+        // After `Compact(0)` etcd answers wrongly unless the revision is named. It is not named at
+        // first, because then the answer may be a remembered one for an earlier compaction.
+        if found.hash != asked.hash
+            && let Ok(again) = ask_hash(member, asked.revision).await
+            && again != asked
+            && again.compact_revision >= base.compact_revision
+        {
+            (asked, found) = (again, self.compact(&history, again.compact_revision).await?);
+        }
+        if asked.compact_revision < base.compact_revision || found.liveness.alive_keys() == 0 {
+            return Err(AuditError::Unfit("the member's HashKV cannot be compared"));
+        }
+        if found.hash != asked.hash {
+            let text = format!(
+                "HashKV at revision {} is {:08x} by the revision log, but {} answers {:08x}",
+                asked.revision,
+                found.hash,
+                member.endpoint(),
+                asked.hash
+            );
+            return Ok(Audit::Failed(Box::new(Mismatch { base, history, text })));
+        }
+        tracing::info!(revision = asked.revision, "The revision log gives the member's HashKV.");
+        let logged = self.logged(&target, &reader, other, history, (found, asked))?;
+        let stream = StreamFacts { taken_ms: self.now_ms, ..StreamFacts::default() };
+        Ok(Audit::Passed(Box::new(MemberSnapshot::of(
+            target,
+            Content::Log(Arc::new(logged)),
+            &stream,
+            Stop::default(),
+        ))))
+    }
+
+    async fn compact(
+        &self,
+        history: &Arc<History>,
+        revision: i64,
+    ) -> Result<Compacted, AuditError> {
+        let (history, spool) = (history.clone(), new_spool(self.config)?);
+        spawn_blocking(move || history.compact(revision, spool)).await?
+    }
+
+    /// The checksums of a snapshot: those of the last round, or computed from the store.
+    async fn checksums(&self, reader: &SnapshotReader) -> Result<Arc<Checksums>, AuditError> {
+        let known = self.checksums.borrow().clone();
+        if let Some(known) =
+            known.filter(|known| known.snapshot.get() == Some(&reader.entry().number))
+        {
+            return Ok(known);
+        }
+        let options = ReadOptions { threads: 1, window_bytes: 8 << 20, verify_digest: false };
+        let (stream, spool) = (reader.records(options), new_spool(self.config)?);
+        let computed =
+            Arc::new(spawn_blocking(move || Checksums::of_snapshot(stream, spool)).await??);
+        self.checksums.replace(Some(computed.clone()));
+        Ok(computed)
+    }
+
+    fn logged(
+        &self,
+        target: &Target,
+        base: &SnapshotReader,
+        other: OtherBuckets,
+        history: Arc<History>,
+        (found, hash): (Compacted, HashKv),
+    ) -> Result<Logged, AuditError> {
+        let ids =
+            base.body().segments.iter().filter_map(|segment| {
+                ObjectId::from_bytes(&segment.object.as_ref()?.object_id).ok()
+            });
+        let differences = Differences {
+            number: base.entry().number,
+            named: Arc::new(ids.collect()),
+            totals: found.totals,
+        };
+        let before = base.facts();
+        let mut facts = Facts {
+            etcd_member_id: target.choice.status.member_id,
+            endpoint: target.choice.endpoint.clone(),
+            revision: hash.revision,
+            last_record_revision: found.last_revision,
+            scheduled_compact_revision: hash.compact_revision,
+            finished_compact_revision: hash.compact_revision,
+            compact_revision: hash.compact_revision,
+            // Each revision took an entry. The member's applied index may be higher than the one
+            // in its file, and would make the next whole reading look older.
+            raft_index: before.raft_index + hash.revision.abs_diff(before.revision),
+            key_count: found.liveness.alive_keys(),
+            source_bytes: 0,
+            quota_bytes: target.choice.status.quota_bytes,
+            hash_kv: Some(hash),
+            restored_hash_kv: None,
+            taken_ms: self.now_ms,
+            stream_ms: 0,
+            stream_sha256: bytes::Bytes::new(),
+            agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..before
+        };
+        let small = other.finish(&history.leases, &mut facts)?;
+        let sequences =
+            base.buckets().iter().map(|bucket| (bucket.name.to_vec(), bucket.sequence)).collect();
+        Ok(Logged {
+            history,
+            live: found.checksums,
+            differences,
+            facts,
+            small,
+            sequences,
+            sensitive_prefixes: self.config.vault.sensitive_prefixes(),
+        })
+    }
+
+    /// After the commit: prepares the next audit, and adds the alarm of this one.
+    pub(super) async fn finish_audit(
+        &self,
+        vault: &mut Vault,
+        audit: Audit,
+        report: &mut RoundReport,
+    ) {
+        let mut checksums = None;
+        if report.whole
+            && self.link.role() == Role::Active
+            && let Ok(reader) = vault.reader(report.entry.number).await
+        {
+            // If this fails, the next audit tries again and gives the reason.
+            checksums = self.timed("checksums", self.checksums(&reader)).await.ok();
+        }
+        let text = match audit {
+            Audit::NoSnapshot | Audit::Passed(_) => return,
+            Audit::Incomplete(text) => text,
+            Audit::Failed(mismatch) => {
+                let differing = checksums.and_then(|whole| {
+                    mismatch.history.differences(&whole, report.entry.compact_revision).ok()
+                });
+                let named: Vec<String> = differing.iter().flatten().map(i64::to_string).collect();
+                let named = if named.is_empty() {
+                    "none that etcd still has".to_owned()
+                } else {
+                    named.join(", ")
+                };
+                format!(
+                    "{}; the whole database was read. Revisions that differ: {named}",
+                    mismatch.text
+                )
+            }
+        };
+        tracing::error!(alarm = text, "Raised an alarm.");
+        report.alarms.push(Alarm::new(AlarmId::RevisionLog, text));
+    }
+}
+
+/// HashKV at a revision; 0: at the member's newest.
+async fn ask_hash(member: &Member, revision: i64) -> Result<HashKv, AuditError> {
+    let answer =
+        member.check("HashKV", member.maintenance().hash_kv(HashKvRequest { revision }).await)?;
+    // etcd 3.5 names the revision only in the header.
+    let named = [revision, answer.hash_revision].into_iter().find(|revision| *revision > 0);
+    let revision = named.unwrap_or(answer.header.unwrap_or_default().revision);
+    Ok(HashKv { revision, compact_revision: answer.compact_revision, hash: answer.hash })
+}

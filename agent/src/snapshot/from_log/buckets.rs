@@ -1,0 +1,105 @@
+//! The buckets other than `key` for a snapshot from the log.
+//!
+//! Leases are asked for. The rest is taken over from the snapshot before if etcd shows that it has
+//! not changed: password hashes, removed members and raft's configuration cannot be asked for.
+
+use crate::etcd::leases::{self, KnownLeases};
+use crate::etcd::member::MemberStatus;
+use crate::snapshot::audit::AuditError;
+use holdfast_api::client::{ClientError, Member};
+use holdfast_api::etcdserverpb::{AuthStatusRequest, MemberListRequest};
+use holdfast_core::buckets::{AUTH, LEASE, Lease, META, SmallBuckets};
+use holdfast_core::meta::{CONSISTENT_INDEX, FINISHED_COMPACT_REV, SCHEDULED_COMPACT_REV};
+use holdfast_core::revision::Revision;
+use holdfast_restore::fetch::small_buckets;
+use holdfast_vault::SnapshotReader;
+use holdfast_vault::proto::{Facts, LeaseList, LogLease};
+use std::collections::BTreeSet;
+
+/// The buckets of the snapshot before, and what etcd says about them now.
+pub(super) struct OtherBuckets {
+    small: SmallBuckets,
+    leases: LeaseList,
+    changed: Option<&'static str>,
+}
+
+impl OtherBuckets {
+    /// Called before HashKV is asked for, so that a lease which the list lacks has no key any more,
+    /// or is named in the log.
+    pub(super) async fn ask(
+        member: &Member,
+        status: &MemberStatus,
+        base: &SnapshotReader,
+    ) -> Result<OtherBuckets, AuditError> {
+        let small = small_buckets(base).await?;
+        let stored = small.entries(LEASE).filter_map(|(_, value)| Lease::decode(value).ok());
+        let known = |Lease { id, ttl_seconds, .. }| {
+            (id, LogLease { id, ttl_seconds, ..LogLease::default() })
+        };
+        let leases = leases::list(member, &mut stored.map(known).collect()).await?;
+        let changed = changed(member, status, &base.facts(), &small).await?;
+        Ok(OtherBuckets { small, leases, changed })
+    }
+
+    /// The buckets of the new snapshot. `used`: the leases that the log names.
+    pub(super) fn finish(
+        mut self,
+        used: &KnownLeases,
+        facts: &mut Facts,
+    ) -> Result<SmallBuckets, AuditError> {
+        if let Some(changed) = self.changed {
+            return Err(AuditError::Unfit(changed));
+        }
+        let bucket = self.small.create(LEASE);
+        bucket.clear();
+        let later = used.values().filter(|lease| lease.revision > self.leases.from_revision);
+        for LogLease { id, ttl_seconds, .. } in self.leases.leases.iter().chain(later).copied() {
+            let lease = Lease { id, ttl_seconds, remaining_ttl_seconds: 0 };
+            bucket.insert(Lease::bucket_key(id).to_vec(), lease.to_bytes());
+        }
+        facts.lease_count = bucket.len() as u64;
+        self.small.put(META, CONSISTENT_INDEX, facts.raft_index.to_be_bytes());
+        if facts.compact_revision >= 0 {
+            for mark in [SCHEDULED_COMPACT_REV, FINISHED_COMPACT_REV] {
+                self.small.put(META, mark, Revision::new(facts.compact_revision, 0).encode());
+            }
+        }
+        Ok(self.small)
+    }
+}
+
+/// What has changed that only the database shows in full.
+async fn changed(
+    member: &Member,
+    status: &MemberStatus,
+    facts: &Facts,
+    small: &SmallBuckets,
+) -> Result<Option<&'static str>, ClientError> {
+    let auth = member.check("AuthStatus", member.auth().auth_status(AuthStatusRequest {}).await)?;
+    let revision = small
+        .get(AUTH, b"authRevision")
+        .and_then(|bytes| bytes.try_into().ok())
+        .map_or(1, u64::from_be_bytes);
+    let listed = member
+        .check("MemberList", member.cluster().member_list(MemberListRequest::default()).await)?;
+    let now: BTreeSet<_> = listed
+        .members
+        .iter()
+        .map(|one| (one.id, &one.name, &one.peer_urls, &one.client_urls, one.is_learner))
+        .collect();
+    let before: BTreeSet<_> = facts
+        .members
+        .iter()
+        .map(|one| (one.member_id, &one.name, &one.peer_urls, &one.client_urls, one.learner))
+        .collect();
+    let changes = [
+        (
+            (auth.enabled, auth.auth_revision) != (facts.auth_enabled, revision),
+            "users or roles have changed",
+        ),
+        (now != before || status.cluster_id != facts.etcd_cluster_id, "the members have changed"),
+        (status.version != facts.server_version, "etcd's version has changed"),
+        (!status.errors.is_empty() || !facts.alarms.is_empty(), "there is or was an alarm"),
+    ];
+    Ok(changes.into_iter().find_map(|(changed, what)| changed.then_some(what)))
+}

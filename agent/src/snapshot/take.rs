@@ -1,0 +1,373 @@
+//! The first half of a round: everything that is asked of etcd.
+//!
+//! One member's stream is written into the encrypted spool (or, if the member offers changes only,
+//! see `changes.rs`). If the stream fails, the next healthy member is asked in the same round, and
+//! the failure is remembered. HashKV is asked of the member that gave the stream. The snapshot
+//! needs etcd no more, and is deleted when it is dropped.
+
+use super::facts::{self, DatabaseCounts, StreamFacts};
+use super::from_server::ChangesOutcome;
+use super::same::blocking;
+use super::{Round, RoundError};
+
+use crate::etcd::contested::Streamed;
+use crate::etcd::failures::{self, FailedMember};
+use crate::etcd::hash::{self, HashAnswer};
+use crate::etcd::member::{self, Choice, Survey};
+use crate::etcd::stream::{self as source, Deadlines, Received};
+use crate::etcd::survey;
+use crate::log::Incident;
+use crate::snapshot::audit::{LogSource, Logged};
+use crate::snapshot::changes::{Changed, ChangesReader};
+use crate::snapshot::whole::{Scan, SpoolReader, Spooled, Unchanged, UnchangedReader};
+use crate::stop::{Stop, StopOnDrop};
+use holdfast_api::client::Client;
+use holdfast_api::etcdserverpb::SnapshotRequest;
+use holdfast_bolt::Db;
+use holdfast_restore::spool::{Spool, SpoolWriter};
+use holdfast_vault::proto::HashKv;
+use holdfast_vault::snapshot::Source;
+use holdfast_vault::vault::Vault;
+use std::sync::{Arc, OnceLock};
+
+/// A member's snapshot, ready to be stored. It is in memory or encrypted in the spool until it is
+/// dropped.
+pub struct MemberSnapshot {
+    pub(super) client: Client,
+    pub(super) content: Content,
+    pub(super) choice: Choice,
+    pub(super) linearizable: bool,
+    /// Whether it contains everything that was committed when the quorum was read.
+    pub(super) reached: bool,
+    /// An alarm that concerns the whole cluster.
+    pub(super) alarm: Option<&'static str>,
+    /// The incident of the revision log that was open before it was taken.
+    pub(super) incident: Option<Incident>,
+    /// Why etcd does not continue the log after the newest snapshot.
+    pub(super) left_log: Option<String>,
+    stream_bytes: u64,
+    revision: i64,
+    taken_ms: i64,
+    pub(super) stop: Stop,
+    pub(super) guard: StopOnDrop,
+}
+
+/// The content of a member's snapshot.
+#[derive(Clone)]
+pub(super) enum Content {
+    /// The whole database.
+    Whole(Arc<Spooled<Spool>>),
+    /// The records that the vault did not have.
+    Changes(Arc<Changed>),
+    /// The same records as the newest snapshot.
+    Unchanged(Arc<Unchanged>),
+    /// The newest snapshot and the revision log after it.
+    Log(Arc<Logged>),
+}
+
+impl Content {
+    /// The source that the vault reads.
+    pub(super) fn source(&self) -> Box<dyn Source> {
+        match self {
+            Content::Whole(spooled) => Box::new(SpoolReader::new(Arc::clone(spooled))),
+            Content::Changes(changed) => Box::new(ChangesReader::new(Arc::clone(changed))),
+            Content::Log(logged) => Box::new(LogSource::new(Arc::clone(logged))),
+            Content::Unchanged(same) => Box::new(UnchangedReader::new(Arc::clone(same))),
+        }
+    }
+
+    /// HashKV as the member answered it, and as it was computed from the snapshot.
+    pub(super) fn hashes(&self) -> Option<(HashKv, u32)> {
+        match self {
+            Content::Whole(spooled) => spooled.asked.zip(spooled.computed.get().copied()),
+            Content::Changes(changed) => changed.asked.map(|asked| (asked, changed.computed.hash)),
+            Content::Unchanged(same) => same.hashes(),
+            Content::Log(logged) => logged.facts.hash_kv.map(|equal| (equal, equal.hash)),
+        }
+    }
+
+    /// A record of the snapshot.
+    pub(super) fn record(&self, revision: (i64, i64)) -> Option<Streamed> {
+        match self {
+            Content::Whole(spooled) => spooled.record(revision),
+            Content::Changes(changed) => changed.record(revision),
+            Content::Unchanged(_) | Content::Log(_) => None,
+        }
+    }
+}
+
+/// The member that is asked, and what is known of the others.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) client: Client,
+    pub(super) survey: Survey,
+    pub(super) choice: Choice,
+}
+
+impl MemberSnapshot {
+    /// The member's revision.
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// When its stream began, milliseconds since 1970.
+    pub fn taken_ms(&self) -> i64 {
+        self.taken_ms
+    }
+
+    /// The size of the stream.
+    pub fn stream_bytes(&self) -> u64 {
+        self.stream_bytes
+    }
+
+    /// Whether the member's whole database was read.
+    pub fn is_whole(&self) -> bool {
+        !matches!(self.content, Content::Changes(_) | Content::Log(_))
+    }
+
+    /// Whether its records must be compared one by one.
+    pub(super) fn is_compared(&self) -> bool {
+        matches!(self.content, Content::Whole(_))
+    }
+
+    /// A snapshot with this content.
+    pub(super) fn of(
+        target: Target,
+        content: Content,
+        stream: &StreamFacts,
+        stop: Stop,
+    ) -> MemberSnapshot {
+        let Target { client, survey, choice } = target;
+        let facts = match &content {
+            Content::Whole(spooled) => &spooled.facts,
+            Content::Changes(changed) => &changed.facts,
+            Content::Unchanged(same) => &same.facts,
+            Content::Log(logged) => &logged.facts,
+        };
+        let (revision, raft_index) = (facts.revision, facts.raft_index);
+        MemberSnapshot {
+            reached: survey.is_reached(&choice, revision, raft_index),
+            linearizable: survey.quorum_revision.is_some(),
+            alarm: survey.alarm(),
+            incident: None,
+            left_log: None,
+            client,
+            content,
+            choice,
+            stream_bytes: stream.bytes,
+            revision,
+            taken_ms: stream.taken_ms,
+            guard: StopOnDrop(stop.clone()),
+            stop,
+        }
+    }
+}
+
+impl Round<'_> {
+    /// Takes a snapshot of a member's whole database.
+    ///
+    /// # Errors
+    /// See [`RoundError`].
+    pub async fn take(&self) -> Result<MemberSnapshot, RoundError> {
+        self.take_from_any(None).await
+    }
+
+    /// Takes a snapshot of a member's whole database or, if possible, only the records that `vault`
+    /// does not have. If the chosen member fails, the next one is asked.
+    pub(super) async fn take_from_any(
+        &self,
+        vault: Option<&Vault>,
+    ) -> Result<MemberSnapshot, RoundError> {
+        let incident = self.link.incident();
+        let vault = vault.filter(|_| incident.is_none());
+        let mut target = self.choose().await?;
+        loop {
+            let error = match self.take_from(target.clone(), vault).await {
+                Ok(taken) => {
+                    self.remember_failures(&[], Some(taken.choice.status.member_id));
+                    return Ok(MemberSnapshot { incident, ..taken });
+                }
+                Err(error) => error,
+            };
+            let Some(damaged) = error.of_member() else { return Err(error) };
+            let (endpoint, member_id) = (&target.choice.endpoint, target.choice.status.member_id);
+            let reason = error.to_string();
+            let failed = FailedMember {
+                member_id: format!("{member_id:x}"),
+                endpoint: endpoint.clone(),
+                reason: reason.clone(),
+                at_ms: self.now_ms,
+                damaged,
+            };
+            self.remember_failures(&[failed], None);
+            target.survey.tried.insert(member_id, reason.clone());
+            let Ok(next) = member::choose(&target.survey) else { return Err(error) };
+            tracing::warn!(
+                endpoint,
+                reason,
+                next = next.endpoint,
+                "The member gave no snapshot; asking another one."
+            );
+            target.choice = next;
+        }
+    }
+
+    async fn take_from(
+        &self,
+        target: Target,
+        vault: Option<&Vault>,
+    ) -> Result<MemberSnapshot, RoundError> {
+        let way = match vault {
+            Some(vault) => self.take_changes(vault, target).await?,
+            None => ChangesOutcome::Whole(Box::new(target)),
+        };
+        match way {
+            ChangesOutcome::Changes(taken) => Ok(*taken),
+            ChangesOutcome::Whole(target) => self.take_whole(*target, vault).await,
+        }
+    }
+
+    fn remember_failures(&self, failed: &[FailedMember], succeeded: Option<u64>) {
+        let known = &mut self.shared.lock().state.failed_members;
+        failures::update(known, failed, succeeded, self.now_ms);
+    }
+
+    /// Asks all members for their status and chooses one.
+    pub(super) async fn choose(&self) -> Result<Target, RoundError> {
+        let client = survey::connect(&self.config.etcd)?;
+        let mut survey = self.timed("member", survey::survey(&client)).await;
+        survey.failed.clone_from(&self.shared.lock().state.failed_members);
+        let choice = member::choose(&survey)?;
+        log_choice(&survey, &choice);
+        Ok(Target { client, survey, choice })
+    }
+
+    /// Reads a member's whole database. With `vault`, its records are compared one by one only if
+    /// they differ from those of the newest snapshot.
+    async fn take_whole(
+        &self,
+        target: Target,
+        vault: Option<&Vault>,
+    ) -> Result<MemberSnapshot, RoundError> {
+        let stop = Stop::default();
+        // Dropping this future stops the thread that reads.
+        let _guard = StopOnDrop(stop.clone());
+        let (client, choice) = (&target.client, &target.choice);
+        let received = self.timed("stream", self.stream(client, choice)).await?;
+        let stream = StreamFacts::of(&received, self.now_ms);
+        let comparing = self.compare_with_newest(vault, received.spool, (choice, &stream), &stop);
+        let (db, outline) = match self.timed("look", comparing).await? {
+            Err(unread) => unread,
+            Ok(unchanged) => {
+                let content = Content::Unchanged(unchanged);
+                return Ok(MemberSnapshot::of(target, content, &stream, Stop::default()));
+            }
+        };
+        // Computing the hash takes the member some time, so it is asked while the records are read.
+        let expected = (outline.database.revision, outline.compact_revision());
+        let hash = |(revision, compacted)| {
+            self.timed("hash", ask_hash(client, choice, revision, compacted))
+        };
+        let reading = self.timed("scan", scan(db, stop.clone()));
+        let (scanned, mut asked) = tokio::join!(reading, hash(expected));
+        let (db, scan) = scanned?;
+        let (revision, compacted) = (scan.facts.revision, scan.compact_revision());
+        if (revision, compacted) != expected {
+            asked = hash((revision, compacted)).await;
+        }
+        let counted = DatabaseCounts {
+            database: &scan.facts,
+            compact_revision: compacted,
+            key_count: scan.liveness.alive_keys(),
+            source_bytes: stream.bytes,
+        };
+        let facts = facts::facts(choice, &counted, &stream);
+        let records = scan.liveness.records();
+        tracing::info!(
+            revision,
+            stream_bytes = stream.bytes,
+            records,
+            "Received the whole stream."
+        );
+        let stop = Stop::default();
+        let spooled = Spooled {
+            db,
+            scan,
+            facts,
+            asked,
+            sensitive_prefixes: self.config.vault.sensitive_prefixes(),
+            stop: stop.clone(),
+            computed: OnceLock::new(),
+        };
+        Ok(MemberSnapshot::of(target, Content::Whole(Arc::new(spooled)), &stream, stop))
+    }
+
+    pub(super) fn deadlines(&self) -> Deadlines {
+        let etcd = &self.config.etcd;
+        Deadlines { stall: etcd.stall_timeout, whole: etcd.snapshot_timeout }
+    }
+
+    async fn stream(&self, client: &Client, choice: &Choice) -> Result<Received, RoundError> {
+        let directory = self.config.spool_directory();
+        let spool = SpoolWriter::create(directory, self.config.spool.size_limit.bytes());
+        let spool = spool.map_err(source::SourceError::from)?;
+        let member = client.member(&choice.endpoint)?;
+        let answer = member.maintenance().snapshot(SnapshotRequest {}).await;
+        let stream = member.check("Snapshot", answer)?;
+        Ok(source::receive(stream, spool, self.deadlines()).await?)
+    }
+}
+
+fn log_choice(survey: &Survey, choice: &Choice) {
+    for other in &choice.others {
+        tracing::debug!(
+            endpoint = other.endpoint,
+            reason = other.reason,
+            "This member is not asked."
+        );
+    }
+    let (endpoint, reason) = (&choice.endpoint, &choice.reason);
+    if survey.quorum_revision.is_none() {
+        tracing::warn!(endpoint, reason, "There is no quorum; taking the snapshot of this member.");
+    } else {
+        tracing::info!(endpoint, reason, "Asking this member for a snapshot.");
+    }
+}
+
+/// Runs the first pass on a thread that may block.
+async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), RoundError> {
+    blocking(move || {
+        let scan = Scan::read(&db, &stop)?;
+        Ok((db, scan))
+    })
+    .await
+}
+
+/// Asks the member that gave the stream for its hash, and the others only if it gives no usable
+/// one.
+pub(super) async fn ask_hash(
+    client: &Client,
+    choice: &Choice,
+    revision: i64,
+    compacted: i64,
+) -> Option<HashKv> {
+    let mut endpoints = vec![choice.endpoint.clone()];
+    endpoints.extend(choice.others.iter().filter(|one| one.usable).map(|one| one.endpoint.clone()));
+    match hash::ask(client, &endpoints, revision, compacted).await {
+        HashAnswer::Hash { hash, endpoint } => {
+            tracing::debug!(
+                endpoint,
+                revision = hash.revision,
+                "Received a HashKV to compare with."
+            );
+            Some(hash)
+        }
+        HashAnswer::NoHash(reason) => {
+            tracing::warn!(
+                reason,
+                "No member gave a usable HashKV; it is not compared in this round."
+            );
+            None
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! The stores beside the vault's own.
+
+pub(crate) mod replica;

@@ -1,0 +1,127 @@
+//! Missing and damaged objects, remembered until no snapshot depends on them.
+//!
+//! They are found when a round verifies what it stored, by a drill that fails, when a round
+//! compares records, and by `holdfast vault check --config`, which leaves a note in the state
+//! directory.
+//!
+//! - While the newest snapshot needs one of them, the agent's health is not "ok".
+//! - The next round stores their content again.
+//! - A snapshot that needs one of them does not take the place of a good one in a retention rule;
+//!   it is kept as long as a good one would be. The object is checked again before that.
+
+use crate::vaults::verify;
+
+use holdfast_vault::chain::{Chain, ChainError};
+use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
+use holdfast_vault::format::ObjectId;
+
+use holdfast_vault::proto::ObjectKind;
+use holdfast_vault::vault::Vault;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The number of objects that are remembered at most.
+const MOST: usize = 1000;
+
+/// A missing or damaged object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DamagedObject {
+    /// Its id, 32 hex digits.
+    pub id: String,
+    /// What is wrong with it.
+    pub detail: String,
+    /// Whether the newest snapshot no longer needs it.
+    #[serde(default)]
+    pub repaired: bool,
+}
+
+impl DamagedObject {
+    /// An object that is missing or damaged for this reason.
+    pub fn new(id: ObjectId, detail: impl Into<String>) -> DamagedObject {
+        DamagedObject { id: id.to_string(), detail: detail.into(), repaired: false }
+    }
+}
+
+/// The findings of a check that concern objects which a round can store again.
+pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObject> {
+    let object = |finding: &CheckFinding| {
+        let (kind, id) = chain.access().names().parse_object(&finding.object)?;
+        let kinds = [ObjectKind::Segment, ObjectKind::Spill, ObjectKind::Body];
+        kinds.contains(&kind).then(|| DamagedObject::new(id, &finding.detail))
+    };
+    findings.iter().filter_map(object).collect()
+}
+
+/// Checks every byte that snapshot `number` needs.
+///
+/// # Errors
+/// The store cannot be read.
+pub async fn search(vault: &mut Vault, number: u64) -> Result<Vec<DamagedObject>, ChainError> {
+    let options = CheckOptions { level: Level::L1, snapshots: [number].into() };
+    let report = vault.check(&options).await?;
+    Ok(of_findings(vault.chain(), &report.findings))
+}
+
+/// Their ids.
+pub fn ids(damaged: &[DamagedObject]) -> BTreeSet<ObjectId> {
+    damaged.iter().filter_map(|one| one.id.parse().ok()).collect()
+}
+
+/// Adds objects that are not in the list yet.
+pub fn add(known: &mut Vec<DamagedObject>, found: impl IntoIterator<Item = DamagedObject>) {
+    for one in found {
+        if known.len() < MOST && !known.iter().any(|old| old.id == one.id) {
+            known.push(one);
+        }
+    }
+}
+
+/// Marks objects that the newest snapshot no longer needs, and removes those that the chain no
+/// longer refers to.
+pub fn update(known: &mut Vec<DamagedObject>, chain: &Chain) {
+    let newest = chain.catalogue().latest().map_or(0, |newest| newest.number);
+    let objects = chain.state().objects();
+    known.retain_mut(|one| {
+        let id: Option<ObjectId> = one.id.parse().ok();
+        let extant = id.and_then(|id| objects.get(&id));
+        one.repaired = extant.is_none_or(|extant| !extant.is_needed_by(newest));
+        extant.is_some()
+    });
+}
+
+/// A message for each object that the newest snapshot needs.
+pub fn unrepaired_messages(known: &[DamagedObject]) -> Vec<String> {
+    let message = |one: &DamagedObject| {
+        format!("object {}: {}; the next round stores its content again", one.id, one.detail)
+    };
+    known.iter().filter(|one| !one.repaired).map(message).collect()
+}
+
+/// Checks again the objects that a snapshot needs. Gives those that are still damaged, and the ids
+/// of those that are intact: they were brought back, or the store had given a wrong answer.
+pub async fn confirm(vault: &Vault, known: &[DamagedObject]) -> (Vec<DamagedObject>, Vec<String>) {
+    let (mut confirmed, mut intact) = (Vec::new(), Vec::new());
+    for one in known {
+        let id: Option<ObjectId> = one.id.parse().ok();
+        let extant = id.and_then(|id| vault.chain().state().objects().get(&id));
+        let Some(extant) = extant else { continue };
+        if broken(std::slice::from_ref(one), vault.chain()).is_empty() {
+            continue;
+        }
+        match verify::is_intact(vault, &extant.object).await {
+            Some(true) => intact.push(one.id.clone()),
+            Some(false) => confirmed.push(one.clone()),
+            None => {}
+        }
+    }
+    (confirmed, intact)
+}
+
+/// The snapshots that need one of these objects.
+pub fn broken(known: &[DamagedObject], chain: &Chain) -> BTreeSet<u64> {
+    let objects = chain.state().objects();
+    let damaged: Vec<_> = ids(known).into_iter().filter_map(|id| objects.get(&id)).collect();
+    let numbers = chain.catalogue().numbers().into_iter();
+    numbers.filter(|number| damaged.iter().any(|extant| extant.is_needed_by(*number))).collect()
+}

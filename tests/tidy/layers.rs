@@ -1,0 +1,56 @@
+//! The parts of the agent depend on each other in one direction.
+
+use super::source::Source;
+
+/// Each part may use those before it. The same order as in `agent/src/lib.rs`.
+const AGENT: [&str; 10] = [
+    "stop", "config", "etcd", "vaults", "report", "context", "log", "stores", "snapshot", "daemon",
+];
+
+/// The uses of a later part, and the parts that are not in the table.
+pub(crate) fn breaches(sources: &[Source]) -> Vec<String> {
+    let place = |part: &str| AGENT.iter().position(|known| *known == part);
+    let mut complaints = Vec::new();
+    for source in sources {
+        let Some(path) = source.name.strip_prefix("agent/src/").filter(|path| *path != "lib.rs")
+        else {
+            continue;
+        };
+        let part = path.split(['/', '.']).next().unwrap();
+        let Some(own) = place(part) else {
+            complaints.push(format!("{}: {part} is not in the table", source.name));
+            continue;
+        };
+        // A path that leaves the part begins with `crate::`, or with one `super::` too many.
+        let upward = "super::".repeat(path.matches('/').count() + 1);
+        for start in ["crate::", &upward] {
+            for rest in source.product().split(start).skip(1) {
+                let used = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+                if place(used).is_none_or(|used| used > own) {
+                    complaints.push(format!("{} must not use {start}{used}", source.name));
+                }
+            }
+        }
+    }
+    complaints
+}
+
+#[test]
+fn a_use_of_a_later_part_is_found() {
+    let file = |name: &str, text: &str| Source {
+        name: name.into(),
+        krate: "agent".into(),
+        text: text.into(),
+        is_test: false,
+    };
+    assert!(
+        breaches(&[file("agent/src/log/term.rs", "use crate::etcd::x; use super::Log;")])
+            .is_empty()
+    );
+    for text in
+        ["use crate::snapshot::Round;", "use crate::{daemon, etcd};", "super::super::daemon::x()"]
+    {
+        assert_eq!(breaches(&[file("agent/src/log/term.rs", text)]).len(), 1, "{text}");
+    }
+    assert_eq!(breaches(&[file("agent/src/other.rs", "")]).len(), 1);
+}
