@@ -183,6 +183,8 @@ impl Log<'_> {
     /// Reports that etcd has another history, and waits until a round has stored that.
     async fn leave_lineage(&self, lineage: bytes::Bytes, reason: &str) {
         let text = format!("etcd does not continue the revision log: {reason}");
+        // The round compares etcd with the stored log.
+        let _ = tokio::time::timeout(Duration::from_secs(3), self.spool.emptied()).await;
         self.report(Incident { text, revision: 0, left_lineage: Some(lineage) });
         drop(self.link.incident.subscribe().wait_for(Option::is_none).await);
     }

@@ -1,7 +1,7 @@
 //! One backup round: from a member's snapshot stream to a verified snapshot in the vault.
 //!
 //! ```text
-//! reach the store → choose a member → stream into the spool
+//! reach the store → plan → choose a member → stream into the spool
 //!   → first pass: which records are alive → ask the same member for HashKV(R)
 //!   → second pass: into the vault, with HashKV computed beside it → commit → read back
 //! ```
@@ -20,7 +20,7 @@ mod facts;
 mod findings;
 mod from_log;
 mod from_server;
-mod same;
+mod plan;
 mod take;
 mod whole;
 
@@ -28,14 +28,15 @@ pub use error::{RoundError, chain_kind};
 pub use take::MemberSnapshot;
 
 use crate::config::Config;
+use crate::context::Context;
 use crate::etcd::contested::{self, Verdict};
 use crate::etcd::failures::FailedMember;
-use crate::log::LogLink;
+use crate::log::{LogLink, Role};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::metrics::Metrics;
-use crate::report::shared::Shared;
+use crate::report::state::AgentState;
 use crate::stop::Stop;
-use crate::vaults::verify;
+use crate::vaults::{damage, verify};
 use audit::Checksums;
 use findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
 use from_log::Audit;
@@ -44,36 +45,25 @@ use holdfast_vault::format::{ObjectId, SegmentSettings};
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
 use holdfast_vault::vault::Vault;
+use plan::{LogState, Plan, Reading, Situation};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use take::Content;
 
 /// The input of a round.
-#[derive(Debug, Clone, Copy)]
 pub struct Round<'a> {
-    /// The configuration.
-    pub config: &'a Config,
-    /// The metrics.
-    pub metrics: &'a Metrics,
-    /// The agent's state, with the members whose stream failed.
-    pub shared: &'a Shared,
-    /// The revision log.
-    pub link: &'a LogLink,
+    context: &'a Context,
+    config: &'a Config,
+    metrics: &'a Metrics,
+    link: &'a LogLink,
     /// Those of the snapshot that the last round left.
-    pub(crate) checksums: &'a RefCell<Option<Arc<Checksums>>>,
+    checksums: &'a RefCell<Option<Arc<Checksums>>>,
     /// When the round began, milliseconds since 1970.
-    pub now_ms: i64,
-    /// Verdicts on contested records, by revision.
-    pub verdicts: &'a BTreeMap<(i64, i64), String>,
-    /// Objects that are known to be missing or damaged. Their content is stored again.
-    pub damaged: &'a BTreeSet<ObjectId>,
-    /// Whether to read the member's whole database, even if it offers changes; docs/adr/0005 says
-    /// when.
-    pub whole: bool,
-    /// The first commit that an earlier round left unverified.
-    pub unverified: Option<u64>,
+    now_ms: i64,
+    /// The agent's state at that time.
+    state: AgentState,
 }
 
 /// The report of a completed round.
@@ -86,8 +76,7 @@ pub struct RoundReport {
     pub stored: bool,
     /// Whether the member's whole database was read.
     pub whole: bool,
-    /// Whether the records were compared one by one and not by one digest.
-    pub compared: bool,
+
     /// The size of the member's stream.
     pub stream_bytes: u64,
     /// The member that gave the stream.
@@ -113,7 +102,43 @@ struct Stored {
     stop: Stop,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    pub(crate) fn new(
+        context: &'a Context,
+        link: &'a LogLink,
+        checksums: &'a RefCell<Option<Arc<Checksums>>>,
+        state: AgentState,
+        now_ms: i64,
+    ) -> Round<'a> {
+        let (config, metrics) = (&*context.config, &context.metrics);
+        Round { context, config, metrics, link, checksums, now_ms, state }
+    }
+
+    fn plan(&self, has_left_log: bool, has_incident: bool) -> Plan {
+        let since_ms = self.now_ms.checked_sub(self.state.last_whole_ms);
+        let plan = plan::plan(&Situation {
+            since_whole: since_ms
+                .and_then(|ms| ms.try_into().ok())
+                .filter(|_| self.state.last_whole_ms > 0)
+                .map(Duration::from_millis),
+            whole_every: self.config.etcd.whole_reading,
+            last_round_failed: !self.state.last_error.is_empty(),
+            log: match self.link.role() {
+                _ if has_left_log => LogState::Left,
+                _ if has_incident => LogState::Interrupted,
+                Role::Active => LogState::Written,
+                Role::Standby | Role::Undecided => LogState::NotWritten,
+            },
+        });
+        tracing::debug!(reading = ?plan.reading, reason = plan.reason, "Planned the round.");
+        plan
+    }
+
+    /// Objects that are known to be missing or damaged. Their content is stored again.
+    fn damaged(&self) -> BTreeSet<ObjectId> {
+        damage::ids(&self.state.damaged)
+    }
+
     /// Runs the round.
     ///
     /// # Errors
@@ -123,20 +148,20 @@ impl Round<'_> {
         self.timed("store", vault.refresh()).await?;
         self.metrics.store_reachable.set(1);
         let known = vault.head().number;
-        let left_log = self.left_log(vault).await;
-        let (mut taken, audit) = match self.audit(vault).await? {
-            _ if left_log.is_some() => {
-                let mut taken = self.take().await?;
-                taken.left_log = left_log;
-                (taken, Audit::NoSnapshot)
+        let incident = self.link.incident();
+        let left_log = self.left_log(vault, incident.as_ref()).await;
+        let plan = self.plan(left_log.is_some(), incident.is_some());
+        let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
+        let (mut taken, audit) = match (plan.reading, audit) {
+            (Reading::Changes, Audit::Passed(taken)) => (*taken, Audit::NoSnapshot),
+            (Reading::Changes, Audit::NoSnapshot) => {
+                (self.take_since(vault).await?, Audit::NoSnapshot)
             }
-            Audit::Passed(taken) if !self.whole && self.link.incident().is_none() => {
-                (*taken, Audit::NoSnapshot)
-            }
-            audit @ (Audit::Failed(_) | Audit::Incomplete(_)) => (self.take().await?, audit),
-            _ => (self.take_from_any((!self.whole).then_some(&*vault)).await?, Audit::NoSnapshot),
+            (Reading::Whole, Audit::Passed(_)) => (self.take().await?, Audit::NoSnapshot),
+            (_, audit) => (self.take().await?, audit),
         };
-        let stored = match self.store(vault, &taken, Some(known)).await {
+        let options = |known| SnapshotOptions { left_log: left_log.clone(), ..self.options(known) };
+        let stored = match self.store(vault, &taken, options(known)).await {
             // Another writer was faster, or an object is missing by now, so the received changes no
             // longer fit.
             Err(RoundError::Snapshot(error @ SnapshotError::Unfit { .. })) => {
@@ -146,7 +171,7 @@ impl Round<'_> {
                 );
                 let known = vault.head().number;
                 taken = self.take().await?;
-                self.store(vault, &taken, Some(known)).await?
+                self.store(vault, &taken, options(known)).await?
             }
             stored => stored?,
         };
@@ -161,8 +186,7 @@ impl Round<'_> {
         drop(taken.content);
         let mut report = self.read_back(vault, stored).await?;
         self.finish_audit(vault, audit, &mut report).await;
-        if let Some(incident) = taken.incident.filter(|open| open.revision <= report.entry.revision)
-        {
+        if let Some(incident) = incident.filter(|open| open.revision <= report.entry.revision) {
             self.link.close(&incident, vault.head().number);
             report.alarms.push(incident.alarm());
         }
@@ -179,29 +203,42 @@ impl Round<'_> {
         vault: &mut Vault,
         taken: &MemberSnapshot,
     ) -> Result<RoundReport, RoundError> {
-        let stored = self.store(vault, taken, None).await?;
+        let stored = self.store(vault, taken, self.options(0)).await?;
         self.read_back(vault, stored).await
     }
 
-    /// Writes the snapshot into the vault and collects the alarms. `known` is the newest commit
-    /// that was known before etcd was asked.
+    /// `known` is the newest commit that was known before etcd was asked.
+    fn options(&self, known: u64) -> SnapshotOptions {
+        let zstd_level = self.config.vault.compression_level;
+        let verdicts = self.state.verdicts.iter();
+        SnapshotOptions {
+            segment: SegmentSettings { zstd_level, ..SegmentSettings::default() },
+            known: Some(known),
+            damaged: self.damaged(),
+            verdicts: verdicts.map(|one| ((one.main, one.sub), one.text.clone())).collect(),
+            ..SnapshotOptions::default()
+        }
+    }
+
+    /// Writes the snapshot into the vault and collects the alarms.
     #[holdfast_vault::boxed(?Send)]
     async fn store(
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
-        known: Option<u64>,
+        options: SnapshotOptions,
     ) -> Result<Stored, RoundError> {
+        let options = SnapshotOptions { linearizable: taken.reached, ..options };
         let mut alarms: Vec<Alarm> =
             Vec::from_iter(taken.alarm.map(|text| Alarm::new(AlarmId::CorruptCluster, text)));
-        let failed = self.shared.lock().state.failed_members.clone();
+        let failed = self.context.shared.lock().state.failed_members.clone();
         alarms.extend(
             failed
                 .iter()
                 .filter_map(FailedMember::alarm)
                 .map(|text| Alarm::new(AlarmId::DamagedMember, text)),
         );
-        let writing = self.write_to_vault(vault, taken, known, &mut alarms);
+        let writing = self.write_to_vault(vault, taken, options, &mut alarms);
         let outcome = self.timed("write", writing).await?;
         let (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
         let (mut hash_equal, mut verdicts) = (None, Vec::new());
@@ -227,7 +264,7 @@ impl Round<'_> {
             entry,
             stored: summary.is_some(),
             whole: taken.is_whole(),
-            compared: taken.is_compared(),
+
             stream_bytes: taken.stream_bytes(),
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
@@ -259,7 +296,7 @@ impl Round<'_> {
         let mut verdicts = Vec::new();
         for versions in stored {
             let revision = versions.revision;
-            if self.verdicts.contains_key(&revision) {
+            if self.state.verdicts.iter().any(|known| (known.main, known.sub) == revision) {
                 continue;
             }
             let Some(record) = taken.content.record(revision) else { continue };
@@ -278,7 +315,7 @@ impl Round<'_> {
         stored: Stored,
     ) -> Result<RoundReport, RoundError> {
         let own = stored.summary.as_ref().map(|summary| summary.number);
-        if let Some(from) = self.unverified.or(own) {
+        if let Some(from) = self.state.unverified_from.or(own) {
             let read = self.timed("verify", verify::verify(vault, from, &stored.stop)).await?;
             tracing::info!(
                 from_commit = from,
@@ -295,29 +332,11 @@ impl Round<'_> {
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
-        known: Option<u64>,
+        mut options: SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let source = || taken.content.source();
-        let lineage = vault.head().lineage.as_ref().map(|lineage| lineage.lineage_id.clone());
-        let left_log = taken
-            .incident
-            .clone()
-            .filter(|open| open.left_lineage == lineage)
-            .map(|open| open.text)
-            .or_else(|| taken.left_log.clone());
-        let mut options = SnapshotOptions {
-            left_log,
-            segment: SegmentSettings {
-                zstd_level: self.config.vault.compression_level,
-                ..SegmentSettings::default()
-            },
-            linearizable: taken.reached,
-            known: Some(known.unwrap_or(0)),
-            damaged: self.damaged.clone(),
-            verdicts: self.verdicts.clone(),
-            ..SnapshotOptions::default()
-        };
+
         let outcome = vault.snapshot(source(), &options).await?;
         if matches!(taken.content, Content::Log(_))
             && let Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason } = outcome

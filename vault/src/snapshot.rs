@@ -13,7 +13,7 @@ pub mod merge;
 mod naming;
 pub mod read;
 mod replan;
-mod same;
+
 mod source;
 mod take;
 mod uploads;
@@ -23,7 +23,7 @@ pub mod walk;
 pub use base::{bitmap, read_index};
 pub use naming::{Name, Naming};
 pub use read::{ReadOptions, RecordStream, SnapshotReader, VerifiedSnapshot};
-pub use same::SameSource;
+
 pub use source::{Differences, Entry, Source, SourceBucket, SourceError};
 pub use take::{Outcome, SnapshotOptions, Summary, take};
 pub use uploads::Uploaded;
@@ -145,6 +145,13 @@ impl From<crate::store::StoreError> for SnapshotError {
 impl From<crate::format::FormatError> for SnapshotError {
     fn from(error: crate::format::FormatError) -> Self {
         AccessError::from(error).into()
+    }
+}
+
+impl crate::Vault {
+    /// The facts of the newest snapshot; empty if there is none, or if its body is lost.
+    pub async fn newest_facts(&self) -> Result<crate::proto::Facts, SnapshotError> {
+        Ok(base::Base::load(self.chain()).await?.facts().cloned().unwrap_or_default())
     }
 }
 

@@ -30,10 +30,9 @@ use crate::vaults::damage::{self, DamagedObject};
 
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
-use holdfast_vault::format::ObjectId;
+
 use holdfast_vault::vault::Vault;
 use keyless::Keyless;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A data seed is used for 30 days at most. Opening the vault again makes another one.
 const SEED_AGE_MS: i64 = 30 * 86_400_000;
@@ -168,18 +167,6 @@ impl Worker {
             self.opened_boot_ms = now_boot_ms;
         }
         Ok(self.vault.as_mut().expect("the vault was opened above"))
-    }
-
-    /// Verdicts on contested records, by revision.
-    fn verdicts(&self) -> BTreeMap<(i64, i64), String> {
-        let current = self.context.shared.lock();
-        let known = current.state.verdicts.iter();
-        known.map(|known| ((known.main, known.sub), known.text.clone())).collect()
-    }
-
-    /// Ids of objects that are known to be missing or damaged.
-    fn damaged(&self) -> BTreeSet<ObjectId> {
-        damage::ids(&self.context.shared.lock().state.damaged)
     }
 
     /// Remembers damaged objects and writes the state file before the job goes on, so that the note

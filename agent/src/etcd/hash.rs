@@ -7,44 +7,43 @@
 //! cases another member is asked.
 
 use crate::etcd::member::Choice;
-use holdfast_api::client::{Client, Member};
+use holdfast_api::client::{Client, ClientError, Member};
 use holdfast_api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use holdfast_vault::proto::HashKv;
 use std::collections::BTreeSet;
 
-/// The result of asking the members.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HashAnswer {
-    /// A hash to compare with.
-    Hash {
-        /// The hash, with the answer's compaction revision.
-        hash: HashKv,
-        /// The member that gave it.
-        endpoint: String,
-    },
-    /// No member gave a usable hash; the text has each member's reason.
-    NoHash(String),
-}
-
-/// Asks the members in this order for the hash at `revision`, until one gives a usable answer.
+/// Asks the member that gave the stream for its hash at `revision`, and the others only if it gives
+/// no usable one.
 pub async fn ask(
     client: &Client,
-    endpoints: &[String],
-    revision: i64,
-    compacted: i64,
-) -> HashAnswer {
+    choice: &Choice,
+    (revision, compacted): (i64, i64),
+) -> Option<HashKv> {
+    let others = choice.others.iter().filter(|one| one.usable).map(|one| &one.endpoint);
     let mut reasons = Vec::new();
-    for endpoint in endpoints {
-        let answer = match client.member(endpoint) {
-            Ok(member) => ask_one(member, revision).await,
-            Err(error) => Err(error.to_string()),
-        };
+    for endpoint in [&choice.endpoint].into_iter().chain(others) {
+        let answer = async { ask_one(client.member(endpoint)?, revision).await };
+        let answer = answer.await.map_err(|error| error.to_string());
         match answer.and_then(|answer| usable(&answer, revision, compacted)) {
-            Ok(hash) => return HashAnswer::Hash { hash, endpoint: endpoint.clone() },
+            Ok(hash) => {
+                tracing::debug!(endpoint, revision, "Received a HashKV to compare with.");
+                return Some(hash);
+            }
             Err(reason) => reasons.push(format!("{endpoint}: {reason}")),
         }
     }
-    HashAnswer::NoHash(reasons.join("; "))
+    let reason = reasons.join("; ");
+    tracing::warn!(reason, "No member gave a usable HashKV; it is not compared in this round.");
+    None
+}
+
+/// A member's hash at a revision; 0: at its newest.
+pub async fn of_member(member: &Member, revision: i64) -> Result<HashKv, ClientError> {
+    let answer = ask_one(member, revision).await?;
+    // etcd 3.5 names the revision only in the header.
+    let named = [revision, answer.hash_revision].into_iter().find(|revision| *revision > 0);
+    let revision = named.unwrap_or(answer.header.unwrap_or_default().revision);
+    Ok(HashKv { revision, compact_revision: answer.compact_revision, hash: answer.hash })
 }
 
 /// The hash of every other member in the same scope, for the operator who must find the wrong one.
@@ -64,16 +63,16 @@ pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Vec
             }
             Ok(answer) if answer.hash == hash.hash => "has the same hash".to_owned(),
             Ok(answer) => format!("has {:08x}", answer.hash),
-            Err(reason) => reason,
+            Err(error) => error.to_string(),
         };
         hashes.push(format!("{} {result}", member.endpoint()));
     }
     hashes
 }
 
-async fn ask_one(member: &Member, revision: i64) -> Result<HashKvResponse, String> {
+async fn ask_one(member: &Member, revision: i64) -> Result<HashKvResponse, ClientError> {
     let answer = member.maintenance().hash_kv(HashKvRequest { revision }).await;
-    member.check("HashKV", answer).map_err(|error| error.to_string())
+    member.check("HashKV", answer)
 }
 
 /// Whether an answer can be compared with a stream of that revision and compaction revision.

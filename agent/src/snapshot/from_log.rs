@@ -9,13 +9,12 @@ use super::facts::StreamFacts;
 use super::take::{Content, MemberSnapshot, Target};
 use super::{Round, RoundError, RoundReport};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
-use crate::log::Role;
+use crate::etcd::hash;
+use crate::log::{Incident, Role};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
-use holdfast_api::client::Member;
-use holdfast_api::etcdserverpb::HashKvRequest;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
@@ -43,16 +42,23 @@ pub(super) struct Mismatch {
 
 impl Round<'_> {
     /// Why etcd does not continue the log after the newest snapshot. The active agent's watch finds
-    /// that out itself.
-    pub(super) async fn left_log(&self, vault: &Vault) -> Option<String> {
+    /// that out itself and reports an incident, but etcd may have changed again since.
+    pub(super) async fn left_log(
+        &self,
+        vault: &Vault,
+        incident: Option<&Incident>,
+    ) -> Option<String> {
         let latest = vault.chain().catalogue().latest()?;
-        if self.link.role() == Role::Active || vault.head().log_epochs().is_empty() {
+        let reported =
+            incident.filter(|open| open.left_lineage.as_ref() == Some(&latest.lineage_id));
+        let is_settled = self.link.role() == Role::Active || vault.head().log_epochs().is_empty();
+        if is_settled && reported.is_none() {
             return None;
         }
         let asking = async {
             // The log is read first, since it may be ahead of an earlier answer of etcd.
             let (end, _) = HistoryEnd::of(vault, &Log::list(vault.chain()).await?).await?;
-            if end.revision <= latest.revision {
+            if end.revision <= latest.revision && reported.is_none() {
                 return Ok(None);
             }
             let client = crate::etcd::survey::connect(&self.config.etcd)?;
@@ -66,7 +72,7 @@ impl Round<'_> {
         // A restore compares the snapshot with the log too, so the round goes on.
         asking.await.unwrap_or_else(|error| {
             tracing::info!(%error, "Cannot compare etcd with the end of the revision log.");
-            None
+            reported.map(|open| open.text.clone())
         })
     }
 
@@ -100,14 +106,12 @@ impl Round<'_> {
         if target.survey.quorum_revision.is_none() {
             return Err(AuditError::Unfit("there is no quorum"));
         }
-        if self.link.incident().is_some_and(|open| open.left_lineage.is_some()) {
-            return Err(AuditError::Unfit("etcd has another history"));
-        }
+
         let reader = vault.reader(base.number).await?;
         let checksums = self.checksums(&reader).await?;
         let member = target.client.member(&target.choice.endpoint)?;
         let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
-        let mut asked = ask_hash(member, 0).await?;
+        let mut asked = hash::of_member(member, 0).await?;
         if asked.revision < base.revision {
             return Err(AuditError::Unfit("the member is behind the newest snapshot"));
         }
@@ -125,7 +129,7 @@ impl Round<'_> {
         // After `Compact(0)` etcd answers wrongly unless the revision is named. It is not named at
         // first, because then the answer may be a remembered one for an earlier compaction.
         if found.hash != asked.hash
-            && let Ok(again) = ask_hash(member, asked.revision).await
+            && let Ok(again) = hash::of_member(member, asked.revision).await
             && again != asked
             && again.compact_revision >= base.compact_revision
         {
@@ -271,14 +275,4 @@ impl Round<'_> {
         tracing::error!(alarm = text, "Raised an alarm.");
         report.alarms.push(Alarm::new(AlarmId::RevisionLog, text));
     }
-}
-
-/// HashKV at a revision; 0: at the member's newest.
-async fn ask_hash(member: &Member, revision: i64) -> Result<HashKv, AuditError> {
-    let answer =
-        member.check("HashKV", member.maintenance().hash_kv(HashKvRequest { revision }).await)?;
-    // etcd 3.5 names the revision only in the header.
-    let named = [revision, answer.hash_revision].into_iter().find(|revision| *revision > 0);
-    let revision = named.unwrap_or(answer.header.unwrap_or_default().revision);
-    Ok(HashKv { revision, compact_revision: answer.compact_revision, hash: answer.hash })
 }

@@ -5,8 +5,9 @@
 //! does.
 
 use super::facts::{self, DatabaseCounts, StreamFacts};
-use super::take::{Content, MemberSnapshot, Target, ask_hash};
+use super::take::{Content, MemberSnapshot, Target};
 use super::{Round, RoundError};
+use crate::etcd::hash;
 use crate::snapshot::changes::{self, Changed, ChangesError, ChangesResult, ReceivedChanges};
 use crate::snapshot::whole::ReaderError;
 use crate::stop::Stop;
@@ -18,23 +19,16 @@ use holdfast_vault::vault::Vault;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The snapshot from the member's changes, or the member whose whole database must be read.
-pub(super) enum ChangesOutcome {
-    Changes(Box<MemberSnapshot>),
-    Whole(Box<Target>),
-}
-
 impl Round<'_> {
-    /// Asks the chosen member for the records that `vault` does not have.
+    /// Asks the chosen member for the records that `vault` does not have; `None`: its whole
+    /// database must be read.
     pub(super) async fn take_changes(
         &self,
         vault: &Vault,
-        target: Target,
-    ) -> Result<ChangesOutcome, RoundError> {
+        target: &Target,
+    ) -> Result<Option<MemberSnapshot>, RoundError> {
         let began = Instant::now();
-        let Some(naming) = vault.naming(self.damaged).await? else {
-            return Ok(ChangesOutcome::Whole(Box::new(target)));
-        };
+        let Some(naming) = vault.naming(&self.damaged()).await? else { return Ok(None) };
         let (number, before) = (naming.number(), naming.facts());
         let member = target.client.member(&target.choice.endpoint)?;
         let spool = (self.config.spool_directory(), self.config.spool.size_limit.bytes());
@@ -45,11 +39,12 @@ impl Round<'_> {
                     reason,
                     "The member offers no changes; reading its whole database."
                 );
-                Ok(ChangesOutcome::Whole(Box::new(target)))
+                Ok(None)
             }
             ChangesResult::Received(answered) => {
-                let taken = self.changed(target, *answered, (number, before), began.elapsed());
-                Ok(ChangesOutcome::Changes(Box::new(taken.await?)))
+                let taken =
+                    self.changed(target.clone(), *answered, (number, before), began.elapsed());
+                taken.await.map(Some)
             }
         }
     }
@@ -81,8 +76,9 @@ impl Round<'_> {
             milliseconds: duration::millis(elapsed),
             taken_ms: self.now_ms,
         };
-        let asked =
-            self.timed("hash", ask_hash(&target.client, &target.choice, revision, compacted)).await;
+        let asked = self
+            .timed("hash", hash::ask(&target.client, &target.choice, (revision, compacted)))
+            .await;
         let counted = DatabaseCounts {
             database: &database,
             compact_revision: compacted,

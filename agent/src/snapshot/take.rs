@@ -1,25 +1,24 @@
 //! The first half of a round: everything that is asked of etcd.
 //!
 //! One member's stream is written into the encrypted spool (or, if the member offers changes only,
-//! see `changes.rs`). If the stream fails, the next healthy member is asked in the same round, and
-//! the failure is remembered. HashKV is asked of the member that gave the stream. The snapshot
+//! see `from_server.rs`). If the stream fails, the next healthy member is asked in the same round,
+//! and the failure is remembered. HashKV is asked of the member that gave the stream. The snapshot
 //! needs etcd no more, and is deleted when it is dropped.
 
 use super::facts::{self, DatabaseCounts, StreamFacts};
-use super::from_server::ChangesOutcome;
-use super::same::blocking;
+
 use super::{Round, RoundError};
 
 use crate::etcd::contested::Streamed;
 use crate::etcd::failures::{self, FailedMember};
-use crate::etcd::hash::{self, HashAnswer};
+use crate::etcd::hash;
 use crate::etcd::member::{self, Choice, Survey};
 use crate::etcd::stream::{self as source, Deadlines, Received};
 use crate::etcd::survey;
-use crate::log::Incident;
+
 use crate::snapshot::audit::{LogSource, Logged};
 use crate::snapshot::changes::{Changed, ChangesReader};
-use crate::snapshot::whole::{Scan, SpoolReader, Spooled, Unchanged, UnchangedReader};
+use crate::snapshot::whole::{self, ReaderError, Scan, SpoolReader, Spooled};
 use crate::stop::{Stop, StopOnDrop};
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::SnapshotRequest;
@@ -41,10 +40,7 @@ pub struct MemberSnapshot {
     pub(super) reached: bool,
     /// An alarm that concerns the whole cluster.
     pub(super) alarm: Option<&'static str>,
-    /// The incident of the revision log that was open before it was taken.
-    pub(super) incident: Option<Incident>,
-    /// Why etcd does not continue the log after the newest snapshot.
-    pub(super) left_log: Option<String>,
+
     stream_bytes: u64,
     revision: i64,
     taken_ms: i64,
@@ -59,8 +55,7 @@ pub(super) enum Content {
     Whole(Arc<Spooled<Spool>>),
     /// The records that the vault did not have.
     Changes(Arc<Changed>),
-    /// The same records as the newest snapshot.
-    Unchanged(Arc<Unchanged>),
+
     /// The newest snapshot and the revision log after it.
     Log(Arc<Logged>),
 }
@@ -72,7 +67,6 @@ impl Content {
             Content::Whole(spooled) => Box::new(SpoolReader::new(Arc::clone(spooled))),
             Content::Changes(changed) => Box::new(ChangesReader::new(Arc::clone(changed))),
             Content::Log(logged) => Box::new(LogSource::new(Arc::clone(logged))),
-            Content::Unchanged(same) => Box::new(UnchangedReader::new(Arc::clone(same))),
         }
     }
 
@@ -81,7 +75,7 @@ impl Content {
         match self {
             Content::Whole(spooled) => spooled.asked.zip(spooled.computed.get().copied()),
             Content::Changes(changed) => changed.asked.map(|asked| (asked, changed.computed.hash)),
-            Content::Unchanged(same) => same.hashes(),
+
             Content::Log(logged) => logged.facts.hash_kv.map(|equal| (equal, equal.hash)),
         }
     }
@@ -91,7 +85,7 @@ impl Content {
         match self {
             Content::Whole(spooled) => spooled.record(revision),
             Content::Changes(changed) => changed.record(revision),
-            Content::Unchanged(_) | Content::Log(_) => None,
+            Content::Log(_) => None,
         }
     }
 }
@@ -122,11 +116,6 @@ impl MemberSnapshot {
 
     /// Whether the member's whole database was read.
     pub fn is_whole(&self) -> bool {
-        !matches!(self.content, Content::Changes(_) | Content::Log(_))
-    }
-
-    /// Whether its records must be compared one by one.
-    pub(super) fn is_compared(&self) -> bool {
         matches!(self.content, Content::Whole(_))
     }
 
@@ -141,7 +130,7 @@ impl MemberSnapshot {
         let facts = match &content {
             Content::Whole(spooled) => &spooled.facts,
             Content::Changes(changed) => &changed.facts,
-            Content::Unchanged(same) => &same.facts,
+
             Content::Log(logged) => &logged.facts,
         };
         let (revision, raft_index) = (facts.revision, facts.raft_index);
@@ -149,8 +138,7 @@ impl MemberSnapshot {
             reached: survey.is_reached(&choice, revision, raft_index),
             linearizable: survey.quorum_revision.is_some(),
             alarm: survey.alarm(),
-            incident: None,
-            left_log: None,
+
             client,
             content,
             choice,
@@ -169,23 +157,29 @@ impl Round<'_> {
     /// # Errors
     /// See [`RoundError`].
     pub async fn take(&self) -> Result<MemberSnapshot, RoundError> {
-        self.take_from_any(None).await
+        self.take_from_any(async |target| self.take_whole(target).await).await
     }
 
-    /// Takes a snapshot of a member's whole database or, if possible, only the records that `vault`
-    /// does not have. If the chosen member fails, the next one is asked.
-    pub(super) async fn take_from_any(
+    /// Takes only the records that `vault` does not have, if the member offers that.
+    pub(super) async fn take_since(&self, vault: &Vault) -> Result<MemberSnapshot, RoundError> {
+        let take = async |target| match self.take_changes(vault, &target).await? {
+            Some(taken) => Ok(taken),
+            None => self.take_whole(target).await,
+        };
+        self.take_from_any(take).await
+    }
+
+    /// If the chosen member fails, the next one is asked.
+    async fn take_from_any(
         &self,
-        vault: Option<&Vault>,
+        take: impl AsyncFn(Target) -> Result<MemberSnapshot, RoundError>,
     ) -> Result<MemberSnapshot, RoundError> {
-        let incident = self.link.incident();
-        let vault = vault.filter(|_| incident.is_none());
         let mut target = self.choose().await?;
         loop {
-            let error = match self.take_from(target.clone(), vault).await {
+            let error = match take(target.clone()).await {
                 Ok(taken) => {
                     self.remember_failures(&[], Some(taken.choice.status.member_id));
-                    return Ok(MemberSnapshot { incident, ..taken });
+                    return Ok(taken);
                 }
                 Err(error) => error,
             };
@@ -212,23 +206,8 @@ impl Round<'_> {
         }
     }
 
-    async fn take_from(
-        &self,
-        target: Target,
-        vault: Option<&Vault>,
-    ) -> Result<MemberSnapshot, RoundError> {
-        let way = match vault {
-            Some(vault) => self.take_changes(vault, target).await?,
-            None => ChangesOutcome::Whole(Box::new(target)),
-        };
-        match way {
-            ChangesOutcome::Changes(taken) => Ok(*taken),
-            ChangesOutcome::Whole(target) => self.take_whole(*target, vault).await,
-        }
-    }
-
-    fn remember_failures(&self, failed: &[FailedMember], succeeded: Option<u64>) {
-        let known = &mut self.shared.lock().state.failed_members;
+    pub(super) fn remember_failures(&self, failed: &[FailedMember], succeeded: Option<u64>) {
+        let known = &mut self.context.shared.lock().state.failed_members;
         failures::update(known, failed, succeeded, self.now_ms);
     }
 
@@ -236,38 +215,26 @@ impl Round<'_> {
     pub(super) async fn choose(&self) -> Result<Target, RoundError> {
         let client = survey::connect(&self.config.etcd)?;
         let mut survey = self.timed("member", survey::survey(&client)).await;
-        survey.failed.clone_from(&self.shared.lock().state.failed_members);
+        survey.failed.clone_from(&self.state.failed_members);
         let choice = member::choose(&survey)?;
         log_choice(&survey, &choice);
         Ok(Target { client, survey, choice })
     }
 
-    /// Reads a member's whole database. With `vault`, its records are compared one by one only if
-    /// they differ from those of the newest snapshot.
-    async fn take_whole(
-        &self,
-        target: Target,
-        vault: Option<&Vault>,
-    ) -> Result<MemberSnapshot, RoundError> {
+    async fn take_whole(&self, target: Target) -> Result<MemberSnapshot, RoundError> {
         let stop = Stop::default();
         // Dropping this future stops the thread that reads.
         let _guard = StopOnDrop(stop.clone());
         let (client, choice) = (&target.client, &target.choice);
         let received = self.timed("stream", self.stream(client, choice)).await?;
         let stream = StreamFacts::of(&received, self.now_ms);
-        let comparing = self.compare_with_newest(vault, received.spool, (choice, &stream), &stop);
-        let (db, outline) = match self.timed("look", comparing).await? {
-            Err(unread) => unread,
-            Ok(unchanged) => {
-                let content = Content::Unchanged(unchanged);
-                return Ok(MemberSnapshot::of(target, content, &stream, Stop::default()));
-            }
-        };
+        let (db, expected) = blocking(move || {
+            let db = Db::open(received.spool)?;
+            whole::revisions(&db).map(|revisions| (db, revisions))
+        })
+        .await?;
         // Computing the hash takes the member some time, so it is asked while the records are read.
-        let expected = (outline.database.revision, outline.compact_revision());
-        let hash = |(revision, compacted)| {
-            self.timed("hash", ask_hash(client, choice, revision, compacted))
-        };
+        let hash = |revisions| self.timed("hash", hash::ask(client, choice, revisions));
         let reading = self.timed("scan", scan(db, stop.clone()));
         let (scanned, mut asked) = tokio::join!(reading, hash(expected));
         let (db, scan) = scanned?;
@@ -343,31 +310,9 @@ async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), RoundError
     .await
 }
 
-/// Asks the member that gave the stream for its hash, and the others only if it gives no usable
-/// one.
-pub(super) async fn ask_hash(
-    client: &Client,
-    choice: &Choice,
-    revision: i64,
-    compacted: i64,
-) -> Option<HashKv> {
-    let mut endpoints = vec![choice.endpoint.clone()];
-    endpoints.extend(choice.others.iter().filter(|one| one.usable).map(|one| one.endpoint.clone()));
-    match hash::ask(client, &endpoints, revision, compacted).await {
-        HashAnswer::Hash { hash, endpoint } => {
-            tracing::debug!(
-                endpoint,
-                revision = hash.revision,
-                "Received a HashKV to compare with."
-            );
-            Some(hash)
-        }
-        HashAnswer::NoHash(reason) => {
-            tracing::warn!(
-                reason,
-                "No member gave a usable HashKV; it is not compared in this round."
-            );
-            None
-        }
-    }
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ReaderError> + Send + 'static,
+) -> Result<T, RoundError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| RoundError::Thread(error.to_string()))?.map_err(RoundError::Database)
 }

@@ -11,7 +11,7 @@
 //!   shorter snapshot.
 
 mod feed;
-mod same;
+
 mod small;
 
 use crate::etcd::contested::Streamed;
@@ -27,7 +27,7 @@ use holdfast_core::revision::{BucketKey, Revision};
 use holdfast_vault::proto::{Facts, HashKv};
 use holdfast_vault::snapshot::walk::{SourceRecord, WalkResult};
 use holdfast_vault::snapshot::{Source, SourceBucket, SourceError};
-pub use same::{Outline, Unchanged, UnchangedReader, holds_the_same};
+
 pub(crate) use small::SmallBucketWalk;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -100,6 +100,22 @@ impl Scan {
     pub fn compact_revision(&self) -> i64 {
         self.liveness.compacted()
     }
+}
+
+/// The revision and the compaction revision of a database, without a pass over its records.
+///
+/// # Errors
+/// See [`ReaderError`].
+pub fn revisions<S: PageSource>(db: &Db<S>) -> Result<(i64, i64), ReaderError> {
+    let mut key = KeyFacts::default();
+    if let Some(bucket) = db.bucket(KEY)? {
+        // The pass over all records finds damage and reports where it is.
+        let mut cursor = bucket.cursor();
+        let last = cursor.last().ok().flatten();
+        key.last = last.and_then(|last| Some(BucketKey::decode(last.key).ok()?.revision));
+    }
+    let database = DatabaseFacts::of(&read_small(db)?, key)?;
+    Ok((database.revision, database.meta.marks.effective()))
 }
 
 /// All buckets except `key`, and the sequence numbers of all buckets.

@@ -210,13 +210,6 @@ impl LiveHash {
         self.sha256.update(record.value);
     }
 
-    /// Appends the bytes that a record adds to the hash, for a caller that hashes on another
-    /// thread.
-    pub fn put(record: &Record<'_>, out: &mut Vec<u8>) {
-        out.extend_from_slice(&live_head(record));
-        out.extend_from_slice(record.value);
-    }
-
     /// The digest.
     pub fn finish(self) -> [u8; 32] {
         digest_bytes(&self.sha256.finish())

@@ -108,16 +108,6 @@ impl Base {
         latest == self.entry.as_ref().map(|entry| entry.number) && live_set(chain) == self.objects
     }
 
-    /// The ids of its segments; `None`: one of them has no valid id.
-    pub fn segment_ids(&self) -> Option<BTreeSet<ObjectId>> {
-        self.body.segments.iter().map(|segment| id_of(segment).ok()).collect()
-    }
-
-    /// The classes of its segments.
-    pub fn classes(&self) -> impl Iterator<Item = Class> {
-        self.body.segments.iter().map(SegmentRef::class)
-    }
-
     /// The bucket with this name, if it is in an object of its own.
     pub fn spill(&self, name: &[u8]) -> Option<&SmallBucket> {
         self.body.buckets.iter().find(|bucket| bucket.name == name && bucket.spill.is_some())

@@ -13,15 +13,16 @@
 use super::reliefs::{ReliefChains, Wait};
 use super::round::run_or_store_waiting;
 use super::{JobResult, Worker};
+use crate::context::Context;
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::metrics::{gauge, seconds};
+use crate::report::state::AgentState;
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::vaults;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// What exists only because the key service was away.
 #[derive(Default)]
@@ -147,22 +148,10 @@ impl Worker {
         if begins {
             self.begin_relief(away, now_ms).await?;
         }
-        let (verdicts, damaged) = (&BTreeMap::new(), &BTreeSet::new());
         let Keyless { relief, waiting, earlier, .. } = &mut self.keyless;
         let relief = relief.as_mut().expect("the relief chain was begun above");
-        let (config, metrics, shared) = (&context.config, &context.metrics, &*context.shared);
-        let round = Round {
-            config,
-            metrics,
-            shared,
-            link: &self.link,
-            checksums: &self.checksums,
-            now_ms,
-            verdicts,
-            damaged,
-            whole: true,
-            unverified: None,
-        };
+        let round =
+            Round::new(&context, &self.link, &self.checksums, state_for_relief(&context), now_ms);
         let mut report = match waiting.as_ref() {
             Some(waiting) if begins => round.run_with(relief, waiting).await?,
             waiting => run_or_store_waiting(&round, relief, waiting).await?,
@@ -220,20 +209,13 @@ impl Worker {
         };
         let replaced_at = self.keyless.waiting.as_ref().and_then(next);
         if replaced_at.is_none_or(|next| next.as_millisecond() <= now_ms) {
-            let (verdicts, damaged) = (&BTreeMap::new(), &BTreeSet::new());
-            let (config, metrics, shared) = (&context.config, &context.metrics, &*context.shared);
-            let round = Round {
-                config,
-                metrics,
-                shared,
-                link: &self.link,
-                checksums: &self.checksums,
+            let round = Round::new(
+                &context,
+                &self.link,
+                &self.checksums,
+                state_for_relief(&context),
                 now_ms,
-                verdicts,
-                damaged,
-                whole: true,
-                unverified: None,
-            };
+            );
             match (round.take().await, &self.keyless.waiting) {
                 (Ok(taken), _) => self.keyless.waiting = Some(taken),
                 (Err(error), None) => return Err(error),
@@ -259,4 +241,10 @@ impl Worker {
             waiting.stream_bytes().div_ceil(1 << 20),
         ))
     }
+}
+
+/// What the state says about the cluster's own chain does not hold for a relief chain.
+fn state_for_relief(context: &Context) -> AgentState {
+    let failed_members = context.shared.lock().state.failed_members.clone();
+    AgentState { failed_members, ..AgentState::default() }
 }

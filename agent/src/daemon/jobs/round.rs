@@ -56,16 +56,6 @@ impl Worker {
         }
     }
 
-    /// Whether this round reads the member's whole database: after a failed round, and when the
-    /// last whole reading is older than `etcd.wholeReading` or lies in the future.
-    fn reads_all(&self, now_ms: i64) -> bool {
-        let every = self.context.config.etcd.whole_reading.as_millis();
-        let current = self.context.shared.lock();
-        let since =
-            now_ms.checked_sub(current.state.last_whole_ms).and_then(|ms| u128::try_from(ms).ok());
-        !current.state.last_error.is_empty() || since.is_none_or(|since| since >= every)
-    }
-
     /// Runs a round into the cluster's own chain. Then adds the wraps that are missing since the
     /// key service was away, and checks the relief chains of earlier processes.
     pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
@@ -73,24 +63,10 @@ impl Worker {
         if let Some(report) = self.left_to_active_agent().await? {
             return Ok(report);
         }
-        let (verdicts, damaged) = (&self.verdicts(), &self.damaged());
-        let whole = self.reads_all(now_ms);
-        let unverified = self.mark_unverified();
+        let state = self.mark_unverified();
         let Worker { context, vault, keyless, link, checksums, .. } = self;
         let vault = vault.as_mut().expect("the vault was opened above");
-        let (config, metrics, shared) = (&context.config, &context.metrics, &*context.shared);
-        let round = Round {
-            config,
-            metrics,
-            shared,
-            link,
-            checksums,
-            now_ms,
-            verdicts,
-            damaged,
-            whole,
-            unverified,
-        };
+        let round = Round::new(context, link, checksums, state, now_ms);
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
@@ -164,7 +140,7 @@ impl Worker {
             sub: *sub,
             text: verdict.text.clone(),
         }));
-        if report.compared && report.stored {
+        if report.whole && report.stored {
             current.state.last_whole_ms = now_ms;
         }
         current.state.last_error.clear();

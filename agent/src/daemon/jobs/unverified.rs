@@ -9,13 +9,12 @@ use super::Worker;
 use crate::report::state::AgentState;
 
 impl Worker {
-    /// Marks what this round will store as unverified. Gives the first commit that an earlier round
-    /// left unverified.
-    pub(super) fn mark_unverified(&self) -> Option<u64> {
+    /// Marks what this round will store as unverified. Gives the state before that.
+    pub(super) fn mark_unverified(&self) -> AgentState {
         let next = self.vault.as_ref().map_or(0, |vault| vault.head().number).saturating_add(1);
         let mut current = self.context.shared.lock();
-        let earlier = current.state.unverified_from;
-        current.state.unverified_from = Some(earlier.unwrap_or(next));
+        let earlier = current.state.clone();
+        current.state.unverified_from.get_or_insert(next);
         if let Err(error) = current.save(&self.context.config.state_directory) {
             // The round continues: a snapshot is worth more than this note.
             tracing::error!(
