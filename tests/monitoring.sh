@@ -81,6 +81,7 @@ cat >"$work/agent.yaml" <<EOF
 etcd: {endpoints: ["http://127.0.0.1:$client"]}
 vault: {url: vault, encryptionConfig: keys.yaml}
 schedule: {rounds: "@hourly"}
+revisionLog: {recoveryPoint: 1s}
 drill: {schedule: "@daily", directory: drills}
 stateDirectory: state
 listen: 127.0.0.1:$agent

@@ -1,13 +1,14 @@
 //! What the log, the replicas and the jobs all need.
 
 use crate::config::Config;
+use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::Problem;
 use crate::report::hooks::HookStatus;
-use crate::report::metrics::Metrics;
+use crate::report::metrics::{Metrics, gauge};
 use crate::report::outage::Outage;
 use crate::report::shared::Shared;
 use crate::report::state::{RunHistory, StateError};
-use crate::vaults::{self, ConnectKms, OpenError};
+use crate::vaults::{self, ConnectKms, KeyFileDigest, OpenError};
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::Witness;
@@ -43,6 +44,38 @@ impl Context {
     /// Opens the vault from the store and the key files alone.
     pub(crate) async fn open_vault(&self) -> Result<Vault, OpenError> {
         vaults::open(&self.config, &self.connect, self.witness().as_ref()).await
+    }
+
+    /// Opens the vault again if the key file is no longer the `known` one. If the new file does not
+    /// open it, backups go on with the keys in memory, and the store's monitor raises an alarm.
+    pub(crate) async fn open_with_new_keys(&self, known: &mut KeyFileDigest) -> Option<Vault> {
+        let now = KeyFileDigest::of(&self.config.vault);
+        if now == *known {
+            return None;
+        }
+        match self.open_vault().await {
+            Ok(vault) => {
+                tracing::info!("The key file has changed; opened the vault with it.");
+                *known = now;
+                Some(vault)
+            }
+            Err(error) => {
+                tracing::warn!(%error, "The key file has changed, but the keys in memory stay in use.");
+                None
+            }
+        }
+    }
+
+    /// Replaces the alarms whose causes were looked for by those that were found.
+    pub(crate) fn set_alarms(
+        &self,
+        was_examined: impl Fn(AlarmId) -> bool,
+        found: impl IntoIterator<Item = Alarm>,
+    ) {
+        let alarms = &mut self.shared.lock().state.alarms;
+        let log = |alarm: &Alarm| tracing::error!(alarm = alarm.text, "Raised an alarm.");
+        alarms.replace(was_examined, found.into_iter().inspect(log));
+        self.metrics.alarms.set(gauge(alarms.len() as u64));
     }
 
     /// `part` says what does not work.

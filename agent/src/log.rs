@@ -24,8 +24,9 @@ pub(crate) use link::{Incident, Role, Sealed};
 use crate::config::RevisionLogConfig;
 use crate::context::Context;
 use crate::etcd::survey::ConnectError;
-use crate::report::outage::Outage;
+use crate::report::outage::{OUTAGE_AFTER, Outage};
 use crate::stop::Shutdown;
+use crate::vaults::KeyFileDigest;
 use holdfast_api::client::ClientError;
 use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
@@ -61,6 +62,12 @@ struct Log<'a> {
     spool: Arc<LogSpool>,
 }
 
+/// The vault, and the key file with which it was opened.
+struct OpenVault {
+    vault: Vault,
+    key_file: KeyFileDigest,
+}
+
 /// Runs until the agent ends.
 pub(crate) async fn run(
     context: &Context,
@@ -69,6 +76,7 @@ pub(crate) async fn run(
     shutdown: &Shutdown,
 ) {
     context.metrics.log.active.set(0);
+    let key_file = KeyFileDigest::of(&context.config.vault);
     let Some((vault, spool)) = shutdown.unless(open(context, config)).await else { return };
     let log = Log {
         context,
@@ -79,7 +87,7 @@ pub(crate) async fn run(
         spool: Arc::new(spool),
     };
     tokio::select! {
-        () = log.serve(vault) => {}
+        () = log.serve(vault, key_file) => {}
         () = log.upload() => {}
         () = log.request_rounds() => {}
     }
@@ -124,37 +132,59 @@ impl Log<'_> {
     }
 
     /// Stands for election and writes the log, again and again.
-    async fn serve(&self, mut vault: Vault) {
+    async fn serve(&self, vault: Vault, key_file: KeyFileDigest) {
         let mut outage = self.context.outage("cannot take over the revision log");
-        while let Some(elected) = self.shutdown.unless(self.campaign(&mut vault, &mut outage)).await
+        let (mut open, mut patience) = (OpenVault { vault, key_file }, Duration::ZERO);
+        while let Some(elected) =
+            self.shutdown.unless(self.campaign(&mut open, patience, &mut outage)).await
         {
             let ended = match elected {
-                Ok(lease) => self.term(&mut vault, lease, &mut outage).await,
+                Ok(lease) => self.term(&mut open, lease, &mut outage).await,
                 Err(error) => Err(error),
             };
             self.set_role(Role::Undecided);
+            // If the store was away for all, the last writer has gone on in its spool. It notices
+            // within its pause between two attempts that the store is back.
+            patience = match ended {
+                Err(LogError::Chain(_)) => {
+                    Duration::from_secs(2) + (outage.lasted() / 10).min(OUTAGE_AFTER)
+                }
+                _ => Duration::ZERO,
+            };
             if let Err(error) = ended {
                 self.shutdown.unless(outage.failed(error)).await;
             }
         }
     }
 
+    /// `true`: the key file has changed, and the vault was opened with it.
+    async fn renew_keys(&self, open: &mut OpenVault) -> bool {
+        let renewed = self.context.open_with_new_keys(&mut open.key_file).await;
+        renewed.map(|vault| open.vault = vault).is_some()
+    }
+
     /// Waits until there is a snapshot to continue, and no other agent does it.
     async fn campaign(
         &self,
-        vault: &mut Vault,
+        open: &mut OpenVault,
+        patience: Duration,
         outage: &mut Outage<'_>,
     ) -> Result<election::Lease, LogError> {
         let mut commits = self.link.head.subscribe();
-        vault.refresh().await?;
-        while vault.chain().catalogue().is_empty() {
+        let mut refresh = async || {
+            self.renew_keys(open).await;
+            open.vault.refresh().await.map(|()| !open.vault.chain().catalogue().is_empty())
+        };
+        while !refresh().await? {
             let _ = tokio::time::timeout(term::READ_CHAIN_EVERY, commits.changed()).await;
-            vault.refresh().await?;
         }
         self.spool.emptied().await;
+        tokio::time::sleep(patience).await;
         let client = crate::etcd::survey::connect(&self.context.config.etcd)?;
+        let mut lease = election::Lease::new(client, self.access.cluster());
         loop {
-            if let Some(lease) = election::try_acquire(&client, self.access.cluster()).await? {
+            // Only an agent that reaches the store asks for the lease.
+            if !lease.is_taken().await? && refresh().await? && lease.acquire().await? {
                 return Ok(lease);
             }
             outage.ended();
@@ -162,7 +192,7 @@ impl Log<'_> {
             // A takeover then has few commits to read.
             if commits.has_changed().unwrap_or(false) {
                 commits.mark_unchanged();
-                vault.refresh().await?;
+                refresh().await?;
             }
             tokio::time::sleep(election::ASK_EVERY).await;
         }
@@ -170,14 +200,10 @@ impl Log<'_> {
 
     /// Raises an alarm, and has the whole database read.
     fn report(&self, incident: Incident) {
-        tracing::error!(alarm = incident.text, "Raised an alarm.");
-        let (metrics, alarms) =
-            (&self.context.metrics, &mut self.context.shared.lock().state.alarms);
-        alarms.retain(|alarm| alarm.id != incident.alarm().id);
-        alarms.push(incident.alarm());
-        metrics.alarms.set(crate::report::metrics::gauge(alarms.len() as u64));
+        let alarm = incident.alarm();
         self.link.add_incident(incident);
-        metrics.log.incidents.inc();
+        self.context.set_alarms(|id| id == alarm.id, [alarm.clone()]);
+        self.context.metrics.log.incidents.inc();
     }
 
     /// Reports that etcd has another history, and waits until a round has stored that.

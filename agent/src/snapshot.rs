@@ -21,6 +21,9 @@ mod findings;
 mod from_log;
 mod from_server;
 mod plan;
+mod recognition;
+mod store;
+mod succession;
 mod take;
 mod whole;
 
@@ -29,21 +32,21 @@ pub use take::MemberSnapshot;
 
 use crate::config::Config;
 use crate::context::Context;
-use crate::etcd::contested::{self, Verdict};
-use crate::etcd::failures::FailedMember;
+use crate::etcd::contested::Verdict;
+
 use crate::log::{LogLink, Role};
-use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::alarm::Alarm;
 use crate::report::metrics::Metrics;
 use crate::report::state::AgentState;
 use crate::stop::Stop;
 use crate::vaults::{damage, verify};
 use audit::Checksums;
-use findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
+
 use from_log::Audit;
-use holdfast_policies::clocks::Agreement;
+
 use holdfast_vault::format::{ObjectId, SegmentSettings};
 use holdfast_vault::proto::CatalogueEntry;
-use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
+use holdfast_vault::snapshot::{SnapshotError, SnapshotOptions};
 use holdfast_vault::vault::Vault;
 use plan::{LogState, Plan, Reading, Situation};
 use std::cell::RefCell;
@@ -64,6 +67,8 @@ pub struct Round<'a> {
     now_ms: i64,
     /// The agent's state at that time.
     state: AgentState,
+    /// `--take-over`.
+    pub(crate) takes_over: bool,
 }
 
 /// The report of a completed round.
@@ -98,7 +103,8 @@ pub struct RoundReport {
 /// A snapshot in the vault that has not been read back yet.
 struct Stored {
     report: RoundReport,
-    summary: Option<Summary>,
+    /// The first commit that this round made of it.
+    first: Option<u64>,
     stop: Stop,
 }
 
@@ -111,7 +117,7 @@ impl<'a> Round<'a> {
         now_ms: i64,
     ) -> Round<'a> {
         let (config, metrics) = (&*context.config, &context.metrics);
-        Round { context, config, metrics, link, checksums, now_ms, state }
+        Round { context, config, metrics, link, checksums, now_ms, state, takes_over: false }
     }
 
     fn plan(&self, has_left_log: bool, has_incident: bool) -> Plan {
@@ -122,6 +128,7 @@ impl<'a> Round<'a> {
                 .filter(|_| self.state.last_whole_ms > 0)
                 .map(Duration::from_millis),
             whole_every: self.config.etcd.whole_reading,
+            takes_over: self.takes_over,
             last_round_failed: !self.state.last_error.is_empty(),
             log: match self.link.role() {
                 _ if has_left_log => LogState::Left,
@@ -150,6 +157,10 @@ impl<'a> Round<'a> {
         let known = vault.head().number;
         let incident = self.link.incident();
         let left_log = self.left_log(vault, incident.as_ref()).await;
+        // A cluster that was refused is not read again just to be refused again.
+        if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {
+            self.succeed(vault, &self.choose().await?.choice.status, reason).await?;
+        }
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };
         let (mut taken, audit) = match (plan.reading, audit) {
@@ -178,8 +189,8 @@ impl<'a> Round<'a> {
         // The spool is not needed any more. This frees its disk space and cache before the
         // verification.
         let _guard = taken.guard;
-        if let (Content::Log(logged), Some(summary)) = (&taken.content, &stored.summary) {
-            logged.live.snapshot.get_or_init(|| summary.number);
+        if let (Content::Log(logged), Some(number)) = (&taken.content, stored.first) {
+            logged.live.snapshot.get_or_init(|| number);
             self.checksums.replace(Some(logged.live.clone()));
             self.metrics.log.snapshots.inc();
         }
@@ -187,7 +198,7 @@ impl<'a> Round<'a> {
         let mut report = self.read_back(vault, stored).await?;
         self.finish_audit(vault, audit, &mut report).await;
         if let Some(incident) = incident.filter(|open| open.revision <= report.entry.revision) {
-            self.link.close(&incident, vault.head().number);
+            self.link.close(&incident);
             report.alarms.push(incident.alarm());
         }
         Ok(report)
@@ -220,102 +231,12 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Writes the snapshot into the vault and collects the alarms.
-    #[holdfast_vault::boxed(?Send)]
-    async fn store(
-        &self,
-        vault: &mut Vault,
-        taken: &MemberSnapshot,
-        options: SnapshotOptions,
-    ) -> Result<Stored, RoundError> {
-        let options = SnapshotOptions { linearizable: taken.reached, ..options };
-        let mut alarms: Vec<Alarm> =
-            Vec::from_iter(taken.alarm.map(|text| Alarm::new(AlarmId::CorruptCluster, text)));
-        let failed = self.context.shared.lock().state.failed_members.clone();
-        alarms.extend(
-            failed
-                .iter()
-                .filter_map(FailedMember::alarm)
-                .map(|text| Alarm::new(AlarmId::DamagedMember, text)),
-        );
-        let writing = self.write_to_vault(vault, taken, options, &mut alarms);
-        let outcome = self.timed("write", writing).await?;
-        let (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
-        let (mut hash_equal, mut verdicts) = (None, Vec::new());
-        if let Some(summary) = &summary {
-            hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
-            verdicts = self.decide_contested(vault, taken, summary).await;
-        }
-        for (revision, verdict) in &verdicts {
-            let (main, sub) = revision;
-            let text = format!("record {main}.{sub} is contested: {}", verdict.text);
-            tracing::error!(alarm = text, "Raised an alarm.");
-            alarms.push(Alarm::new(AlarmId::ContestedRecord, text));
-        }
-        if let Some(Agreement::Warn(skew) | Agreement::Stop(skew)) =
-            summary.as_ref().map(|summary| summary.clocks.agreement())
-        {
-            let text = format!(
-                "{skew}: set the clock; nothing is deleted when the difference exceeds 10 minutes"
-            );
-            alarms.push(Alarm::new(AlarmId::ClockSkew, text));
-        }
-        let report = RoundReport {
-            entry,
-            stored: summary.is_some(),
-            whole: taken.is_whole(),
-
-            stream_bytes: taken.stream_bytes(),
-            endpoint: taken.choice.endpoint.clone(),
-            hash_equal,
-            alarms,
-            warnings: Vec::new(),
-            verdicts,
-            lost: summary.as_ref().map(lost_objects).unwrap_or_default(),
-        };
-        Ok(Stored { report, summary, stop: taken.stop.clone() })
-    }
-
-    /// Asks the other members about contested records without a verdict.
-    async fn decide_contested(
-        &self,
-        vault: &Vault,
-        taken: &MemberSnapshot,
-        summary: &Summary,
-    ) -> Vec<((i64, i64), Verdict)> {
-        if !summary.entry.contested {
-            return Vec::new();
-        }
-        let stored = match vault.contested(summary.number, MOST_FINDINGS).await {
-            Ok(stored) => stored,
-            Err(error) => {
-                tracing::warn!(%error, "Cannot compare the versions of the contested records.");
-                return Vec::new();
-            }
-        };
-        let mut verdicts = Vec::new();
-        for versions in stored {
-            let revision = versions.revision;
-            if self.state.verdicts.iter().any(|known| (known.main, known.sub) == revision) {
-                continue;
-            }
-            let Some(record) = taken.content.record(revision) else { continue };
-            let (source, newest) = (&taken.choice, taken.revision());
-            let verdict =
-                contested::ask_members(&taken.client, source, &record, &versions, newest).await;
-            self.metrics.contested(verdict.side.label());
-            verdicts.push((revision, verdict));
-        }
-        verdicts
-    }
-
     async fn read_back(
         &self,
         vault: &mut Vault,
         stored: Stored,
     ) -> Result<RoundReport, RoundError> {
-        let own = stored.summary.as_ref().map(|summary| summary.number);
-        if let Some(from) = self.state.unverified_from.or(own) {
+        if let Some(from) = self.state.unverified_from.or(stored.first) {
             let read = self.timed("verify", verify::verify(vault, from, &stored.stop)).await?;
             tracing::info!(
                 from_commit = from,
@@ -324,43 +245,6 @@ impl<'a> Round<'a> {
             );
         }
         Ok(stored.report)
-    }
-
-    /// Writes the records into the vault. If the cluster's history differs from the vault's, a new
-    /// lineage begins, but only if a quorum confirms that history.
-    async fn write_to_vault(
-        &self,
-        vault: &mut Vault,
-        taken: &MemberSnapshot,
-        mut options: SnapshotOptions,
-        alarms: &mut Vec<Alarm>,
-    ) -> Result<Outcome, RoundError> {
-        let source = || taken.content.source();
-
-        let outcome = vault.snapshot(source(), &options).await?;
-        if matches!(taken.content, Content::Log(_))
-            && let Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason } = outcome
-        {
-            return Err(SnapshotError::Unfit { detail: reason }.into());
-        }
-        let Outcome::Diverged { fork, reason } = &outcome else { return Ok(outcome) };
-        if !taken.linearizable {
-            let reason = format!(
-                "{reason}; there is no quorum to confirm this history, so it is not stored yet"
-            );
-            return Ok(Outcome::Late { reason });
-        }
-        tracing::error!(
-            fork,
-            reason,
-            "The cluster's history differs from the one in the vault; beginning a new lineage."
-        );
-        let text = format!(
-            "the cluster's history differs from the vault's since revision {fork}: {reason}"
-        );
-        alarms.push(Alarm::new(AlarmId::NewLineage, text));
-        options.new_lineage = Some(reason.clone());
-        Ok(vault.snapshot(source(), &options).await?)
     }
 
     async fn timed<T>(&self, step: &'static str, work: impl Future<Output = T>) -> T {

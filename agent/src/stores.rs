@@ -1,3 +1,4 @@
-//! The stores beside the vault's own.
+//! Keeps the replicas up to date, and watches what each store can restore.
 
+pub(crate) mod monitor;
 pub(crate) mod replica;

@@ -12,7 +12,7 @@ use crate::config::credentials;
 use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
 
 use holdfast_policies::document;
-use holdfast_vault::access::AccessError;
+use holdfast_vault::access::{AccessError, sha256};
 use holdfast_vault::chain::{ChainError, Witness};
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::init::{VaultError, VaultOptions};
@@ -137,6 +137,17 @@ impl KeyFiles {
             Some(key) => providers.with_recovery_key(key),
             None => providers,
         })
+    }
+}
+
+/// Tells whether the key file has changed.
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KeyFileDigest([u8; 32]);
+
+impl KeyFileDigest {
+    pub(crate) fn of(config: &VaultConfig) -> KeyFileDigest {
+        let bytes = config.encryption_config.as_deref().and_then(|path| read(path).ok());
+        bytes.map(|bytes| KeyFileDigest(sha256(&bytes))).unwrap_or_default()
     }
 }
 
@@ -344,18 +355,21 @@ pub async fn reliefs_since(
     Ok(begun_since(&place.store(false)?, options.cluster, since_ms).await?)
 }
 
-/// Opens a relief chain with the configured keys.
+/// Opens a cluster as a restore does, without the state file. `store_number` is 0 for the vault,
+/// and from 1 for its replicas.
 ///
 /// # Errors
 /// See [`OpenError`].
-pub async fn open_relief(
+pub async fn open_cluster(
     config: &Config,
     connect: &ConnectKms,
-    cluster: ClusterId,
+    (store_number, cluster): (usize, ClusterId),
 ) -> Result<Vault, OpenError> {
-    let place = VaultPlace::configured(&config.vault, connect)?;
-    let cluster = Some(cluster);
-    let options = VaultOptions { cluster, cluster_text: None, ..place.options()? };
+    let mut place = VaultPlace::configured(&config.vault, connect)?;
+    if let Some(index) = store_number.checked_sub(1) {
+        place = place.replicas(&config.vault)?.swap_remove(index);
+    }
+    let options = VaultOptions { cluster: Some(cluster), cluster_text: None, ..place.options()? };
     Ok(Vault::open(place.store(false)?, options).await?)
 }
 

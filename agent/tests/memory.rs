@@ -36,14 +36,15 @@ impl Drill for FakeDrill {
     async fn prove(
         &self,
         _: &mut Vault,
-        snapshot: u64,
+        selected: holdfast_restore::select::Selected,
+        _: bool,
         _: &DrillConfig,
     ) -> Result<DrillReport, String> {
         let passes = self.0.load(Ordering::Relaxed);
         let failure = Failure { level: Level::L5, reason: "HashKV differs".to_owned() };
         Ok(DrillReport {
             id: String::new(),
-            snapshot,
+            snapshot: selected.number,
             revision: 0,
             started_ms: 1,
             finished_ms: 2,

@@ -79,6 +79,25 @@ tests:
           - {labels: '{alertname="HoldfastAgentDown", severity="warning"}', value: 1}
           - {labels: '{alertname="HoldfastAgentDown", severity="critical"}', value: 1}
 
+  - name: the log in one store stands still, and later no agent writes it
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="cp1:9979"}', values: 1x90}
+      - {series: 'holdfast_log_active{job="holdfast", instance="cp1:9979"}', values: 1x39 0x50}
+      - {series: 'holdfast_log_active{job="holdfast", instance="cp2:9979"}', values: 0x90}
+      - {series: 'holdfast_store_recovery_point_timestamp_seconds{job="holdfast", instance="cp1:9979", store="s3://a"}', values: 0+60x39}
+      - {series: 'holdfast_store_recovery_point_timestamp_seconds{job="holdfast", instance="cp1:9979", store="s3://b"}', values: 60x90}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: sum by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="HoldfastLogBehind", store="s3://b"}', value: 1}
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{alertname="HoldfastLogHasNoWriter"}', value: 1}
+
   - name: Prometheus scrapes no agent
     interval: 1m
     input_series:

@@ -171,6 +171,29 @@ groups:
             `holdfast vault check --level 1` names them. If the store keeps deleted versions, bring the objects back.
             Otherwise silence this alert until retention has removed those backups.
 
+      - alert: HoldfastLogBehind
+        expr: |
+          time() - holdfast_store_recovery_point_timestamp_seconds > 1200
+          and on (job, instance) holdfast_log_active == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The revision log in {{ $labels.store }} is {{ humanizeDuration $value }} behind
+          description: >-
+            A restore from {{ $labels.store }} would lack what etcd was given since then.
+            `curl http://{{ $labels.instance }}/healthz` says why, and `holdfast status` shows what each store can
+            restore.
+
+      - alert: HoldfastLogHasNoWriter
+        expr: max by (job) (holdfast_log_active) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No agent writes the revision log ({{ $labels.job }})
+          description: >-
+            Nothing after the newest snapshot can be restored. The log needs a quorum of etcd, no NOSPACE alarm, and
+            the vault's store. /healthz of each agent says what it lacks.
+
       - alert: HoldfastLogOrReplicaFails
         expr: holdfast_outages > 0
         for: 5m

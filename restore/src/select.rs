@@ -297,6 +297,9 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
     })
 }
 
+/// The rounds of two agents may overlap by this much.
+const CLOCK_TOLERANCE_MS: i64 = 60_000;
+
 fn at_time(
     newest_first: &[&Candidate],
     time_ms: i64,
@@ -328,7 +331,8 @@ fn at_time(
         ));
     }
     let is_later = |one: &&&Candidate| {
-        one.number < chosen.number && one.taken_ms > time_ms && !one.is_future(now_ms)
+        let after_ms = time_ms.min(chosen.taken_ms.saturating_add(CLOCK_TOLERANCE_MS));
+        one.number < chosen.number && one.taken_ms > after_ms && !one.is_future(now_ms)
     };
     if let Some(earlier) = newest_first.iter().find(is_later) {
         notes.push(format!(

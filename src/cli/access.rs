@@ -10,7 +10,7 @@ use holdfast_agent::config::{Config, ConfigError, VaultConfig};
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::Sealing;
-use holdfast_vault::relief::reliefs;
+use holdfast_vault::relief::{Relief, reliefs};
 use holdfast_vault::store::{Address, locate};
 use holdfast_vault::vault::Vault;
 use std::ffi::{OsStr, OsString};
@@ -204,11 +204,9 @@ impl VaultPlace {
     ) -> anyhow::Result<Vault> {
         let mut options = self.place.options()?;
         configure(&mut options);
-        let opened = match self.place.store(false) {
-            Ok(store) => Vault::open(store, options).await.map_err(anyhow::Error::from),
-            Err(error) => Err(error.into()),
-        };
-        let vault = opened.map_err(|error| self.with_source(error))?;
+        let store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
+        let (opened, reliefs) = tokio::join!(Vault::open(store.clone(), options), reliefs(&store));
+        let vault = opened.map_err(|error| self.with_source(error.into()))?;
         for gap in vault.chain().gaps() {
             eprintln!("Warning: {}: {}", gap.name, gap.detail);
         }
@@ -219,7 +217,7 @@ impl VaultPlace {
             );
         }
         if self.place.cluster.is_none() {
-            print_relief_chains(&vault).await?;
+            print_relief_chains(&vault, &reliefs?);
         }
         Ok(vault)
     }
@@ -240,8 +238,8 @@ impl VaultPlace {
 }
 
 /// Mentions relief chains of this cluster, because the newest snapshot may be in one of them.
-async fn print_relief_chains(vault: &Vault) -> anyhow::Result<()> {
-    for relief in reliefs(vault.store()).await? {
+fn print_relief_chains(vault: &Vault, reliefs: &[Relief]) {
+    for relief in reliefs {
         if relief.stands_for == vault.access().cluster() {
             eprintln!(
                 "Snapshots that were taken while the key service was unavailable are in a separate \
@@ -250,5 +248,4 @@ async fn print_relief_chains(vault: &Vault) -> anyhow::Result<()> {
             );
         }
     }
-    Ok(())
 }

@@ -28,6 +28,10 @@ pub(crate) struct AgentArguments {
     /// daemon takes it
     #[arg(long)]
     once: bool,
+    /// With --once: back up this cluster from now on, although the vault holds the history of
+    /// another one, or another one still writes it. The old history stays restorable
+    #[arg(long, requires = "once")]
+    take_over: bool,
     /// Send a test message to the webhook and the command in `hooks:` and exit, with 0 if all
     /// accepted it
     #[arg(long, conflicts_with = "once")]
@@ -43,7 +47,11 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
     if arguments.test_hooks {
         return test_hooks(&config, &arguments.config);
     }
-    let mode = if arguments.once { Mode::Once } else { Mode::Daemon };
+    let mode = match (arguments.once, arguments.take_over) {
+        (false, _) => Mode::Daemon,
+        (true, false) => Mode::Once,
+        (true, true) => Mode::TakeOver,
+    };
     let parts = Parts::new(super::access::connect());
     let progress = arguments.once.then(|| Progress::start("Receiving", stream_progress));
     let outcome = holdfast_agent::run(config, mode, parts);

@@ -1,5 +1,5 @@
 //! A member's disk damages a value. The backup keeps both versions, compares with the other members
-//! and reports which member is corrupt, and the next snapshot contains the result. A member whose
+//! and reports which member is corrupt; a restore has the version of the majority. A member whose
 //! database cannot be read is skipped.
 
 use holdfast_peers::any_etcd;
@@ -64,11 +64,12 @@ fn break_pages(member: &Etcd) {
     }
 }
 
-async fn contested_results(site: &Site, number: u64) -> Vec<String> {
+async fn contested_results(site: &Site) -> Vec<String> {
     let config = parse_encryption_config(&std::fs::read_to_string(site.keys()).unwrap()).unwrap();
     let providers = Providers::from_config(&config, Sealing::Required, &mut |_| panic!("no kms"));
     let store = Store::open(site.url(), StoreOptions::default()).unwrap();
     let vault = Vault::open(store, VaultOptions::new(providers)).await.unwrap();
+    let number = vault.snapshots().last().unwrap().number;
     let contested = vault.contested(number, 10).await.unwrap();
     contested.into_iter().map(|record| record.verdict).collect()
 }
@@ -96,17 +97,62 @@ async fn majority_of_members_identifies_the_corrupt_one() {
         format!("2 of 3 members have the version that a restore uses: {} is corrupt", order[0]);
     assert!(output.contains("is contested") && output.contains(&verdict), "{output}");
 
-    // The next snapshot contains the result, the alarm stays, and a restore has the correct
-    // version. It is compared with the HashKV of the correct data, not with that of the corrupt
-    // member.
+    assert_eq!(contested_results(&site).await, [""], "the members are asked after the commit");
+    assert_value_is_restored(&site, "contested").await;
+
+    // The corrupt member is asked last from now on, and the alarm stays.
     contents::put(&cluster.client(), one("/registry/pods/b", b"more"), 1).await.unwrap();
     let output = site.back_up().await.out;
-    assert!(output.contains("ALARM"), "{output}");
-    let last = site.snapshots().await.pop().unwrap();
-    assert_eq!(last["contested"], true);
-    let found = contested_results(&site, last["number"].as_u64().unwrap()).await;
-    assert!(found.len() == 1 && found[0].contains(&verdict), "{found:?}");
-    let data_dir = site.restore("restored", "3.6", &["--bump", "none"]).await;
+    assert!(output.contains(&format!("at {} gives no sound snapshot", order[0])), "{output}");
+    assert_eq!(site.snapshots().await.pop().unwrap()["contested"], false);
+    assert_value_is_restored(&site, "restored").await;
+}
+
+#[tokio::test]
+async fn a_restore_has_the_version_of_the_majority_although_the_vault_got_the_other_first() {
+    let mut cluster = Cluster::start(Options::new(any_etcd()), 3).await;
+    contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();
+    contents::put(&cluster.client(), (0..50).map(|at| object(34, at, 1)), 1).await.unwrap();
+    let at = cluster.members.iter().position(|member| !is_leader(member)).unwrap();
+    let mut order: Vec<String> = cluster.members.iter().map(Etcd::endpoint).collect();
+    order.swap(0, at);
+    let site = site_for(&cluster.members[at], &order).await;
+    // A linearizable read, so that the member has the value before it stops.
+    contents::revision(&cluster.members[at].client()).await.unwrap();
+    cluster.members[at].stop().await;
+    corrupt_value(&cluster.members[at]);
+    cluster.members[at].boot().await;
+    assert!(site.back_up().await.out.contains(&format!("taken from {}", order[0])));
+    cluster.members[at].stop().await;
+    let output = site.back_up().await.out;
+    assert!(output.contains("2 of 3 members have the streamed version"), "{output}");
+    assert_value_is_restored(&site, "restored").await;
+}
+
+/// If the last record differs, that could also be a rollback.
+#[tokio::test]
+async fn a_member_whose_last_record_is_corrupt_begins_no_lineage() {
+    let mut cluster = Cluster::start(Options::new(any_etcd()), 3).await;
+    contents::put(&cluster.client(), (0..50).map(|at| object(35, at, 1)), 1).await.unwrap();
+    contents::put(&cluster.client(), one("/registry/pods/a", VALUE), 1).await.unwrap();
+    let at = cluster.members.iter().position(|member| !is_leader(member)).unwrap();
+    let mut order: Vec<String> = cluster.members.iter().map(Etcd::endpoint).collect();
+    order.swap(0, at);
+    let site = site_for(&cluster.members[at], &order).await;
+    contents::revision(&cluster.members[at].client()).await.unwrap();
+    site.back_up().await;
+    cluster.members[at].stop().await;
+    corrupt_value(&cluster.members[at]);
+    cluster.members[at].boot().await;
+    let config = site.path("agent.yaml").display().to_string();
+    let refusal = site.refuse(&["agent", "--once", "--config", &config]).await;
+    assert!(refusal.contains("another HashKV than most members"), "{refusal}");
+    assert!(site.back_up().await.out.contains("replace that member"));
+    assert_value_is_restored(&site, "restored").await;
+}
+
+async fn assert_value_is_restored(site: &Site, name: &str) {
+    let data_dir = site.restore(name, "3.6", &["--bump", "none"]).await;
     let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
     let found = restored.ctl(&["get", "/registry/pods/a", "--print-value-only"]);
     assert_eq!(found.trim().as_bytes(), VALUE);

@@ -31,6 +31,7 @@ pub use witness::Witness;
 use crate::access::{Access, AccessError};
 use crate::proto::{CatalogueEntry, Commit, PageRef};
 use crate::store::StoreError;
+use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -278,22 +279,22 @@ impl Chain {
         known: &Catalogue,
         references: &[PageRef],
     ) -> Result<Vec<Vec<CatalogueEntry>>, (String, ChainError)> {
-        let mut pages = Vec::with_capacity(references.len());
-        for reference in references {
+        let page = async |reference: &PageRef| {
             let stored = known.pages().iter().find_map(|page| match page {
                 catalogue::Page::Stored { reference: known, entries } if known == reference => {
                     Some(entries.clone())
                 }
                 _ => None,
             });
-            pages.push(match stored {
-                Some(entries) => entries,
+            match stored {
+                Some(entries) => Ok(entries),
                 None => access.read_page(reference).await.map_err(|error| {
                     (load::named_object(access, reference.object.as_ref()), error.into())
-                })?,
-            });
-        }
-        Ok(pages)
+                }),
+            }
+        };
+        let reads: Vec<_> = references.iter().map(page).collect();
+        futures::stream::iter(reads).buffered(16).try_collect().await
     }
 }
 

@@ -99,9 +99,9 @@ pub(crate) async fn choose(
     if let Some(cluster) = wanted {
         return Ok(cluster);
     }
-    let reliefs = crate::relief::reliefs(store).await?;
+    let (reliefs, all) = futures::try_join!(crate::relief::reliefs(store), all(store))?;
     let mut there = Vec::new();
-    for cluster in all(store).await? {
+    for cluster in all {
         let is_relief = reliefs.iter().any(|relief| relief.cluster == cluster);
         if !is_relief && has_commits(store, cluster).await? {
             there.push(cluster);

@@ -114,21 +114,27 @@ impl Vault {
     /// data seeds are opened when something is read.
     #[crate::boxed]
     pub async fn open(store: Store, options: VaultOptions) -> Result<Vault, VaultError> {
-        let root = read_root(&store).await?;
-        let address = store.address().to_owned();
+        let (wanted, is_named) = (options.cluster, options.cluster_text.is_some());
+        let choosing = async {
+            match wanted {
+                None if is_named => None,
+                _ => Some(clusters::choose(&store, wanted).await),
+            }
+        };
+        let (root, chosen) = futures::join!(read_root(&store), choosing);
+        let (root, address) = (root?, store.address().to_owned());
         check_fingerprint(&address, &root, options.fingerprint.as_deref())?;
         let opener = Opener::of(&options);
-        let cluster = match (options.cluster, options.cluster_text.clone()) {
-            (None, Some(text)) => clusters::find(&store, &root, &opener, &text).await?,
-            (wanted, _) => match clusters::choose(&store, wanted).await {
-                // The same error again, with the clusters' names: the keys can open them here.
-                Err(VaultError::Cluster { .. }) if !clusters::all(&store).await?.is_empty() => {
-                    let known = clusters::named_clusters(&store, &root, &opener).await?;
-                    let what = "the vault has several clusters";
-                    return Err(clusters::cluster_list_error(&store, what, &known));
-                }
-                chosen => chosen?,
-            },
+        let text = options.cluster_text.clone().unwrap_or_default();
+        let cluster = match chosen {
+            None => clusters::find(&store, &root, &opener, &text).await?,
+            // The same error again, with the clusters' names: the keys can open them here.
+            Some(Err(VaultError::Cluster { .. })) if !clusters::all(&store).await?.is_empty() => {
+                let known = clusters::named_clusters(&store, &root, &opener).await?;
+                let what = "the vault has several clusters";
+                return Err(clusters::cluster_list_error(&store, what, &known));
+            }
+            Some(chosen) => chosen?,
         };
         let witness = options.witness.clone();
         let access = make_access(store, &root, cluster, options)?;

@@ -1,10 +1,10 @@
-//! The work that goes on beside the jobs: the revision log and the replicas, each on a thread.
+//! The work that goes on beside the jobs: the revision log, and the stores, each on a thread.
 
 use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::set_outage;
 use crate::stop::Shutdown;
-use crate::stores::replica;
+use crate::stores::{monitor, replica};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -26,12 +26,14 @@ impl Background {
                 log::run(context, &link, config, shutdown).await;
             });
         }
-        if !context.config.vault.replicas.is_empty() {
-            let link = link.clone();
-            background.spawn("replicas", context, async move |context, shutdown| {
-                shutdown.unless(replica::keep(context, &link)).await;
-            });
-        }
+        let link = link.clone();
+        background.spawn("stores", context, async move |context, shutdown| {
+            let both = futures::future::join(
+                monitor::watch_vault(context, &link),
+                replica::keep(context, &link),
+            );
+            shutdown.unless(both).await;
+        });
         background
     }
 

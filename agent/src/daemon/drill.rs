@@ -2,6 +2,7 @@
 
 use crate::config::DrillConfig;
 use holdfast_restore::drill::{DrillReport, DrillRequest, drill};
+use holdfast_restore::select::Selected;
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::vault::Vault;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 /// Runs drills. Its futures stay on the job's thread.
 #[async_trait::async_trait(?Send)]
 pub trait Drill: Send + Sync {
-    /// Runs a drill of snapshot `number`. Dropping the future ends and removes everything it
+    /// Runs a drill of a state. Dropping the future ends and removes everything it
     /// started.
     ///
     /// # Errors
@@ -18,7 +19,8 @@ pub trait Drill: Send + Sync {
     async fn prove(
         &self,
         vault: &mut Vault,
-        number: u64,
+        selected: Selected,
+        is_recorded: bool,
         config: &DrillConfig,
     ) -> Result<DrillReport, String>;
 }
@@ -32,11 +34,13 @@ impl Drill for SandboxDrill {
     async fn prove(
         &self,
         vault: &mut Vault,
-        number: u64,
+        selected: Selected,
+        is_recorded: bool,
         config: &DrillConfig,
     ) -> Result<DrillReport, String> {
         let server = ServerProgram::named_or_bundled(config.server_binary.as_deref());
-        let mut request = DrillRequest::new(number, server, &config.directory);
+        let mut request = DrillRequest::new(selected.number, server, &config.directory);
+        (request.selected, request.record) = (selected, is_recorded);
         request.boot_deadline = request.boot_deadline.min(config.timeout);
         let limited = tokio::time::timeout(config.timeout, drill(vault, &request)).await;
         match limited {

@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::log::LogLink;
 use crate::report::notes;
 use crate::snapshot::audit::Checksums;
+use crate::stores::replica;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{JobLabel, gauge};
 use crate::report::state::StateError;
 use crate::snapshot::{RoundError, RoundReport};
+use crate::vaults::KeyFileDigest;
 use crate::vaults::damage::{self, DamagedObject};
 
 use holdfast_vault::chain::ChainError;
@@ -45,11 +47,20 @@ pub struct Worker {
     checksums: RefCell<Option<Arc<Checksums>>>,
     vault: Option<Vault>,
     opened_boot_ms: i64,
+    key_file: KeyFileDigest,
     keyless: Keyless,
     /// The process ends after this round, so nothing can wait in its spool.
     once: bool,
     /// Somebody waits for the next round, so the snapshot of another agent will not do.
-    pub(crate) is_requested: bool,
+    pub(crate) request: Option<RoundRequest>,
+}
+
+/// A round that an operator has asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RoundRequest {
+    Plain,
+    /// The cluster's history becomes the vault's newest, whoever else writes there.
+    TakeOver,
 }
 
 /// The result of a job.
@@ -78,7 +89,8 @@ impl Worker {
             opened_boot_ms: 0,
             keyless,
             once: false,
-            is_requested: false,
+            request: None,
+            key_file: KeyFileDigest::default(),
         }
     }
 
@@ -132,6 +144,11 @@ impl Worker {
         self.context.shared.lock().state.prune_failure = done.error.clone().unwrap_or_default();
     }
 
+    /// Whether the vault has a revision log, as far as this process knows.
+    pub(crate) fn has_seen_log(&self) -> bool {
+        self.vault.as_ref().is_some_and(|vault| !vault.head().log_epochs().is_empty())
+    }
+
     /// Whether this process has opened the vault.
     pub fn has_read_vault(&self) -> bool {
         self.vault.is_some()
@@ -139,7 +156,13 @@ impl Worker {
 
     async fn opened(&mut self) -> Result<&mut Vault, RoundError> {
         let now_boot_ms = SystemClock.boot_ms();
+        if self.vault.is_some()
+            && let Some(opened) = self.context.open_with_new_keys(&mut self.key_file).await
+        {
+            (self.vault, self.opened_boot_ms) = (Some(opened), now_boot_ms);
+        }
         if self.vault.is_none() || now_boot_ms - self.opened_boot_ms > SEED_AGE_MS {
+            let key_file = KeyFileDigest::of(&self.context.config.vault);
             let opened = match self.context.open_vault().await {
                 Ok(opened) => opened,
                 // Without the key service the open vault stays in use, although its seeds are older
@@ -163,8 +186,9 @@ impl Worker {
                      cluster's data."
                 );
             }
-            self.vault = Some(opened);
-            self.opened_boot_ms = now_boot_ms;
+            replica::promote(&opened).await;
+            (self.vault, self.opened_boot_ms, self.key_file) =
+                (Some(opened), now_boot_ms, key_file);
         }
         Ok(self.vault.as_mut().expect("the vault was opened above"))
     }

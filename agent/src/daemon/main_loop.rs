@@ -9,19 +9,19 @@
 //! - Only the loop itself notifies systemd's watchdog.
 
 use super::drill::Drill;
-use super::jobs::{JobResult, Worker};
+use super::jobs::{JobResult, RoundRequest, Worker};
 use crate::context::Context;
 use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
 use crate::daemon::socket::{self, Answer, Listener, PendingRequest, Request};
 use crate::daemon::summary::RoundSummary;
-use crate::log::{LogLink, Role};
+use crate::log::{LogLink, Place, Role};
 use crate::report::health::is_overdue;
 use crate::report::hooks::HookNotifier;
 use crate::report::http::{Form, Pages};
 use crate::report::metrics::{Metrics, seconds};
 use crate::report::shared::{Shared, StateGuard};
-use crate::report::status::{Plan, StatusWriter};
+use crate::report::status::{self, Plan, StatusWriter};
 use futures::future::OptionFuture;
 use holdfast_policies::schedule::Schedule;
 use jiff::{SignedDuration, Timestamp};
@@ -29,7 +29,7 @@ use prometheus_client::registry::Registry;
 use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -39,6 +39,11 @@ const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const STUCK_MS: i64 = 60_000;
 /// Hooks are notified beside a running job only when it has run for longer than this.
 const LONG_JOB: SignedDuration = SignedDuration::from_mins(1);
+
+/// How often the status in the vault names a newer log object.
+const LOG_END_EVERY: Duration = Duration::from_secs(300);
+/// The time limit for writing it when the agent stops.
+const LAST_STATUS_LIMIT: Duration = Duration::from_secs(2);
 
 /// The daemon's loop.
 pub struct Daemon {
@@ -54,9 +59,11 @@ pub struct Daemon {
     worker: Option<Worker>,
     until: Option<Timestamp>,
     /// Requests that the next round answers.
-    queued: Vec<oneshot::Sender<Answer>>,
+    queued: Vec<(RoundRequest, oneshot::Sender<Answer>)>,
     /// Requests that the running round answers.
-    in_round: Vec<oneshot::Sender<Answer>>,
+    in_round: Vec<(RoundRequest, oneshot::Sender<Answer>)>,
+    /// The log object that the status names, and since when.
+    log_end: Option<(Place, Instant)>,
 }
 
 /// A job on a thread of its own.
@@ -102,6 +109,7 @@ impl Daemon {
             until: None,
             queued: Vec::new(),
             in_round: Vec::new(),
+            log_end: None,
         };
         // Set before the first request for the metrics page.
         daemon.set_next_run(daemon.cycle.next_round(Timestamp::now()));
@@ -142,8 +150,16 @@ impl Daemon {
             self.publish(now);
             event = self.next_event(&mut terminate, &mut requests, watchdog).await;
         }
+        let was_active = self.link.role() == Role::Active;
         background.stop().await;
         self.save_state();
+        if was_active {
+            // With the last log object, so that its loss would show.
+            self.log_end = None;
+            let (plan, rounds) = (self.plan(Timestamp::now()), self.context.rounds());
+            let writing = status::write_once(&self.context.shared, &rounds, plan);
+            let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
+        }
         if let Some(serving) = serving {
             // Removes the socket's file while this agent still holds the state directory.
             serving.abort();
@@ -170,7 +186,7 @@ impl Daemon {
                     let mut worker = worker.unwrap_or_else(|| {
                         Worker::new(self.context.clone(), self.drill.clone(), self.link.clone())
                     });
-                    worker.is_requested = !self.in_round.is_empty();
+                    worker.request = self.in_round.iter().map(|(request, _)| *request).max();
                     self.running = Some(start(*job, worker));
                 }
                 Action::Abandon(job) => {
@@ -222,11 +238,12 @@ impl Daemon {
         let PendingRequest { request, answer } = request;
         let ours = &self.context.config.vault.url;
         let (reply, event) = match request {
-            Request::Round { vault } if vault == *ours => {
-                self.queued.push(answer);
+            Request::Round { vault, take_over } if vault == *ours => {
+                let request = if take_over { RoundRequest::TakeOver } else { RoundRequest::Plain };
+                self.queued.push((request, answer));
                 return Event::RoundRequested;
             }
-            Request::Round { vault } => {
+            Request::Round { vault, .. } => {
                 let reason = format!(
                     "it backs up to {ours}, but your configuration names {vault}; restart it to \
                      load the configuration"
@@ -242,7 +259,7 @@ impl Daemon {
 
     /// Answers every request that waited for the round that has ended.
     fn answer(&mut self, answer: &Answer) {
-        for client in self.in_round.drain(..) {
+        for (_, client) in self.in_round.drain(..) {
             let _ = client.send(answer.clone());
         }
     }
@@ -300,6 +317,19 @@ impl Daemon {
         self.context.metrics.next_run.set(next);
     }
 
+    fn plan(&mut self, now: Timestamp) -> Plan {
+        if self.log_end.is_none_or(|(_, since)| since.elapsed() > LOG_END_EVERY) {
+            self.log_end = self.link.stored_place.borrow().map(|place| (place, Instant::now()));
+        }
+        Plan {
+            round: self.cycle.next_round(now),
+            drill: self.cycle.next_drill(now),
+            is_scheduled: true,
+            log_overdue: self.context.config.revision_log.map(|log| log.overdue()),
+            log_end: self.log_end.map(|(place, _)| place),
+        }
+    }
+
     /// Updates the state file, the metrics, the hooks, the vault's status and systemd.
     fn publish(&mut self, now: Timestamp) {
         let since = self.cycle.running().map(|(_, since)| since);
@@ -309,9 +339,7 @@ impl Daemon {
                 self.context.metrics.show_no_drill_yet();
             }
             self.save_state();
-            let (round, drill) = (self.cycle.next_round(now), self.cycle.next_drill(now));
-            let log_overdue = self.context.config.revision_log.map(|log| log.overdue());
-            let plan = Plan { round, drill, is_scheduled: true, log_overdue };
+            let plan = self.plan(now);
             // The status of the active agent is the one that counts.
             if self.link.role() != Role::Standby {
                 self.status.update(&self.context.shared, &self.context.rounds(), plan);

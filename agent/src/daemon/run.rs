@@ -1,6 +1,6 @@
 //! Runs the agent: one round, or the daemon until SIGTERM.
 
-use super::jobs::Worker;
+use super::jobs::{RoundRequest, Worker};
 use crate::config::Config;
 use crate::config::machine;
 use crate::context::Context;
@@ -34,6 +34,8 @@ pub enum Mode {
     Daemon,
     /// One round now, and the prune that follows it. If an agent runs already, it does the round.
     Once,
+    /// The same, and the cluster's history becomes the vault's newest, whoever else writes there.
+    TakeOver,
 }
 
 /// Parts that the caller provides.
@@ -109,6 +111,7 @@ pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<Outcome, AgentErr
         match mode {
             Mode::Daemon => daemon(config, parts, terminate).await,
             Mode::Once => once(config, parts, terminate).await,
+            Mode::TakeOver => run_once(config, parts, terminate, RoundRequest::TakeOver).await,
         }
     });
     runtime.shutdown_timeout(SHUTDOWN);
@@ -159,14 +162,23 @@ pub async fn daemon(
 pub async fn once(
     config: Config,
     parts: Parts,
+    terminate: mpsc::Receiver<()>,
+) -> Result<Outcome, AgentError> {
+    run_once(config, parts, terminate, RoundRequest::Plain).await
+}
+
+async fn run_once(
+    config: Config,
+    parts: Parts,
     mut terminate: mpsc::Receiver<()>,
+    request: RoundRequest,
 ) -> Result<Outcome, AgentError> {
     let (metrics, _) = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
     let (context, _lock, state) = match prepare(config, parts.connect_kms, metrics) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a round.");
-            let request = Request::Round { vault };
+            let request = Request::Round { vault, take_over: request == RoundRequest::TakeOver };
             let asking = socket::ask(&directory, &request);
             return tokio::select! {
                 answer = asking => outcome_of(answer, error),
@@ -175,13 +187,18 @@ pub async fn once(
         }
         prepared => prepared?,
     };
-    let outcome = one_round(&context, parts.drill, state.run_history(), &mut terminate).await;
+    let mut worker = Worker::for_one_round(context.clone(), parts.drill);
+    worker.request = Some(request);
+    let outcome = one_round(&context, &mut worker, state.run_history(), &mut terminate).await;
     if !matches!(outcome, Err(AgentError::Interrupted(_))) {
         let status = context.hook_status(Timestamp::now());
         let (config, shared, rounds) = (&context.config, &context.shared, context.rounds());
+        // A daemon that should write the log is still missed.
+        let log = config.revision_log.filter(|_| worker.has_seen_log());
+        let plan = Plan { log_overdue: log.map(|log| log.overdue()), ..Plan::default() };
         let reporting = async {
             tokio::join!(
-                status::write_once(shared, &rounds, Plan::default()),
+                status::write_once(shared, &rounds, plan),
                 hooks::notify_once(config, shared, &status)
             )
         };
@@ -207,12 +224,12 @@ fn outcome_of(answer: Result<Answer, AskError>, locked: StateError) -> Result<Ou
 
 async fn one_round(
     context: &Context,
-    drill: Arc<dyn Drill>,
+    worker: &mut Worker,
     mut history: RunHistory,
     terminate: &mut mpsc::Receiver<()>,
 ) -> Result<Outcome, AgentError> {
     let started = Timestamp::now();
-    let mut worker = Worker::for_one_round(context.clone(), drill);
+
     let done = tokio::select! {
         done = worker.run(Job::Round) => done,
         Some(()) = terminate.recv() => return Err(AgentError::Interrupted(Job::Round)),

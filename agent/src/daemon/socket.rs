@@ -44,6 +44,9 @@ pub enum Request {
     Round {
         /// The vault in the client's configuration.
         vault: String,
+        /// `--take-over`.
+        #[serde(default, rename = "takeOver", skip_serializing_if = "std::ops::Not::not")]
+        take_over: bool,
     },
     /// A drill has run elsewhere; read its result from the vault.
     Drilled,

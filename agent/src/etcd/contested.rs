@@ -83,8 +83,8 @@ pub fn decide(source: &str, others: &[(String, MemberVersion)]) -> Verdict {
              corrupt, replace that member"
         ),
         Side::Streamed => format!(
-            "{streamed} of {members} members have the streamed version: the one that a restore \
-             uses came from a corrupt member"
+            "{streamed} of {members} members have the streamed version: the one in earlier \
+ snapshots came from a corrupt member. A new lineage has the right one"
         ),
         Side::Undecided => format!("no majority among {members} members"),
     };

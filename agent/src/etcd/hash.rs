@@ -46,9 +46,26 @@ pub async fn of_member(member: &Member, revision: i64) -> Result<HashKv, ClientE
     Ok(HashKv { revision, compact_revision: answer.compact_revision, hash: answer.hash })
 }
 
-/// The hash of every other member in the same scope, for the operator who must find the wrong one.
-pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Vec<String> {
-    let mut hashes = Vec::new();
+/// What the other members answer for a hash.
+#[derive(Debug, Default)]
+pub struct OtherHashes {
+    /// The answer of each, for the operator who must find the wrong one.
+    pub texts: Vec<String>,
+    /// The hashes that differ.
+    differing: Vec<u32>,
+}
+
+impl OtherHashes {
+    /// Whether a majority of all members agrees on another hash.
+    pub fn is_outvoted(&self) -> bool {
+        let votes = |hash| self.differing.iter().filter(|other| *other == hash).count();
+        self.differing.iter().any(|hash| votes(hash) * 2 > self.texts.len() + 1)
+    }
+}
+
+/// Asks every other member in the same scope.
+pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> OtherHashes {
+    let mut hashes = OtherHashes::default();
     let mut answered_ids = BTreeSet::from([first.status.member_id]);
     for member in client.members().iter().filter(|member| member.endpoint() != first.endpoint) {
         let answer = ask_one(member, hash.revision).await;
@@ -62,10 +79,13 @@ pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Vec
                 format!("answers for compaction {}", answer.compact_revision)
             }
             Ok(answer) if answer.hash == hash.hash => "has the same hash".to_owned(),
-            Ok(answer) => format!("has {:08x}", answer.hash),
+            Ok(answer) => {
+                hashes.differing.push(answer.hash);
+                format!("has {:08x}", answer.hash)
+            }
             Err(error) => error.to_string(),
         };
-        hashes.push(format!("{} {result}", member.endpoint()));
+        hashes.texts.push(format!("{} {result}", member.endpoint()));
     }
     hashes
 }

@@ -36,6 +36,8 @@ pub struct MemberStatus {
     pub leader_id: u64,
     /// Its store's revision.
     pub revision: i64,
+    /// Its raft term.
+    pub raft_term: u64,
     /// The highest index that it knows to be committed.
     pub raft_index: u64,
     /// The highest index that it has applied.

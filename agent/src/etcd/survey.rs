@@ -92,6 +92,7 @@ fn member_status(status: StatusResponse) -> MemberStatus {
         member_id: header.member_id,
         leader_id: status.leader,
         revision: header.revision,
+        raft_term: status.raft_term,
         raft_index: status.raft_index,
         applied_index: status.raft_applied_index,
         learner: status.is_learner,

@@ -9,7 +9,8 @@ use holdfast_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
 use holdfast_vault::format::ClusterId;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -18,28 +19,14 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// How often an agent on standby looks at the lease.
 pub(super) const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// The lease, which is renewed until it is dropped.
+/// An agent that has held the lease for so long has taken over.
+const TAKEOVER: Duration = Duration::from_secs(30);
+
+/// The lease. Once acquired, it is renewed until it is dropped.
 pub(super) struct Lease {
     pub(super) client: Client,
     id: i64,
-    renewing: JoinHandle<()>,
-}
-
-/// `None`: another agent has the lease.
-pub(super) async fn try_acquire(
-    client: &Client,
-    cluster: ClusterId,
-) -> Result<Option<Lease>, ClientError> {
-    let id = cluster.as_bytes()[..7].iter().fold(0x48, |id, byte| id << 8 | i64::from(*byte));
-    // Asked first, because a refused grant is an entry in etcd's raft log too.
-    let answer =
-        client.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await;
-    let answer = client.check("LeaseTimeToLive", answer)?;
-
-    if answer.granted_ttl > 0 || !grant(client, id).await? {
-        return Ok(None);
-    }
-    Ok(Some(Lease { client: client.clone(), id, renewing: tokio::spawn(keep(client.clone(), id)) }))
+    renewing: Option<JoinHandle<()>>,
 }
 
 async fn grant(client: &Client, id: i64) -> Result<bool, ClientError> {
@@ -72,24 +59,60 @@ async fn keep(client: Client, id: i64) {
 }
 
 impl Lease {
-    /// Waits until another agent has it.
-    pub(super) async fn lost(&mut self) {
-        let _ = (&mut self.renewing).await;
+    pub(super) fn new(client: Client, cluster: ClusterId) -> Lease {
+        let id = cluster.as_bytes()[..7].iter().fold(0x48, |id, byte| id << 8 | i64::from(*byte));
+        Lease { client, id, renewing: None }
+    }
+
+    /// Asked first, because a refused grant is an entry in etcd's raft log too.
+    pub(super) async fn is_taken(&self) -> Result<bool, ClientError> {
+        let request = LeaseTimeToLiveRequest { id: self.id, keys: false };
+        let answer = self.client.lease().lease_time_to_live(request).await;
+        Ok(self.client.check("LeaseTimeToLive", answer)?.granted_ttl > 0)
+    }
+
+    /// `false`: another agent has it.
+    pub(super) async fn acquire(&mut self) -> Result<bool, ClientError> {
+        let is_granted = grant(&self.client, self.id).await?;
+        self.renewing = is_granted.then(|| tokio::spawn(keep(self.client.clone(), self.id)));
+        Ok(is_granted)
+    }
+
+    /// Ends when another agent has taken over. While the store is away, the lease is left to any
+    /// agent that reaches it.
+    pub(super) async fn hold(&mut self, mut is_store_away: watch::Receiver<bool>) {
+        while let Some(renewing) = &mut self.renewing {
+            tokio::select! {
+                _ = renewing => return,
+                _ = is_store_away.wait_for(|is_away| *is_away) => {}
+            }
+            tracing::warn!("The store is away; another agent may take over the revision log.");
+            self.resign().await;
+            let mut free_at = Instant::now();
+            while free_at.elapsed() < TAKEOVER {
+                tokio::time::sleep(ASK_EVERY).await;
+                if !*is_store_away.borrow() && self.acquire().await.is_ok() {
+                    break;
+                }
+                if !self.is_taken().await.unwrap_or(false) {
+                    free_at = Instant::now();
+                }
+            }
+        }
     }
 
     /// Lets another agent take over at once. If this fails, the lease expires.
-    pub(super) async fn resign(self) {
-        self.renewing.abort();
-        let _ = timeout(
-            RENEW_EVERY,
-            self.client.lease().lease_revoke(LeaseRevokeRequest { id: self.id }),
-        )
-        .await;
+    pub(super) async fn resign(&mut self) {
+        if let Some(renewing) = self.renewing.take() {
+            renewing.abort();
+            let request = LeaseRevokeRequest { id: self.id };
+            let _ = timeout(RENEW_EVERY, self.client.lease().lease_revoke(request)).await;
+        }
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.renewing.abort();
+        self.renewing.iter().for_each(JoinHandle::abort);
     }
 }

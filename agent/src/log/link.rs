@@ -16,8 +16,14 @@ use tokio::sync::watch::Sender;
 pub struct LogLink {
     pub(super) role: Sender<Role>,
     pub(super) incident: Sender<Option<Incident>>,
-    /// The commit with which the last incident was closed.
-    closed_in: Sender<u64>,
+    /// The newest log object that this agent has stored.
+    pub(crate) stored_place: Sender<Option<Place>>,
+    /// Whether the vault's store has not taken the log for a while.
+    pub(super) is_store_away: Sender<bool>,
+    /// Whether the vault has lost something that its newest state needs.
+    pub(crate) has_loss: Sender<bool>,
+    /// etcd's cluster id and raft term, as the watch last saw them.
+    pub(super) source: Sender<(u64, u64)>,
     /// The revision up to which a round needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.
@@ -55,9 +61,10 @@ pub(crate) struct Sealed {
     pub(crate) place: Place,
     /// The recovery point that it gives; 0: none.
     pub(crate) complete_ms: i64,
-    /// The commit of the snapshot after the last gap. The recovery point holds only in a store
-    /// that has it.
-    pub(crate) needed_commit: u64,
+    /// Its last revision.
+    pub(crate) through: i64,
+    /// The revision at which the last gap ended.
+    pub(crate) unbroken_after: i64,
     pub(crate) access: Arc<Access>,
     pub(crate) spool: Arc<LogSpool>,
 }
@@ -92,14 +99,8 @@ impl LogLink {
         });
     }
 
-    /// The commit that a store needs to restore the end of the log; `None`: it is not made yet.
-    pub(super) fn needed_commit(&self) -> Option<u64> {
-        self.incident().is_none().then(|| *self.closed_in.borrow())
-    }
-
-    /// Closes an incident with the snapshot in `commit`, unless another one has happened since.
-    pub(crate) fn close(&self, incident: &Incident, commit: u64) {
-        self.closed_in.send_replace(commit);
+    /// Closes an incident, unless another one has happened since.
+    pub(crate) fn close(&self, incident: &Incident) {
         self.incident.send_if_modified(|open| open.take_if(|open| open == incident).is_some());
     }
 

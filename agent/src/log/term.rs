@@ -3,9 +3,10 @@
 use super::LogError;
 use super::election::Lease;
 use super::recorder::Recorder;
-use super::{Incident, Log, Role};
+use super::{Incident, Log, OpenVault, Role};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::outage::Outage;
+use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{self, NewEpoch};
@@ -28,11 +29,12 @@ impl Log<'_> {
     #[holdfast_vault::boxed(?Send)]
     pub(super) async fn term(
         &self,
-        vault: &mut Vault,
+        open: &mut OpenVault,
         mut lease: Lease,
         outage: &mut Outage<'_>,
     ) -> Result<(), LogError> {
-        let mut recorder = match self.shutdown.unless(self.take_over(vault, &lease)).await {
+        let mut recorder = match self.shutdown.unless(self.take_over(&mut open.vault, &lease)).await
+        {
             Some(Ok(Some(recorder))) => recorder,
             other => {
                 lease.resign().await;
@@ -41,11 +43,11 @@ impl Log<'_> {
         };
         outage.ended();
         self.set_role(Role::Active);
-        self.link.saw_commit(vault.head().number);
+        self.link.saw_commit(open.vault.head().number);
         let own = recorder.writer.last().clone();
         let ended = tokio::select! {
-            () = lease.lost() => Ok(End::Replaced),
-            end = self.watch_chain(vault, &own) => Ok(end),
+            () = lease.hold(self.link.is_store_away.subscribe()) => Ok(End::Replaced),
+            end = self.watch_chain(open, &own) => Ok(end),
             ended = self.shutdown.unless(recorder.run()) => ended.transpose().map(|_| End::Over),
         };
         self.set_role(Role::Undecided);
@@ -73,10 +75,15 @@ impl Log<'_> {
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
         let (end, last) = HistoryEnd::of(vault, &stored).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
-        if let Continuity::Differs(reason) = end.ask(lease.client.serving().await?.0).await? {
-            self.leave_lineage(latest.lineage_id, &reason).await;
-            return Ok(None);
-        }
+        match end.ask(lease.client.serving().await?.0).await? {
+            Continuity::Continues { header, .. } => {
+                self.link.source.send_replace((header.cluster_id, header.raft_term))
+            }
+            Continuity::Differs(reason) => {
+                self.leave_lineage(latest.lineage_id, &reason).await;
+                return Ok(None);
+            }
+        };
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
         let new = NewEpoch {
@@ -103,32 +110,45 @@ impl Log<'_> {
     }
 
     /// Ends when the chain ends the epoch. While the store is away, nothing can.
-    async fn watch_chain(&self, vault: &mut Vault, own: &LogPosition) -> End {
+    async fn watch_chain(&self, open: &mut OpenVault, own: &LogPosition) -> End {
         let index_seed = |vault: &Vault| vault.access().sealing_seed().map(|seed| seed.id());
         let (began, first_seed, mut commits) =
-            (Instant::now(), index_seed(vault), self.link.head.subscribe());
-        loop {
-            if vault.refresh().await.is_ok() {
-                let head = vault.head();
-                self.link.saw_commit(head.number);
-
-                if head.epoch > own.epoch {
-                    return End::Replaced;
+            (Instant::now(), index_seed(&open.vault), self.link.head.subscribe());
+        let mut outage = self.context.outage("cannot read the vault that the revision log goes to");
+        while !self.renew_keys(open).await {
+            if let Err(error) = open.vault.refresh().await {
+                self.context.shared.lock().state.lose_contact();
+                // The upload reports a store that takes nothing.
+                if *self.link.is_store_away.borrow() {
+                    outage.ended();
+                } else {
+                    outage.note(&error.to_string());
                 }
-                let is_listed = head.log_epochs().iter().any(|epoch| epoch.epoch == own.epoch);
-                let is_current = head
-                    .lineage
-                    .as_ref()
-                    .is_some_and(|lineage| lineage.lineage_id == own.lineage_id);
-                if !is_listed
-                    || !is_current
-                    || index_seed(vault) != first_seed
-                    || began.elapsed() > LONGEST_TERM
-                {
-                    return End::Over;
-                }
+                tokio::time::sleep(READ_CHAIN_EVERY / 3).await;
+                continue;
             }
+            outage.ended();
+            let head = open.vault.head();
+            self.link.saw_commit(head.number);
+            let is_listed = head.log_epochs().iter().any(|epoch| epoch.epoch == own.epoch);
+            let is_current =
+                head.lineage.as_ref().is_some_and(|now| now.lineage_id == own.lineage_id);
+            // The writer of another lineage may be in another cluster, with a lease of its own.
+            if is_current && head.epoch > own.epoch {
+                return End::Replaced;
+            }
+            if !is_listed
+                || !is_current
+                || index_seed(&open.vault) != first_seed
+                || began.elapsed() > LONGEST_TERM
+            {
+                break;
+            }
+            let (cluster_id, raft_term) = *self.link.source.borrow();
+            let mark = ClusterMark::new(&own.lineage_id, cluster_id, raft_term);
+            self.context.shared.lock().state.follow(ClusterMark { epoch: own.epoch, ..mark });
             let _ = tokio::time::timeout(READ_CHAIN_EVERY, commits.changed()).await;
         }
+        End::Over
     }
 }

@@ -23,19 +23,26 @@ impl Log<'_> {
             let give_up = |reason: &str| {
                 let text = format!("{name} of the revision log is lost: {reason}");
                 self.report(Incident::until(waiting.end.map_or(0, |end| end.0), text));
+                self.link.is_store_away.send_replace(false);
                 self.spool.remove(place);
             };
             let Some(bytes) = self.spool.read(place) else {
                 give_up("its file in the spool is damaged");
                 continue;
             };
-            match tokio::time::timeout(limit, store_verified(store, &name, &bytes)).await {
+            let stored = tokio::time::timeout(limit, store_verified(store, &name, &bytes)).await;
+            let has_lasted = stored.is_err() || outage.lasted() > FIRST_LIMIT;
+            self.link.is_store_away.send_replace(has_lasted && !matches!(stored, Ok(Ok(()))));
+            match stored {
                 Ok(Ok(())) => {
                     outage.ended();
                     limit = FIRST_LIMIT;
                     metrics.uploaded_bytes.inc_by(bytes.len() as u64);
                     if let Some((revision, complete_ms)) = waiting.end {
-                        metrics.stored(store.address(), complete_ms);
+                        if !*self.link.has_loss.borrow() {
+                            metrics.stored(store.address(), complete_ms);
+                        }
+                        self.link.stored_place.send_replace(Some(place));
                         metrics.revision.set(revision);
                         self.link.stored.send_replace(revision);
                     }

@@ -18,7 +18,9 @@ use crate::report::outage::Outage;
 use futures::{Stream, StreamExt, stream};
 use holdfast_api::client::{ClientError, Member};
 use holdfast_api::etcdserverpb::watch_request::RequestUnion;
-use holdfast_api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use holdfast_api::etcdserverpb::{
+    RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::proto::LeaseList;
@@ -69,6 +71,7 @@ enum Interruption {
 #[derive(Clone, Copy)]
 struct Mark {
     revision: i64,
+    raft_term: u64,
     compact_revision: i64,
     time_ms: i64,
     asked: Instant,
@@ -228,6 +231,7 @@ impl Recorder<'_> {
     ) -> Result<Mark, Interruption> {
         self.object.served_revision = self.object.served_revision.max(new.revision);
         self.object.compact_revision = new.compact_revision;
+        self.log.link.source.send_replace((self.end.cluster_id, new.raft_term));
         let mark = due.unwrap_or(new);
         if new.asked.duration_since(session.heard.max(mark.asked))
             >= self.log.context.config.etcd.request_timeout
@@ -330,9 +334,12 @@ fn marks(
     stream::try_unfold((ticks, compacted), move |(mut ticks, compacted)| async move {
         ticks.tick().await;
         let (time_ms, asked) = (SystemClock.now_ms(), Instant::now());
-        let revision = member.linearizable_header().await?.revision;
+        let ResponseHeader { revision, raft_term, .. } = member.linearizable_header().await?;
         let compact_revision = compact_revision(member, compacted, revision).await?;
-        Ok(Some((Mark { revision, compact_revision, time_ms, asked }, (ticks, compact_revision))))
+        Ok(Some((
+            Mark { revision, raft_term, compact_revision, time_ms, asked },
+            (ticks, compact_revision),
+        )))
     })
 }
 

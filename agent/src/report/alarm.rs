@@ -1,17 +1,15 @@
-//! Alarms: findings that an operator must look at.
+//! Alarms: findings that an operator must look at, and their registry.
 //!
-//! The state file and the answer to `agent --once` hold an alarm's text only, so its id is known
-//! in the process that raised it. An alarm that was read from a file is [`AlarmId::Unknown`] and
-//! stays until the next completed round replaces all alarms.
+//! An alarm stays until something has looked for its cause again and not found it.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// What an alarm is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum AlarmId {
-    /// The text was read from the state file or received from a running agent.
-    Unknown,
     /// The cluster has a CORRUPT alarm that names no member.
     CorruptCluster,
     /// A member's database is damaged.
@@ -34,11 +32,13 @@ pub enum AlarmId {
     LockedReliefChains,
     /// The last round failed, and trying again is not likely to help.
     RoundFailed,
+    /// Only its text is known: another version or a running agent has sent it.
+    #[serde(other)]
+    Unknown,
 }
 
 /// One alarm.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
     /// What it is about.
     pub id: AlarmId,
@@ -53,15 +53,84 @@ impl Alarm {
     }
 }
 
-impl From<String> for Alarm {
-    fn from(text: String) -> Alarm {
-        Alarm { id: AlarmId::Unknown, text }
+/// All alarms of the agent.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "Saved", into = "Saved")]
+pub struct Alarms {
+    found: Vec<Alarm>,
+    /// What does not work now, by the part that is affected. A new process finds that out again.
+    outages: BTreeMap<String, String>,
+}
+
+/// The alarms in the state file. Released versions know only the texts.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Saved {
+    alarms: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    alarm_ids: Vec<AlarmId>,
+}
+
+impl Alarms {
+    /// Replaces the alarms whose causes were looked for by those that were found.
+    pub fn replace(
+        &mut self,
+        was_examined: impl Fn(AlarmId) -> bool,
+        found: impl IntoIterator<Item = Alarm>,
+    ) {
+        self.found.retain(|alarm| !was_examined(alarm.id));
+        for alarm in found {
+            if !self.found.contains(&alarm) {
+                self.found.push(alarm);
+            }
+        }
+    }
+
+    /// Sets or ends the outage of a part.
+    pub(super) fn set_outage(&mut self, part: &str, error: Option<String>) {
+        match error {
+            Some(error) => drop(self.outages.insert(part.to_owned(), error)),
+            None => drop(self.outages.remove(part)),
+        }
+    }
+
+    pub(super) fn outages(&self) -> &BTreeMap<String, String> {
+        &self.outages
     }
 }
 
-impl From<Alarm> for String {
-    fn from(alarm: Alarm) -> String {
-        alarm.text
+/// The alarms that are no outages.
+impl std::ops::Deref for Alarms {
+    type Target = [Alarm];
+
+    fn deref(&self) -> &[Alarm] {
+        &self.found
+    }
+}
+
+impl FromIterator<Alarm> for Alarms {
+    fn from_iter<I: IntoIterator<Item = Alarm>>(found: I) -> Alarms {
+        Alarms { found: Vec::from_iter(found), outages: BTreeMap::new() }
+    }
+}
+
+impl From<Saved> for Alarms {
+    fn from(saved: Saved) -> Alarms {
+        let ids = saved.alarm_ids.into_iter().chain(std::iter::repeat(AlarmId::Unknown));
+        ids.zip(saved.alarms).map(|(id, text)| Alarm { id, text }).collect()
+    }
+}
+
+impl From<Alarms> for Saved {
+    fn from(alarms: Alarms) -> Saved {
+        let (alarms, alarm_ids) = alarms.found.into_iter().map(|one| (one.text, one.id)).unzip();
+        Saved { alarms, alarm_ids }
+    }
+}
+
+impl From<String> for Alarm {
+    fn from(text: String) -> Alarm {
+        Alarm { id: AlarmId::Unknown, text }
     }
 }
 
@@ -76,11 +145,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_is_stored_as_its_text() {
-        let alarm = Alarm::new(AlarmId::ClockSkew, "set the clock");
-        let stored = serde_json::to_string(&alarm).unwrap();
-        assert_eq!(stored, "\"set the clock\"");
-        let read: Alarm = serde_json::from_str(&stored).unwrap();
-        assert_eq!((read.id, read.text), (AlarmId::Unknown, alarm.text));
+    fn alarms_keep_their_ids_over_a_restart_and_stay_until_they_are_examined() {
+        let mut alarms = Alarms::default();
+        let (skew, hash) =
+            (Alarm::new(AlarmId::ClockSkew, "clock"), Alarm::new(AlarmId::HashMismatch, "hash"));
+        alarms.replace(|_| true, [skew, hash.clone()]);
+        let stored = serde_json::to_string(&alarms).unwrap();
+        assert_eq!(
+            stored,
+            r#"{"alarms":["clock","hash"],"alarmIds":["clockSkew","hashMismatch"]}"#
+        );
+        let mut read: Alarms = serde_json::from_str(&stored).unwrap();
+        read.replace(|id| id == AlarmId::ClockSkew, []);
+        assert_eq!(*read, [hash]);
+        let other = r#"{"alarms":["of a later version","of a released one"],"alarmIds":["new"]}"#;
+        let read: Alarms = serde_json::from_str(other).unwrap();
+        assert!(read.len() == 2 && read.iter().all(|alarm| alarm.id == AlarmId::Unknown));
     }
 }

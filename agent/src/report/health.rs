@@ -96,10 +96,10 @@ impl Health<'_> {
     pub fn evaluate(&self, rounds: &Schedule, now: Timestamp) -> HealthReport {
         let mut problems = Vec::new();
         let mut add = |kind, text: String| problems.push(Problem { kind, text: one_line(&text) });
-        for alarm in &self.state.alarms {
+        for alarm in self.state.alarms.iter() {
             add(Kind::Alarm, format!("alarm: {alarm}"));
         }
-        for (part, error) in &self.state.outages {
+        for (part, error) in self.state.alarms.outages() {
             add(Kind::Alarm, format!("alarm: {part}: {error}"));
         }
         for damage in self.damaged {
@@ -178,6 +178,13 @@ impl Health<'_> {
 /// Whether two scheduled rounds and [`ROUND_ALLOWANCE`] have passed since a moment.
 pub fn is_overdue(since: Timestamp, rounds: &Schedule, now: Timestamp) -> bool {
     overdue_at(since.min(now), rounds).is_some_and(|moment| now > moment)
+}
+
+/// Whether at most one round was due since a snapshot.
+pub fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
+    let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
+    let second = taken.and_then(|taken| rounds.next_after(rounds.next_after(taken)?));
+    second.is_some_and(|second| now < second)
 }
 
 /// When two scheduled rounds and [`ROUND_ALLOWANCE`] will have passed.
@@ -279,7 +286,7 @@ mod tests {
         let damaged = evaluate(&fresh, &["object ab: gone".to_owned()]);
         assert!(damaged.reason.contains("1 damaged: object ab"));
         assert!(!damaged.ok);
-        let alarms = vec![alarm("record 7.0 vanished"), alarm("another")];
+        let alarms = ["record 7.0 vanished", "another"].into_iter().map(alarm).collect();
         let report = evaluate(&AgentState { alarms, ..fresh }, &[]);
         assert!(!report.ok && report.reason.contains("7.0") && report.reason.contains("1 more"));
     }
@@ -298,7 +305,7 @@ mod tests {
             warned.starts_with("ok: ") && warned.ends_with("\nwarning: the clocks are 5m apart\n")
         );
         state.drill_failure = drill_failure("", "\n  no etcd\n");
-        state.alarms = vec![alarm("record 7.0 vanished")];
+        state.alarms.replace(|_| true, [alarm("record 7.0 vanished")]);
         let damaged = ["object ab: gone".to_owned(), "object cd: rotten".to_owned()];
         assert_eq!(
             page(&state, &damaged, 1_000),

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 /// Longer than a restart of etcd or an election.
 pub(crate) const OUTAGE_AFTER: Duration = Duration::from_secs(30);
+/// The shortest time between two causes in the log.
+const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// The failures in a row of something that is tried until it works.
 pub(crate) struct Outage<'a> {
@@ -14,10 +16,10 @@ pub(crate) struct Outage<'a> {
     metrics: &'a Metrics,
     part: String,
     since: Option<Instant>,
-    /// Whether the log, and whether the alarm, has the present cause. Each gets only its first
-    /// text, so that hooks report it once.
-    is_logged: bool,
-    is_raised: bool,
+    /// The cause that the alarm names.
+    raised: Option<String>,
+    /// The cause that was last logged, and when.
+    logged: Option<(String, Instant)>,
 }
 
 impl<'a> Outage<'a> {
@@ -27,47 +29,58 @@ impl<'a> Outage<'a> {
         metrics: &'a Metrics,
         part: impl Into<String>,
     ) -> Outage<'a> {
-        Outage {
-            shared,
-            metrics,
-            part: part.into(),
-            since: None,
-            is_logged: false,
-            is_raised: false,
-        }
+        Outage { shared, metrics, part: part.into(), since: None, raised: None, logged: None }
     }
 
     /// Records a failure, and waits before the next attempt.
     pub(crate) async fn failed(&mut self, error: impl Display) {
-        if !std::mem::replace(&mut self.is_logged, true) {
-            tracing::warn!(%error, "Trying again: {}.", self.part);
+        self.note(&error.to_string());
+        let pause = (self.lasted() / 20).clamp(Duration::from_millis(200), Duration::from_secs(30));
+        tokio::time::sleep(pause).await;
+    }
+
+    /// Records a failure.
+    pub(crate) fn note(&mut self, error: &str) {
+        self.since.get_or_insert_with(Instant::now);
+        let cause = cause(error);
+        if self.logged.as_ref().is_none_or(|(old, at)| *old != cause && at.elapsed() > LOG_EVERY) {
+            tracing::warn!(error, "Trying again: {}.", self.part);
+            self.logged = Some((cause, Instant::now()));
         }
-        let lasted = self.since.get_or_insert_with(Instant::now).elapsed();
-        if lasted >= OUTAGE_AFTER && !std::mem::replace(&mut self.is_raised, true) {
-            set_outage(self.shared, self.metrics, &self.part, Some(error.to_string()));
+        if self.is_alarm() || self.lasted() >= OUTAGE_AFTER {
+            self.raise(error);
         }
-        tokio::time::sleep(
-            (lasted / 20).clamp(Duration::from_millis(200), Duration::from_secs(30)),
-        )
-        .await;
+    }
+
+    /// Records a failure that is an alarm at once.
+    pub(crate) fn raise(&mut self, error: &str) {
+        self.since.get_or_insert_with(Instant::now);
+        if self.raised.replace(cause(error)) != self.raised {
+            set_outage(self.shared, self.metrics, &self.part, Some(error.to_owned()));
+        }
+    }
+
+    /// The time since the first failure.
+    pub(crate) fn lasted(&self) -> Duration {
+        self.since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
     pub(crate) fn is_alarm(&self) -> bool {
-        self.is_raised
-    }
-
-    /// The next failure has another cause, whose text replaces that of the alarm.
-    pub(crate) fn cause_changed(&mut self) {
-        (self.is_logged, self.is_raised) = (false, false);
+        self.raised.is_some()
     }
 
     /// Records that it works.
     pub(crate) fn ended(&mut self) {
-        self.cause_changed();
-        if self.since.take().is_some() {
+        (self.since, self.logged) = (None, None);
+        if self.raised.take().is_some() {
             set_outage(self.shared, self.metrics, &self.part, None);
         }
     }
+}
+
+/// An error without the numbers and ids that change from one attempt to the next.
+fn cause(error: &str) -> String {
+    error.chars().filter(|char| !char.is_ascii_hexdigit()).collect()
 }
 
 impl Drop for Outage<'_> {
@@ -77,13 +90,10 @@ impl Drop for Outage<'_> {
 }
 
 pub(crate) fn set_outage(shared: &Shared, metrics: &Metrics, part: &str, error: Option<String>) {
-    let outages = &mut shared.lock().state.outages;
-    match error {
-        Some(error) => {
-            tracing::error!(alarm = part, error, "Raised an alarm.");
-            outages.insert(part.to_owned(), error);
-        }
-        None => drop(outages.remove(part)),
+    if let Some(error) = &error {
+        tracing::error!(alarm = part, error, "Raised an alarm.");
     }
-    metrics.log.outages.set(gauge(outages.len() as u64));
+    let alarms = &mut shared.lock().state.alarms;
+    alarms.set_outage(part, error);
+    metrics.log.outages.set(gauge(alarms.outages().len() as u64));
 }

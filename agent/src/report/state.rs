@@ -8,12 +8,13 @@
 //! - Files get the directory's owner, so that a round run by root does not lock out the service's
 //!   user.
 
-use crate::report::alarm::Alarm;
+use crate::report::alarm::Alarms;
 
 use crate::etcd::failures::FailedMember;
 use crate::vaults::damage::DamagedObject;
 use holdfast_bolt::LockedFile;
 use holdfast_vault::chain::Witness;
+use holdfast_vault::format::hex;
 use holdfast_vault::ownership::{adopt_owner, create_private_folders, replace_file};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -105,8 +106,7 @@ pub struct AgentState {
     /// The newest snapshot known to this agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotMark>,
-    /// Verdicts on contested records. Undecided ones are not stored, so the members are asked
-    /// again.
+    /// Verdicts on contested records, for the snapshots that have them.
     #[serde(default)]
     pub verdicts: Vec<RecordVerdict>,
     /// Missing or damaged objects, until the chain no longer refers to them.
@@ -115,12 +115,18 @@ pub struct AgentState {
     /// Members whose last snapshot stream failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_members: Vec<FailedMember>,
-    /// Alarms, until a completed round no longer finds them.
+    /// The alarms.
+    #[serde(flatten)]
+    pub alarms: Alarms,
+    /// The lineage in which this agent last saw its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub followed: Option<ClusterMark>,
+    /// The lineage that its cluster was last not allowed to displace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<ClusterMark>,
+    /// Counts the passed drills, to choose what each proves beside the newest state.
     #[serde(default)]
-    pub alarms: Vec<Alarm>,
-    /// What keeps the revision log or a replica from working now, by the part that is affected.
-    #[serde(skip)]
-    pub outages: BTreeMap<String, String>,
+    pub drill_turn: u32,
     /// The last drill, if it failed. It stays over restarts, because the next drill may be a week
     /// away.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -171,10 +177,50 @@ pub struct RunHistory {
     pub failed_drills: u32,
 }
 
+/// A cluster, and a lineage of the vault.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClusterMark {
+    /// The lineage's id in hex.
+    pub lineage: String,
+    /// etcd's cluster id in hex.
+    pub cluster_id: String,
+    /// Its raft term; 0 after a time in which the agent could not reach it or the store.
+    pub raft_term: u64,
+    /// The last epoch of the lineage's log that this agent wrote; 0: none.
+    pub epoch: u64,
+}
+
+impl ClusterMark {
+    /// Without an epoch.
+    pub fn new(lineage: &[u8], cluster_id: u64, raft_term: u64) -> ClusterMark {
+        let (lineage, cluster_id) = (hex(lineage), format!("{cluster_id:x}"));
+        ClusterMark { lineage, cluster_id, raft_term, epoch: 0 }
+    }
+}
+
+/// What a drill restores.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DrillTarget {
+    /// The newest state of the vault.
+    #[default]
+    Newest,
+    /// A revision.
+    Revision(i64),
+    /// A snapshot.
+    Snapshot(u64),
+    /// The newest state of the replica with this address.
+    Replica(String),
+}
+
 /// A failed drill.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrillFailure {
+    /// What it restored.
+    #[serde(default)]
+    pub target: DrillTarget,
     /// The snapshot; 0: the drill could not be done.
     #[serde(default)]
     pub snapshot: u64,
@@ -190,6 +236,11 @@ pub struct DrillFailure {
 
 impl std::fmt::Display for DrillFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.target {
+            DrillTarget::Newest | DrillTarget::Snapshot(_) => {}
+            DrillTarget::Revision(revision) => write!(f, "for revision {revision}, ")?,
+            DrillTarget::Replica(address) => write!(f, "in the replica {address}, ")?,
+        }
         match self.level.as_str() {
             "" => write!(f, "it could not be done: {}", self.reason),
             level => write!(f, "snapshot {} at {level}: {}", self.snapshot, self.reason),
@@ -309,9 +360,24 @@ impl AgentState {
             .map_err(|source| StateError::Io { path, source })
     }
 
+    /// Records where the agent has seen its cluster.
+    pub fn follow(&mut self, mut mark: ClusterMark) {
+        let before = self.followed.take().filter(|before| before.lineage == mark.lineage);
+        mark.epoch = mark.epoch.max(before.map_or(0, |before| before.epoch));
+        (self.followed, self.refused) = (Some(mark), None);
+    }
+
+    /// Records that the cluster may have been given up for lost meanwhile.
+    pub fn lose_contact(&mut self) {
+        self.followed.iter_mut().for_each(|followed| followed.raft_term = 0);
+    }
+
     /// Adds verdicts on contested records.
     pub fn add_verdicts(&mut self, verdicts: impl Iterator<Item = RecordVerdict>) {
-        self.verdicts.extend(verdicts);
+        for verdict in verdicts {
+            self.verdicts.retain(|old| (old.main, old.sub) != (verdict.main, verdict.sub));
+            self.verdicts.push(verdict);
+        }
         let excess = self.verdicts.len().saturating_sub(MOST_VERDICTS);
         self.verdicts.drain(..excess);
     }
@@ -388,7 +454,10 @@ mod tests {
         let path = directory.path().join(STATE_FILE);
         std::fs::write(&path, "{\"alarms\": [\"record 7.0 vanished\"]}").unwrap();
         let state = AgentState::load(directory.path()).unwrap();
-        assert_eq!(state.alarms, [Alarm::from("record 7.0 vanished".to_owned())]);
+        assert_eq!(
+            *state.alarms,
+            [crate::report::alarm::Alarm::from("record 7.0 vanished".to_owned())]
+        );
         state.save(directory.path()).unwrap();
         let written: serde_json::Value =
             serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();

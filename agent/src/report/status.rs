@@ -8,7 +8,7 @@ use crate::report::health::overdue_at;
 use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
-use holdfast_vault::proto::{self, FailedDrill, LastRound, Status};
+use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Status};
 use holdfast_vault::status::write;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub struct Plan {
     pub is_scheduled: bool,
     /// The age at which the end of the revision log is too old; `None`: there is no log.
     pub log_overdue: Option<Duration>,
+    /// Epoch and number of a log object that the agent has stored.
+    pub log_end: Option<(u64, u64)>,
 }
 
 /// The agent's status, except for the time of writing.
@@ -59,6 +61,11 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         overdue_ms: ms(overdue),
         next_drill_ms: ms(plan.drill),
         log_overdue_ms: plan.log_overdue.map_or(0, millis),
+        log_end: plan.log_end.map(|(epoch, number)| LogPosition {
+            epoch,
+            number,
+            ..LogPosition::default()
+        }),
         last_round: last_round(current),
         problems,
         failed_drill: state.drill_failure.as_ref().map(|failure| FailedDrill {
@@ -143,7 +150,7 @@ impl Drop for StatusWriter {
     }
 }
 
-/// Writes the status of a process that ends after its round and schedules nothing.
+/// Writes the status of a process that is about to end.
 pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
     if let Some((access, status)) = pending(shared, rounds, plan) {
         store(&access, status, WRITE_TIMEOUT_ONCE).await;
@@ -192,7 +199,7 @@ mod tests {
             snapshot: Some(SnapshotMark { number: 6, revision: 99, taken_ms: 5 }),
             last_round_ms: hour(0).as_millisecond(),
             last_attempt_ms: hour(0).as_millisecond() + 9,
-            alarms: vanished(6),
+            alarms: vanished(6).into_iter().collect(),
             round_warnings: vec!["the clocks are apart".into()],
             ..AgentState::default()
         };
@@ -204,7 +211,7 @@ mod tests {
         let first = ids(&current);
         current.state.note_problems(first.clone().into_iter(), 77);
         // The same finding in the next round.
-        current.state.alarms = vanished(8);
+        current.state.alarms.replace(|_| true, vanished(8));
         assert_eq!(first, ids(&current));
         current.state.round_warnings.push("the prune failed".into());
         let second = ids(&current);

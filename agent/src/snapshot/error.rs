@@ -3,6 +3,7 @@
 use crate::etcd::member::NoMember;
 use crate::etcd::stream::SourceError;
 use crate::etcd::survey::ConnectError;
+use crate::report::state::ClusterMark;
 use crate::snapshot::changes::ChangesError;
 use crate::snapshot::whole::ReaderError;
 use crate::vaults::OpenError;
@@ -59,12 +60,52 @@ pub enum RoundError {
     },
     /// The cluster is not the one in the vault.
     #[error(
-        "this is not the cluster in the vault: {reason}; nothing was stored; correct \
-         etcd.endpoints or vault.clusterId, or make a vault for it with `holdfast vault init`"
+        "this is not the cluster in the vault: {reason}; nothing was stored. If the cluster has \
+         lost its data, run `holdfast restore`. Otherwise correct etcd.endpoints or \
+         vault.clusterId, make a vault for it with `holdfast vault init`, or begin its history in \
+         this vault with `holdfast agent --once --take-over`"
     )]
     Unrelated {
         /// The reason.
         reason: String,
+    },
+    /// The cluster has no keys, and the vault has some.
+    #[error(
+        "this is not the cluster in the vault: etcd is empty, and snapshot {number} has \
+         {records} records; nothing was stored. Bring the data back with `holdfast restore`. If \
+         it is meant to be empty, run `holdfast agent --once --take-over`"
+    )]
+    Empty {
+        /// The newest snapshot.
+        number: u64,
+        /// Its records.
+        records: u64,
+    },
+    /// The cluster has another history than the one that the vault is still given.
+    #[error(
+        "another cluster still writes the vault's history ({evidence}), and this one differs \
+         from it: {reason}; nothing was stored. If this is a rehearsal or an old node, stop its \
+         agent or give it another vault. To back up this cluster instead, run `holdfast agent \
+         --once --take-over`"
+    )]
+    StillWritten {
+        /// The last sign of that cluster.
+        evidence: String,
+        /// How the histories differ.
+        reason: String,
+        /// The cluster that was refused, and the vault's lineage.
+        refused: ClusterMark,
+    },
+    /// The member's records differ from the vault's and from those of the other members.
+    #[error(
+        "{endpoint} has other records than the vault, and another HashKV than most members: \
+         {others}; replace that member"
+    )]
+    Outvoted {
+        /// The member.
+        endpoint: String,
+        /// The hashes of the others.
+        others: String,
     },
     /// The snapshot was stored, but reading it back failed.
     #[error(transparent)]
@@ -126,7 +167,10 @@ impl RoundError {
             RoundError::Database(_) | RoundError::Snapshot(SnapshotError::Source(_)) => "database",
             RoundError::Snapshot(_) => "vault",
             RoundError::Late { .. } => "late",
-            RoundError::Unrelated { .. } => "unrelated",
+            RoundError::Unrelated { .. }
+            | RoundError::Empty { .. }
+            | RoundError::StillWritten { .. } => "unrelated",
+            RoundError::Outvoted { .. } => "member",
             RoundError::Verify(VerifyError::Store { .. }) => "store",
             RoundError::Verify(VerifyError::Snapshot {
                 source: SnapshotError::Chain(error),

@@ -41,10 +41,10 @@ pub(super) async fn raise_alarms(
     if more > 0 {
         alarms.push(finding(format!("{more} more findings")));
     }
-    let equal = match taken.content.hashes() {
+    match taken.content.hashes() {
         Some((asked, computed)) if computed != asked.hash => {
             let endpoint = &taken.choice.endpoint;
-            let others = hash::other_hashes(client, &taken.choice, &asked).await.join("; ");
+            let others = hash::other_hashes(client, &taken.choice, &asked).await.texts.join("; ");
             let (revision, answered) = (asked.revision, asked.hash);
             let text = format!(
                 "snapshot {number}: HashKV at revision {revision} is {computed:08x} in what \
@@ -56,11 +56,7 @@ pub(super) async fn raise_alarms(
         }
         Some(_) => Some(true),
         None => None,
-    };
-    for alarm in alarms.iter() {
-        tracing::error!(alarm = alarm.text, "Raised an alarm.");
     }
-    equal
 }
 
 /// The catalogue entry of the snapshot that protects the cluster now, and the summary if this round

@@ -272,7 +272,7 @@ impl Round<'_> {
                 )
             }
         };
-        tracing::error!(alarm = text, "Raised an alarm.");
+
         report.alarms.push(Alarm::new(AlarmId::RevisionLog, text));
     }
 }

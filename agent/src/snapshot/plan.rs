@@ -13,6 +13,7 @@ pub(super) struct Situation {
     /// `etcd.wholeReading`.
     pub(super) whole_every: Duration,
     pub(super) last_round_failed: bool,
+    pub(super) takes_over: bool,
     pub(super) log: LogState,
 }
 
@@ -49,6 +50,7 @@ pub(super) struct Plan {
 
 pub(super) fn plan(situation: &Situation) -> Plan {
     let (reading, reason) = match (situation.log, situation.since_whole) {
+        _ if situation.takes_over => (Reading::Whole, "the cluster takes over the vault"),
         (LogState::Left, _) => (Reading::Whole, "etcd does not continue the revision log"),
         (LogState::Interrupted, _) => (Reading::Whole, "the revision log was interrupted"),
         _ if situation.last_round_failed => (Reading::Whole, "the last round failed"),
@@ -78,6 +80,7 @@ mod tests {
         for doubt in [
             Situation { log: LogState::Interrupted, ..calm },
             Situation { last_round_failed: true, ..calm },
+            Situation { takes_over: true, ..calm },
             Situation { since_whole: None, ..calm },
             Situation { since_whole: Some(whole_every), ..calm },
         ] {

@@ -80,6 +80,15 @@ impl Content {
         }
     }
 
+    /// HashKV as the member answered it.
+    pub(super) fn asked_hash(&self) -> Option<HashKv> {
+        match self {
+            Content::Whole(spooled) => spooled.asked,
+            Content::Changes(changed) => changed.asked,
+            Content::Log(logged) => logged.facts.hash_kv,
+        }
+    }
+
     /// A record of the snapshot.
     pub(super) fn record(&self, revision: (i64, i64)) -> Option<Streamed> {
         match self {
@@ -186,14 +195,7 @@ impl Round<'_> {
             let Some(damaged) = error.of_member() else { return Err(error) };
             let (endpoint, member_id) = (&target.choice.endpoint, target.choice.status.member_id);
             let reason = error.to_string();
-            let failed = FailedMember {
-                member_id: format!("{member_id:x}"),
-                endpoint: endpoint.clone(),
-                reason: reason.clone(),
-                at_ms: self.now_ms,
-                damaged,
-            };
-            self.remember_failures(&[failed], None);
+            self.member_failed(&target.choice, &reason, damaged);
             target.survey.tried.insert(member_id, reason.clone());
             let Ok(next) = member::choose(&target.survey) else { return Err(error) };
             tracing::warn!(
@@ -206,7 +208,19 @@ impl Round<'_> {
         }
     }
 
-    pub(super) fn remember_failures(&self, failed: &[FailedMember], succeeded: Option<u64>) {
+    /// The member is asked last from now on. `damaged`: that is an alarm too.
+    pub(super) fn member_failed(&self, choice: &Choice, reason: &str, damaged: bool) {
+        let failed = FailedMember {
+            member_id: format!("{:x}", choice.status.member_id),
+            endpoint: choice.endpoint.clone(),
+            reason: reason.to_owned(),
+            at_ms: self.now_ms,
+            damaged,
+        };
+        self.remember_failures(&[failed], None);
+    }
+
+    fn remember_failures(&self, failed: &[FailedMember], succeeded: Option<u64>) {
         let known = &mut self.context.shared.lock().state.failed_members;
         failures::update(known, failed, succeeded, self.now_ms);
     }
@@ -310,7 +324,7 @@ async fn scan(db: Db<Spool>, stop: Stop) -> Result<(Db<Spool>, Scan), RoundError
     .await
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ReaderError> + Send + 'static,
 ) -> Result<T, RoundError> {
     let done = tokio::task::spawn_blocking(work).await;

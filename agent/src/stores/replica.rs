@@ -4,6 +4,7 @@
 //! No store waits for another. Log objects come from the spool while it has them, so they reach a
 //! replica while the vault's own store is away.
 
+use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::outage::OUTAGE_AFTER;
@@ -13,10 +14,14 @@ use holdfast_vault::copy::{CopyError, CopyMode};
 use holdfast_vault::log::store_verified;
 use holdfast_vault::{Store, StoreError, Vault};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// Commits of other processes are copied after this time at the latest.
 const COPY_EVERY: Duration = Duration::from_secs(900);
+
+/// The content of the object that keeps commands from committing to a replica.
+const MARKER: &str = "An agent copies its vault to this replica: docs/STORES.md, Replicas.\n";
 
 #[derive(Debug, thiserror::Error)]
 enum ReplicaError {
@@ -34,39 +39,20 @@ enum ReplicaError {
     NoVault(String),
 }
 
-impl ReplicaError {
-    /// What tells one cause from another. Failed calls count as one, since their texts vary.
-    fn cause(&self) -> Option<String> {
-        match self {
-            Self::Open(_)
-            | Self::Store(_)
-            | Self::Copy(CopyError::Chain(_) | CopyError::Store(_)) => None,
-            Self::Copy(CopyError::OtherVault(_) | CopyError::Branch { .. })
-            | Self::Unavailable(_)
-            | Self::NoVault(_) => Some(self.to_string()),
-        }
-    }
-}
-
 struct Replica<'a> {
     context: &'a Context,
     link: &'a LogLink,
     index: usize,
     ready: watch::Sender<Option<Copied>>,
-    /// The newest log object that neither the spool nor the vault had.
-    skipped: watch::Sender<Option<Place>>,
+    /// Asks for another copy of the chain, which brings what the replica has lost.
+    lacks_objects: Notify,
 }
 
 /// The last copy of the chain to a replica's store.
 #[derive(Clone)]
 struct Copied {
     store: Store,
-    commit: u64,
     epoch: u64,
-    /// The vault has lost no object that the replica needs.
-    is_whole: bool,
-    /// The skipped log object that it has looked for.
-    skipped: Option<Place>,
 }
 
 fn all<'a>(context: &'a Context, link: &'a LogLink) -> Vec<Replica<'a>> {
@@ -76,7 +62,7 @@ fn all<'a>(context: &'a Context, link: &'a LogLink) -> Vec<Replica<'a>> {
             link,
             index,
             ready: watch::Sender::new(None),
-            skipped: watch::Sender::new(None),
+            lacks_objects: Notify::new(),
         })
         .collect()
 }
@@ -89,6 +75,17 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
             .map(|replica| futures::future::join(replica.keep_chain(), replica.keep_log())),
     )
     .await;
+}
+
+/// Removes the mark of a replica that has become the vault.
+pub(crate) async fn promote(vault: &Vault) {
+    let (store, marker) = (vault.store(), vault.access().names().replica());
+    if store.exists(&marker).await.unwrap_or(false) {
+        match store.delete(&marker).await {
+            Ok(()) => tracing::warn!("This store was a replica, and is the vault from now on."),
+            Err(error) => tracing::warn!(%error, "Cannot remove the mark of a replica."),
+        }
+    }
 }
 
 /// Copies the vault to each replica; a text for each one that failed.
@@ -118,24 +115,21 @@ impl Replica<'_> {
         if *commits.borrow() > 0 {
             commits.mark_changed();
         }
-        let mut skipped = self.skipped.subscribe();
+
         let mut until_due = async |longest| {
             tokio::select! {
                 _ = commits.changed() => {}
-                _ = skipped.changed() => {}
+                () = self.lacks_objects.notified() => {}
                 () = tokio::time::sleep(longest) => {}
             }
         };
         let mut outage = self.context.outage(self.part("the vault"));
         loop {
             until_due(COPY_EVERY).await;
-            let mut cause = None;
+
             while link.role() != Role::Standby
                 && let Err(error) = self.copy(&mut vault).await
             {
-                if std::mem::replace(&mut cause, error.cause()) != cause {
-                    outage.cause_changed();
-                }
                 outage.failed(&error).await;
                 if matches!(error, ReplicaError::Unavailable(_)) {
                     // Trying again at once would only read the damaged object again. One
@@ -159,14 +153,11 @@ impl Replica<'_> {
             Some(vault) => vault,
             None => vault.insert(self.context.open_vault().await?),
         };
-        let skipped = *self.skipped.borrow();
+
         let mut report = vault.copy_to(&store, CopyMode::Mirror).await?;
-        // The copy cannot see that the last objects of the log are lost.
-        if let Some((epoch, number)) = skipped.filter(|place| !vault.head().has_expired(*place)) {
-            let name = vault.access().names().log(epoch, number);
-            if !store.exists(&name).await? {
-                report.unavailable.push(name);
-            }
+        let marker = vault.access().names().replica();
+        if !store.exists(&marker).await? {
+            store.put(&marker, MARKER.into()).await?;
         }
         tracing::info!(
             replica = store.address(),
@@ -174,57 +165,67 @@ impl Replica<'_> {
             copied_bytes = report.copied_bytes,
             "Replica updated."
         );
-        let (commit, epoch) = (vault.head().number, vault.head().epoch);
-        let is_whole = report.unavailable.is_empty();
-        let copied = Copied { store: store.clone(), commit, epoch, is_whole, skipped };
-        self.ready.send_replace(Some(copied));
-        if let Some(name) = report.unavailable.pop() {
-            return Err(ReplicaError::Unavailable(name));
-        }
-        if let Some(latest) = vault.chain().catalogue().latest()
-            && self.context.config.revision_log.is_none()
-        {
-            self.context.metrics.log.stored(store.address(), latest.taken_ms);
-        }
-        Ok(())
+        self.ready.send_replace(Some(Copied { store, epoch: vault.head().epoch }));
+        report.unavailable.pop().map_or(Ok(()), |name| Err(ReplicaError::Unavailable(name)))
     }
 
+    /// Copies the log. The recovery point moves with it only as long as every object since the last
+    /// check has arrived, and the log has had neither a gap nor a new epoch.
     async fn keep_log(&self) {
         let (mut sealed, mut ready) = (self.link.sealed.subscribe(), self.ready.subscribe());
+        let address = &self.context.config.vault.replicas[self.index];
         let mut outage = self.context.outage(self.part("the revision log"));
-        let (mut copied, mut unreported) = ((0, 0), None::<Sealed>);
+        let mut loss = self.context.outage(format!("{address} cannot restore its newest state"));
+        let mut monitor = Monitor::new(self.context, self.index + 1);
+        let (mut copied, mut proven, mut is_fresh) = ((0, 0), None, false);
         loop {
-            let state = sealed.borrow_and_update().clone().zip(ready.borrow_and_update().clone());
-            if let Some((_, has)) = &state
-                && has.is_whole
-                && has.skipped == *self.skipped.borrow()
-                && let Some(end) = unreported.take_if(|end| end.needed_commit <= has.commit)
-            {
-                self.context.metrics.log.stored(has.store.address(), end.complete_ms);
-            }
-            let due =
-                state.filter(|(newest, has)| newest.place > copied && newest.place.0 <= has.epoch);
-            let Some((newest, Copied { store, .. })) = due else {
-                tokio::select! {
-                    _ = sealed.changed() => continue,
-                    _ = ready.changed() => continue,
-                }
+            is_fresh |= ready.has_changed().unwrap_or(false);
+            let Some(Copied { store, epoch }) = ready.borrow_and_update().clone() else {
+                is_fresh = ready.changed().await.is_ok();
+                continue;
             };
-            let next = (copied.0, copied.1 + 1).max((newest.place.0, 1));
-            match copy_log(&newest, next, &store).await {
-                Ok(true) => {}
-                // If it has expired, the next copy of the chain brings a later snapshot. If it is
-                // lost, that copy reports it.
-                Ok(false) => _ = self.skipped.send_replace(Some(next)),
-                Err(error) => {
-                    outage.failed(error).await;
-                    continue;
+            let newest = sealed.borrow_and_update().clone().filter(|one| one.place.0 <= epoch);
+            if let Some(newest) = newest.as_ref().filter(|newest| newest.place > copied) {
+                let next = (copied.0, copied.1 + 1).max((newest.place.0, 1));
+                match copy_log(newest, next, &store).await {
+                    Ok(is_there) => {
+                        outage.ended();
+                        copied = next;
+                        if !is_there {
+                            (proven, monitor.due) = (None, Instant::now());
+                        }
+                    }
+                    Err(error) => outage.failed(error).await,
                 }
+                continue;
             }
-            outage.ended();
-            copied = next;
-            if copied == newest.place {
-                unreported = Some(newest);
+            let stretch = newest.as_ref().map(|newest| (newest.place.0, newest.unbroken_after));
+            let is_doubted = is_fresh || proven.is_some_and(|proven| proven != stretch);
+            if self.link.role() == Role::Standby {
+                loss.ended();
+                monitor = Monitor::new(self.context, self.index + 1);
+                proven = None;
+            } else if is_doubted || Instant::now() >= monitor.due {
+                let verdict = monitor.check(newest.as_ref()).await;
+                proven = (verdict == Verdict::Sound).then_some(stretch);
+                match verdict {
+                    Verdict::Sound => loss.ended(),
+                    Verdict::Unknown => {}
+                    Verdict::Problem(text) => {
+                        loss.note(&text);
+                        if !is_fresh {
+                            self.lacks_objects.notify_one();
+                        }
+                    }
+                }
+                is_fresh = false;
+            } else if let (Some(newest), Some(_)) = (newest, proven) {
+                self.context.metrics.log.stored(store.address(), newest.complete_ms);
+            }
+            tokio::select! {
+                _ = sealed.changed() => {}
+                _ = ready.changed() => is_fresh = true,
+                () = tokio::time::sleep_until(monitor.due) => {}
             }
         }
     }

@@ -50,6 +50,12 @@ impl Agent<'_> {
         self.until(STORED, |stored| stored >= revision as f64).await;
     }
 
+    /// Waits until `/healthz` has this status and this text.
+    pub(crate) async fn says(&mut self, status: u16, text: &str) {
+        let says = |(found, page): (u16, String)| found == status && page.contains(text);
+        self.wait(text, |agent| agent.page("/healthz").is_some_and(says)).await;
+    }
+
     pub(crate) async fn logged(&mut self, text: &str) {
         self.wait(text, |agent| agent.log().contains(text)).await;
     }

@@ -24,8 +24,8 @@ fn seconds_now() -> f64 {
 /// Starts an agent, and waits until its log arrives in the replica. A key there would not show
 /// that: it may have come with the copy of the chain.
 async fn logging_to<'a>(site: &'a Site, replica: &Site) -> Agent<'a> {
-    let mut agent = active(site).await;
-    agent.until(&recovery_point(replica), |seconds| seconds > 0.0).await;
+    let (started, mut agent) = (seconds_now(), active(site).await);
+    agent.until(&recovery_point(replica), |seconds| seconds > started).await;
     agent
 }
 
@@ -160,13 +160,17 @@ async fn lose_log_objects(count: usize) {
     first.names("/log/").iter().skip(kept).take(count).for_each(|name| first.lose(name));
 
     second.heal();
-    agent.logged("is missing or damaged in the vault and cannot be copied").await;
-    for _ in 0..2 {
-        agent.stored(write(&client, [put("later", "", 0)]).await).await;
-        let newest = first.names("/log/").pop().unwrap().replacen("prod/", "copy/", 1);
-        until("the log goes on to the replica", || !second.names(&newest).is_empty()).await;
-    }
-    assert!(agent.metric(&recovery_point(&replica)).unwrap() <= lost_at);
+    agent.logged("cannot restore its newest state").await;
+    agent.stored(write(&client, [put("later", "", 0)]).await).await;
+    let newest = first.names("/log/").pop().unwrap().replacen("prod/", "copy/", 1);
+    until("the log goes on to the replica", || !second.names(&newest).is_empty()).await;
+    // The agent may have noticed the vault's loss by now, and have taken a snapshot.
+    let shown = agent.metric(&recovery_point(&replica)).unwrap();
+    assert!(shown <= lost_at || replica.snapshots().await.len() > 1);
+
+    site.back_up().await;
+    agent.until(&recovery_point(&replica), |seconds| seconds > lost_at).await;
+    until_it_has(&replica, "later").await;
 }
 
 #[tokio::test]

@@ -76,13 +76,11 @@ impl Access {
     }
 
     async fn list_wraps(&self, seed: SeedId) -> Result<BTreeSet<WrapId>, StoreError> {
-        let mut found = BTreeSet::new();
-        for folder in self.names.seed(seed) {
-            let listed = self.store.list_all(&folder, LIST_LIMIT).await?;
-            let id = |name: &str| name.rsplit('/').next()?.parse::<WrapId>().ok();
-            found.extend(listed.iter().filter_map(|item| id(&item.name)));
-        }
-        Ok(found)
+        let [first, second] = self.names.seed(seed);
+        let list = |folder| self.store.list_all(folder, LIST_LIMIT);
+        let (first, second) = futures::try_join!(list(&first), list(&second))?;
+        let id = |name: &str| name.rsplit('/').next()?.parse::<WrapId>().ok();
+        Ok(first.iter().chain(&second).filter_map(|item| id(&item.name)).collect())
     }
 
     /// Returns the first wrap that the first provider opens, or else the first that any provider

@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The largest number of commits in a listing.
 const LIST_LIMIT: usize = 4_000_000;
 /// Commits read at once while folding.
-const WINDOW: usize = 16;
+const WINDOW: usize = 64;
 /// How many digests of recent commits are kept.
 const RECENT: usize = 1024;
 
@@ -36,14 +36,22 @@ impl Chain {
         let mut head = read(&access, era, number).await?;
         // Starting from an older head would lose no data. But a writer's first attempt to commit
         // would fail, and a reader would miss the newest snapshots.
-        while let Some(next) = read_if_there(&access, era, head.commit.number + 1).await? {
+        let (folded, catalogue) = loop {
+            access.set_known_wraps(&head.commit.seeds);
+            let none = Catalogue::default();
+            let (next, folded, catalogue) = futures::join!(
+                read_if_there(&access, era, head.commit.number + 1),
+                fold_up_to(&access, &head),
+                load_catalogue(&access, &none, &head.commit),
+            );
+            let Some(next) = next? else { break (folded, catalogue) };
             head = next;
-        }
-        access.set_known_wraps(&head.commit.seeds);
+            while let Some(next) = read_if_there(&access, era, head.commit.number + 1).await? {
+                head = next;
+            }
+        };
         let bare = |(_, error): (String, ChainError)| error;
-        let (state, recent) = fold_up_to(&access, &head).await.map_err(bare)?;
-        let catalogue = load_catalogue(&access, &Catalogue::default(), state.head()).await;
-        let catalogue = catalogue.map_err(bare)?;
+        let ((state, recent), catalogue) = (folded.map_err(bare)?, catalogue.map_err(bare)?);
         check_kept(&state, &catalogue)?;
         access.seal_under_newest(&state.head().seeds).await;
         let (write_guard, gaps) = (head.write_guard, Vec::new());
@@ -190,31 +198,30 @@ pub(super) async fn fold_up_to(
 ) -> Result<(State, Recent), (String, ChainError)> {
     let (era, last) = (head.commit.era, head.commit.number);
     let named = |number| access.names().commit(era, number);
-    let commit = async |number| read(access, era, number).await.map_err(|e| (named(number), e));
+
     let rule = |error: StateError| (named(error.number), ChainError::from(error));
-    let (mut state, start) = match &head.commit.ledger {
-        Some(reference) => {
-            let ledger = access.read_ledger(reference).await.map_err(|error| {
-                (named_object(access, reference.object.as_ref()), ChainError::from(error))
-            })?;
-            let base = commit(reference.number).await?;
-            let digest = base.sha256;
-            let state = State::from_ledger(&ledger, base.commit, digest).map_err(rule)?;
-            (state, reference.number)
-        }
-        None => {
-            let first = commit(1).await?;
-            let digest = first.sha256;
-            (State::genesis(first.commit, digest).map_err(rule)?, 1)
-        }
-    };
-    let mut recent = BTreeMap::from([(start, *state.sha256())]);
-    let mut commits = futures::stream::iter(start + 1..last)
+    let start = head.commit.ledger.as_ref().map_or(1, |reference| reference.number);
+    let mut commits = futures::stream::iter(start..last.max(start + 1))
         .map(|number| async move {
             let read = read(access, era, number).await;
             read.map_err(|error| (access.names().commit(era, number), error))
         })
         .buffered(WINDOW);
+    let ledger = async {
+        let Some(reference) = &head.commit.ledger else { return Ok(None) };
+        let read = access.read_ledger(reference).await.map(Some);
+        read.map_err(|error| {
+            (named_object(access, reference.object.as_ref()), ChainError::from(error))
+        })
+    };
+    let (ledger, base) = futures::join!(ledger, commits.try_next());
+    let (ledger, base) = (ledger?, base?.unwrap_or_else(|| head.clone()));
+    let state = match ledger {
+        Some(ledger) => State::from_ledger(&ledger, base.commit, base.sha256),
+        None => State::genesis(base.commit, base.sha256),
+    };
+    let mut state = state.map_err(rule)?;
+    let mut recent = BTreeMap::from([(start, *state.sha256())]);
     while let Some(stored) = commits.try_next().await? {
         let digest = stored.sha256;
         state.apply(stored.commit, digest).map_err(rule)?;

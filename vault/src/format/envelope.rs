@@ -14,8 +14,8 @@ use super::header::FORMAT;
 use super::open::TRAILER_MAGIC;
 use super::seal::{KeyClass, ObjectKey, Place, TAG_BYTES, sha256};
 use super::{
-    ClusterId, Codec, DigestKey, Entropy, FormatError, FrameClass, FrameEntry, FrameOpener,
-    HEADER_BYTES, Header, MAX_FRAME_BYTES, ObjectId, ObjectName, TRAILER_BYTES, VaultId, padme,
+    ClusterId, Codec, DigestKey, Entropy, FormatError, FrameClass, FrameEntry, HEADER_BYTES,
+    Header, MAX_FRAME_BYTES, ObjectId, ObjectName, TRAILER_BYTES, VaultId, padme,
 };
 use crate::keys::{DataSeed, IndexSeed};
 use crate::proto::{ObjectKind, ObjectRef};

@@ -41,7 +41,7 @@ pub struct LogTail {
     pub complete_ms: i64,
     /// etcd's compaction revision at its end; -1: none. `None`: the log does not record it.
     pub compact_revision: Option<i64>,
-    /// The records in its objects.
+    /// Its records; estimated for an object of which it has only a part.
     pub record_count: u64,
     /// The bytes of their values.
     pub record_bytes: u64,
@@ -114,12 +114,19 @@ impl LogTail {
                     .filter(|recorded| *recorded != 0)
                     .map(|recorded| recorded.min(self.through));
             }
-            self.record_count += log.message.record_count;
-            self.record_bytes += log.message.record_bytes;
+            let (taken, all) =
+                (self.through.abs_diff(known), log.message.time_deltas_ms.len() as u64);
+            let share = |whole: u64| whole.saturating_mul(taken).div_ceil(all.max(1));
+            self.record_count += share(log.message.record_count);
+            self.record_bytes += share(log.message.record_bytes);
             self.stored_bytes += log.size_bytes();
             self.add_leases(&log.message);
         }
         self.doubt = timeline.doubt;
+        if self.doubt.is_none() && moment_ms < i64::MAX {
+            let newest = self.log.newest().await?;
+            self.doubt = newest.and_then(|last| last.message.clock_step?.doubt(moment_ms));
+        }
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! served it only if an agent was following and its clock ran evenly.
 
 use crate::format::OpenedLog;
+use crate::proto::{ClockStep, LogObject};
 
 /// Times may go back by this much, since two agents' clocks differ.
 const TOLERANCE_MS: i64 = 2_000;
@@ -32,6 +33,33 @@ pub enum TimeDoubt {
         /// The first time after it.
         to_ms: i64,
     },
+}
+
+impl LogObject {
+    /// Records a step if the writer's clock has gone back from `from_ms` to `to_ms` before
+    /// `revision`.
+    pub fn note_clock(&mut self, revision: i64, from_ms: i64, to_ms: i64) {
+        if to_ms < from_ms - TOLERANCE_MS {
+            let earlier = self.clock_step.filter(|earlier| earlier.from_ms >= to_ms);
+            self.clock_step = Some(ClockStep {
+                revision,
+                from_ms: earlier.map_or(from_ms, |earlier| earlier.from_ms.max(from_ms)),
+                to_ms: earlier.map_or(to_ms, |earlier| earlier.to_ms.min(to_ms)),
+            });
+        }
+    }
+}
+
+impl ClockStep {
+    /// The doubt, if the clock showed this time twice.
+    pub(super) fn doubt(self, moment_ms: i64) -> Option<TimeDoubt> {
+        let ClockStep { revision, from_ms, to_ms } = self;
+        (to_ms..=from_ms).contains(&moment_ms).then_some(TimeDoubt::ClockStep {
+            revision,
+            from_ms,
+            to_ms,
+        })
+    }
 }
 
 /// Follows the times of consecutive revisions up to a moment.

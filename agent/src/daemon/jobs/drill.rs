@@ -1,45 +1,37 @@
-//! Runs a drill of the newest snapshot and records its result in the metrics, the log and the
-//! state.
+//! Runs the scheduled drill, and records its result in the metrics, the log and the state.
 //!
-//! A failed drill is remembered until one passes, also after a restart.
+//! It restores the newest state, and then one of these in turn: a random revision of the log, the
+//! oldest snapshot, each replica. What has failed is tried again, also after a restart, until it
+//! passes or the vault no longer offers it.
 
 use super::{JobResult, Worker};
 use crate::config::DrillConfig;
 use crate::daemon::cycle::{Ending, Job};
-use crate::daemon::drill::Drill;
 use crate::report::metrics::{StepLabel, seconds};
-use crate::report::state::DrillFailure;
-use crate::vaults::damage;
+use crate::report::state::{DrillFailure, DrillTarget};
+use crate::vaults::{self, damage};
 use holdfast_restore::drill::{DrillReport, Level};
+use holdfast_restore::point;
+use holdfast_restore::select::Selector;
 use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::copy::CopyMode;
+use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
+use std::error::Error;
+
+type Proof = Result<DrillReport, Box<dyn Error>>;
 
 impl Worker {
     pub(super) async fn drill(&mut self) -> JobResult {
-        let context = self.context.clone();
-        // The vault is opened again, because the drill must also prove that the configured keys
-        // open its seeds.
-        let report = match (&context.config.drill, self.context.open_vault().await) {
-            (Some(config), Ok(mut vault)) => {
-                let report = prove_newest(&mut vault, &*self.drill, config).await;
-                if let Some(number) = report.as_ref().ok().and_then(possibly_damaged) {
-                    let found = damage::search(&mut vault, number).await;
-                    self.record_search(number, found);
-                }
-                report
-            }
-            (None, _) => Err("no drill is configured".to_owned()),
-            (_, Err(error)) => Err(error.to_string()),
-        };
+        let (context, mut target) = (self.context.clone(), DrillTarget::Newest);
+        let report = self.prove_all(&mut target).await;
         let now_ms = SystemClock.now_ms();
         context.metrics.drill_time.set(seconds(now_ms));
-        if let Ok(report) = &report {
-            self.record_report(report);
-        }
-        let failure = failure(&report, now_ms);
+        let failure = failure(&report, now_ms).map(|failure| DrillFailure { target, ..failure });
         context.metrics.drill_passed.set(i64::from(failure.is_none()));
         let text = failure.as_ref().map(ToString::to_string);
         let mut current = context.shared.lock();
+        current.state.drill_turn = current.state.drill_turn.wrapping_add(failure.is_none().into());
         current.state.drill_failure = failure;
         drop(current);
         match text {
@@ -59,6 +51,107 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Gives the last report, and leaves its `target`.
+    async fn prove_all(&self, target: &mut DrillTarget) -> Proof {
+        let config = self.context.config.drill.as_ref().ok_or("no drill is configured")?;
+        // The vault is opened again, because the drill must also prove that the configured keys
+        // open its seeds.
+        let mut vault = self.context.open_vault().await?;
+        if vault.chain().catalogue().is_empty() {
+            return Err("the vault holds no snapshot yet".into());
+        }
+        let newest = self.prove(&mut vault, None, config).await?;
+        self.record_report(&newest);
+        if !newest.passed() {
+            return Ok(newest);
+        }
+        let Some(next) = self.next_target(&vault).await? else { return Ok(newest) };
+        tracing::info!(target = ?next, "The drill goes on.");
+        *target = next;
+        match target {
+            DrillTarget::Newest => Ok(newest),
+            DrillTarget::Revision(revision) => {
+                self.prove(&mut vault, Some(Selector::Revision(*revision)), config).await
+            }
+            DrillTarget::Snapshot(number) => {
+                self.prove(&mut vault, Some(Selector::Number(*number)), config).await
+            }
+            DrillTarget::Replica(address) => self.prove_replica(&mut vault, address, config).await,
+        }
+    }
+
+    /// Only the report on the newest state goes into the vault.
+    async fn prove(
+        &self,
+        vault: &mut Vault,
+        selector: Option<Selector>,
+        config: &DrillConfig,
+    ) -> Proof {
+        let selected = point::select(vault.chain(), selector).await?;
+        let report = self.drill.prove(vault, selected, selector.is_none(), config).await?;
+        if let Some(number) = possibly_damaged(&report) {
+            self.record_search(number, damage::search(vault, number).await);
+        }
+        Ok(report)
+    }
+
+    /// After a failure its damaged objects are replaced from the vault, for the next attempt.
+    async fn prove_replica(&self, vault: &mut Vault, address: &str, config: &DrillConfig) -> Proof {
+        let index = self.replicas().iter().position(|known| known == address).unwrap_or_default();
+        let place = (index + 1, vault.access().cluster());
+        let mut replica =
+            vaults::open_cluster(&self.context.config, &self.context.connect, place).await?;
+        let proving = async {
+            let selected = point::select(replica.chain(), None).await?;
+            Proof::Ok(self.drill.prove(&mut replica, selected, false, config).await?)
+        };
+        let proof = proving.await;
+        if !proof.as_ref().is_ok_and(DrillReport::passed) {
+            match vault.copy_to(replica.store(), CopyMode::Heal).await {
+                Ok(healed) => {
+                    tracing::warn!(address, objects = healed.copied, "Healed the replica.");
+                }
+                Err(error) => tracing::warn!(address, %error, "Cannot heal the replica."),
+            }
+        }
+        proof
+    }
+
+    fn replicas(&self) -> Vec<String> {
+        let addresses = self.context.config.vault.replica_addresses().unwrap_or_default();
+        addresses.iter().map(ToString::to_string).collect()
+    }
+
+    async fn next_target(&self, vault: &Vault) -> Result<Option<DrillTarget>, Box<dyn Error>> {
+        let (chain, state) = (vault.chain(), self.context.shared.lock().state.clone());
+        let found = Restorable::find(chain).await?;
+        let logged = found.intervals().pop().filter(|last| last.has_log && last.first < last.last);
+        let broken = damage::broken(&state.damaged, chain);
+        let mut older = chain.catalogue().numbers();
+        older.pop_last();
+        older.retain(|number| !broken.contains(number) && !found.broken.contains_key(number));
+        let is_offered = |target: &DrillTarget| match target {
+            DrillTarget::Newest => false,
+            DrillTarget::Revision(revision) => {
+                found.intervals().iter().any(|one| (one.first..=one.last).contains(revision))
+            }
+            DrillTarget::Snapshot(number) => older.contains(number),
+            DrillTarget::Replica(address) => self.replicas().contains(address),
+        };
+        if let Some(failed) = state.drill_failure.map(|one| one.target).filter(is_offered) {
+            return Ok(Some(failed));
+        }
+        let mut random = [0; 4];
+        vault.access().entropy().fill(&mut random);
+        let random = i64::from(u32::from_le_bytes(random));
+        let revision = logged.map(|one| one.last - random % (one.last - one.first));
+        let mut targets = Vec::from_iter(revision.map(DrillTarget::Revision));
+        targets.extend(older.first().copied().map(DrillTarget::Snapshot));
+        targets.extend(self.replicas().into_iter().map(DrillTarget::Replica));
+        let turn = (state.drill_turn as usize).checked_rem(targets.len());
+        Ok(turn.map(|turn| targets.swap_remove(turn)))
     }
 
     fn record_report(&self, report: &DrillReport) {
@@ -85,16 +178,17 @@ impl Worker {
 }
 
 /// The failure to remember, if the drill did not pass.
-fn failure(report: &Result<DrillReport, String>, at_ms: i64) -> Option<DrillFailure> {
+fn failure(report: &Proof, at_ms: i64) -> Option<DrillFailure> {
     match report {
         Ok(report) => report.failure.as_ref().map(|failure| DrillFailure {
             snapshot: report.snapshot,
             level: format!("{:?}", failure.level),
             reason: failure.reason.clone(),
             at_ms,
+            target: DrillTarget::Newest,
         }),
         Err(error) => {
-            Some(DrillFailure { reason: error.clone(), at_ms, ..DrillFailure::default() })
+            Some(DrillFailure { reason: error.to_string(), at_ms, ..DrillFailure::default() })
         }
     }
 }
@@ -103,16 +197,4 @@ fn failure(report: &Result<DrillReport, String>, at_ms: i64) -> Option<DrillFail
 fn possibly_damaged(report: &DrillReport) -> Option<u64> {
     let failure = report.failure.as_ref()?;
     (failure.level <= Level::L3).then_some(report.snapshot)
-}
-
-/// Runs a drill of the newest snapshot.
-async fn prove_newest(
-    vault: &mut Vault,
-    drill: &dyn Drill,
-    config: &DrillConfig,
-) -> Result<DrillReport, String> {
-    vault.refresh().await.map_err(|error| error.to_string())?;
-    let latest = vault.chain().catalogue().latest().map(|latest| latest.number);
-    let number = latest.ok_or("the vault holds no snapshot yet")?;
-    drill.prove(vault, number, config).await
 }

@@ -16,7 +16,7 @@ use super::{JobResult, Worker};
 use crate::context::Context;
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::alarm::{Alarm, AlarmId};
-use crate::report::metrics::{gauge, seconds};
+use crate::report::metrics::seconds;
 use crate::report::state::AgentState;
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::vaults;
@@ -48,13 +48,9 @@ impl Worker {
                 let missing = self.rewrap_open_vaults().await;
                 let locked = self.check_relief_chains(SystemClock.now_ms()).await;
                 let error = missing.first().map(|alarm| alarm.text.clone());
-                let mut current = self.context.shared.lock();
-                let alarms = &mut current.state.alarms;
-                alarms.retain(|alarm| {
-                    !matches!(alarm.id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains)
-                });
-                alarms.extend(missing.into_iter().chain(locked));
-                self.context.metrics.alarms.set(gauge(alarms.len() as u64));
+                let is_about_wraps =
+                    |id| matches!(id, AlarmId::RecoveryKeyOnly | AlarmId::LockedReliefChains);
+                self.context.set_alarms(is_about_wraps, missing.into_iter().chain(locked));
                 error
             }
         };

@@ -1,12 +1,12 @@
 //! Drills that ran elsewhere: `holdfast drill` records in the vault what it has proven.
 //!
-//! A failed drill of this agent is superseded by a drill that passed later on any machine, if its
-//! snapshot is not older than the newest one at the time of the failure.
+//! A failed drill of the newest state is superseded by a drill that passed later on any machine, if
+//! its snapshot is not older than the newest one at the time of the failure.
 
 use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{gauge, seconds};
-use crate::report::state::DrillFailure;
+use crate::report::state::{DrillFailure, DrillTarget};
 use holdfast_vault::proto::CatalogueEntry;
 use std::time::Duration;
 
@@ -62,7 +62,8 @@ impl Worker {
             metrics.live_bytes.set(gauge(latest.live_bytes));
         }
         let mut current = self.context.shared.lock();
-        let Some(failure) = &current.state.drill_failure else { return };
+        let failure = current.state.drill_failure.as_ref();
+        let Some(failure) = failure.filter(|one| one.target == DrillTarget::Newest) else { return };
         let entries: Vec<&CatalogueEntry> = catalogue.entries().collect();
         if let Some(passed) = superseded_by(failure, &entries) {
             tracing::info!(

@@ -168,9 +168,6 @@ impl Worker {
                     "Cannot check the relief chains of earlier processes."
                 ),
             }
-            if let Some(alarm) = self.keyless.earlier.alarm() {
-                tracing::error!(alarm = alarm.text, "Raised an alarm.");
-            }
         }
         let last_check = self.keyless.earlier.last_check.as_ref();
         let locked = last_check.map_or(0, |check| check.locked.len());
@@ -212,7 +209,7 @@ impl Worker {
 
     async fn check_access(&self, cluster: ClusterId, next: String) -> KeyAccess {
         let (config, connect) = (&self.context.config, &self.context.connect);
-        match vaults::open_relief(config, connect, cluster).await {
+        match vaults::open_cluster(config, connect, (0, cluster)).await {
             Ok(relief) if relief.recovery_only_seeds() == 0 => KeyAccess::Full,
             Ok(relief) => {
                 let head = relief.head();

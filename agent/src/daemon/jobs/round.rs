@@ -1,16 +1,16 @@
 //! The backup round as a job: runs it, with or without the key service, and records the result in
 //! the metrics, the log and the state.
 
-use super::{JobResult, Worker};
+use super::{JobResult, RoundRequest, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::etcd::contested::Side;
 use crate::log::Role;
 use crate::report::alarm::{Alarm, AlarmId};
+use crate::report::health::keeps_schedule;
 use crate::report::metrics::{gauge, seconds};
 use crate::report::state::{RecordVerdict, SnapshotMark};
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::vaults::damage::{self, DamagedObject};
-use holdfast_policies::schedule::Schedule;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
@@ -64,9 +64,10 @@ impl Worker {
             return Ok(report);
         }
         let state = self.mark_unverified();
-        let Worker { context, vault, keyless, link, checksums, .. } = self;
+        let Worker { context, vault, keyless, link, checksums, request, .. } = self;
         let vault = vault.as_mut().expect("the vault was opened above");
-        let round = Round::new(context, link, checksums, state, now_ms);
+        let mut round = Round::new(context, link, checksums, state, now_ms);
+        round.takes_over = *request == Some(RoundRequest::TakeOver);
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
@@ -76,13 +77,14 @@ impl Worker {
         Ok(report)
     }
 
-    /// An agent on standby takes no snapshot as long as the active one keeps the schedule.
+    /// An agent on standby takes no snapshot as long as the active one keeps the schedule. Only
+    /// a round of its own ends its alarms.
     async fn left_to_active_agent(&mut self) -> Result<Option<RoundReport>, RoundError> {
-        let log = &self.link;
-        let has_work = self.is_requested
-            || log.incident().is_some()
-            || !self.context.shared.lock().damaged.is_empty();
-        if has_work || log.role() != Role::Standby {
+        let has_problems = {
+            let current = self.context.shared.lock();
+            !current.damaged.is_empty() || !current.state.alarms.is_empty()
+        };
+        if has_problems || self.request.is_some() || self.link.role() != Role::Standby {
             return Ok(None);
         }
         let (rounds, now) = (self.context.rounds(), Timestamp::now());
@@ -109,7 +111,7 @@ impl Worker {
         metrics.live_bytes.set(gauge(entry.live_bytes));
         metrics.stream_bytes.set(gauge(report.stream_bytes));
         metrics.failures_in_a_row.set(0);
-        metrics.alarms.set(gauge(report.alarms.len() as u64));
+
         if let Some(vault) = &self.vault {
             metrics.snapshots.set(gauge(vault.chain().catalogue().entries().count() as u64));
         }
@@ -134,7 +136,7 @@ impl Worker {
             revision: entry.revision,
             taken_ms: entry.taken_ms,
         });
-        let decided = report.verdicts.iter().filter(|(_, verdict)| verdict.side != Side::Undecided);
+        let decided = report.verdicts.iter().filter(|(_, verdict)| verdict.side == Side::Older);
         current.state.add_verdicts(decided.map(|((main, sub), verdict)| RecordVerdict {
             main: *main,
             sub: *sub,
@@ -144,11 +146,13 @@ impl Worker {
             current.state.last_whole_ms = now_ms;
         }
         current.state.last_error.clear();
-        current.state.alarms.clone_from(&report.alarms);
-        current.state.alarms.extend(self.link.incident().map(|open| open.alarm()));
+
         current.state.waiting_since_ms = 0;
         current.state.round_warnings.clone_from(&report.warnings);
         drop(current);
+        let was_examined = |id| id != AlarmId::HashMismatch || report.hash_equal.is_some();
+        self.context.set_alarms(was_examined, report.alarms.iter().cloned());
+        self.context.set_alarms(|_| false, self.link.incident().map(|open| open.alarm()));
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.
         metrics.done("round");
@@ -177,24 +181,23 @@ impl Worker {
         }
         let mut current = self.context.shared.lock();
         current.state.last_error.clone_from(&text);
-        if error.is_alarm() {
-            current.state.alarms = vec![Alarm::new(AlarmId::RoundFailed, text.clone())];
+        match error {
+            RoundError::StillWritten { refused, .. } => {
+                current.state.refused = Some(refused.clone());
+            }
+            _ if error.is_store() || error.is_etcd() => current.state.lose_contact(),
+            _ => {}
         }
-        metrics.alarms.set(gauge(current.state.alarms.len() as u64));
         drop(current);
+        if error.is_alarm() {
+            let alarm = Alarm::new(AlarmId::RoundFailed, text.clone());
+            self.context.set_alarms(|id| id == alarm.id, [alarm.clone()]);
+        }
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.
         metrics.failed("round", error.kind());
         JobResult { job: Job::Round, ending: Ending::Failed, report: None, error: Some(text) }
     }
-}
-
-/// Whether at most one of this agent's rounds was due since a snapshot.
-fn keeps_schedule(taken_ms: i64, rounds: &Schedule, now: Timestamp) -> bool {
-    let taken = Timestamp::from_millisecond(taken_ms).ok().filter(|taken| *taken <= now);
-    taken
-        .and_then(|taken| rounds.next_after(rounds.next_after(taken)?))
-        .is_some_and(|second| now < second)
 }
 
 /// Runs a round. If etcd gives no snapshot, the one that waits in the spool is stored instead.

@@ -7,7 +7,7 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 fn round(vault: &str) -> Request {
-    Request::Round { vault: vault.to_owned() }
+    Request::Round { vault: vault.to_owned(), take_over: false }
 }
 
 /// An agent that refuses every round with the vault's name.
@@ -17,7 +17,7 @@ fn answering(directory: &Path) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
         while let Some(asked) = requests.recv().await {
             let answer = match asked.request {
-                Request::Round { vault } => Answer::Refused(vault),
+                Request::Round { vault, .. } => Answer::Refused(vault),
                 Request::Drilled => Answer::Noted,
             };
             let _ = asked.answer.send(answer);

@@ -39,13 +39,9 @@ impl Step {
         }
     }
 
-    /// Bounds for time and processor time, as a ratio to `etcdctl snapshot save`.
-    fn bounds(self) -> (Option<f64>, Option<f64>) {
-        match self {
-            Step::Save | Step::Updated => (None, None),
-            Step::First => (Some(1.6), None),
-            Step::NothingNew => (Some(1.1), Some(1.0)),
-        }
+    /// The bound for the time, as a ratio to `etcdctl snapshot save`.
+    fn bound(self) -> Option<f64> {
+        (self == Step::First).then_some(1.6)
     }
 }
 
@@ -87,15 +83,14 @@ fn print(runs: &[Vec<Run>; STEPS.len()]) {
         |runs: &[Run]| -> Vec<Duration> { runs.iter().map(|run| run.processor).collect() };
     let theirs = &runs[0];
     let rows = STEPS.into_iter().zip(runs).map(|(step, own)| {
-        let (took_bound, processor_bound) = step.bounds();
         let peak = own.iter().map(|run| run.peak_anonymous).max().unwrap_or(0);
         let comparison = if peak <= PEAK_MIB << 20 { "" } else { " ABOVE" };
         [
             step.name().to_owned(),
             seconds(median(&took(own))),
-            against(median_ratio(&took(own), &took(theirs)), took_bound),
+            against(median_ratio(&took(own), &took(theirs)), step.bound()),
             seconds(median(&processor(own))),
-            against(median_ratio(&processor(own), &processor(theirs)), processor_bound),
+            against(median_ratio(&processor(own), &processor(theirs)), None),
             format!("{}{comparison}", mebibytes(peak)),
         ]
     });

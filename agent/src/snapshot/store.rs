@@ -1,0 +1,179 @@
+//! The second half of a round: writes a snapshot into the vault, begins a lineage if the cluster
+//! has another history, and collects the alarms. Every kind of source passes through here.
+
+use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
+use super::take::Content;
+use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored, recognition, succession};
+use crate::etcd::contested::{self, Side, Verdict};
+use crate::etcd::failures::FailedMember;
+use crate::etcd::hash;
+use crate::report::alarm::{Alarm, AlarmId};
+use holdfast_policies::clocks::Agreement;
+use holdfast_vault::Vault;
+use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
+
+type Verdicts = Vec<((i64, i64), Verdict)>;
+
+impl Round<'_> {
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn store(
+        &self,
+        vault: &mut Vault,
+        taken: &MemberSnapshot,
+        options: SnapshotOptions,
+    ) -> Result<Stored, RoundError> {
+        let options = SnapshotOptions { linearizable: taken.reached, ..options };
+        let mut alarms =
+            Vec::from_iter(taken.alarm.map(|text| Alarm::new(AlarmId::CorruptCluster, text)));
+        let outcome = self.timed("write", self.write(vault, taken, &options, &mut alarms)).await?;
+        let (mut entry, mut summary) = committed_entry(vault, &taken.choice, outcome)?;
+        let (mut hash_equal, mut verdicts) = (None, Vec::new());
+        let (first, lost) =
+            (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
+        if let Some(summary) = &summary {
+            hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
+            verdicts = self.decide_contested(vault, taken, summary).await;
+        }
+        for ((main, sub), verdict) in &verdicts {
+            let text = format!("record {main}.{sub} is contested: {}", verdict.text);
+            alarms.push(Alarm::new(AlarmId::ContestedRecord, text));
+        }
+        let has = |side| verdicts.iter().any(|(_, verdict)| verdict.side == side);
+        if has(Side::Older) {
+            self.member_failed(
+                &taken.choice,
+                "most members have another version of a record",
+                true,
+            );
+        } else if has(Side::Streamed) {
+            // Within a lineage a record never changes.
+            let new_lineage = Some("most members have another version of a record".to_owned());
+            let options = SnapshotOptions { new_lineage, ..options };
+            let outcome = vault.snapshot(taken.content.source(), &options).await?;
+            (entry, summary) = committed_entry(vault, &taken.choice, outcome)?;
+        }
+        if let Some(Agreement::Warn(skew) | Agreement::Stop(skew)) =
+            summary.as_ref().map(|summary| summary.clocks.agreement())
+        {
+            let text = format!(
+                "{skew}: set the clock; nothing is deleted when the difference exceeds 10 minutes"
+            );
+            alarms.push(Alarm::new(AlarmId::ClockSkew, text));
+        }
+        let state = &mut self.context.shared.lock().state;
+        let damaged = state.failed_members.iter().filter_map(FailedMember::alarm);
+        alarms.extend(damaged.map(|text| Alarm::new(AlarmId::DamagedMember, text)));
+        if taken.linearizable && vault.relief_of().is_none() {
+            state.follow(succession::mark(vault, &taken.choice.status));
+        }
+        let report = RoundReport {
+            entry,
+            stored: summary.is_some(),
+            whole: taken.is_whole(),
+            stream_bytes: taken.stream_bytes(),
+            endpoint: taken.choice.endpoint.clone(),
+            hash_equal,
+            alarms,
+            warnings: Vec::new(),
+            verdicts,
+            lost: lost.unwrap_or_default(),
+        };
+        Ok(Stored { report, first, stop: taken.stop.clone() })
+    }
+
+    /// A new lineage begins only if a quorum confirms the cluster's history.
+    async fn write(
+        &self,
+        vault: &mut Vault,
+        taken: &MemberSnapshot,
+        options: &SnapshotOptions,
+        alarms: &mut Vec<Alarm>,
+    ) -> Result<Outcome, RoundError> {
+        let (fork, reason) = match vault.snapshot(taken.content.source(), options).await? {
+            Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason }
+                if matches!(taken.content, Content::Log(_)) =>
+            {
+                return Err(SnapshotError::Unfit { detail: reason }.into());
+            }
+            Outcome::Diverged { fork, reason } => (fork, reason),
+            Outcome::Unrelated { reason } if self.takes_over => (0, reason),
+            Outcome::Unrelated { .. }
+                if recognition::is_restored(vault, &taken.content).await? =>
+            {
+                (0, "it was restored from an earlier state of the vault".to_owned())
+            }
+            Outcome::Unrelated { .. } if taken.content.source().facts().key_count == 0 => {
+                let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+                return Err(RoundError::Empty {
+                    number: latest.number,
+                    records: latest.record_count,
+                });
+            }
+            outcome => return Ok(outcome),
+        };
+        if !taken.linearizable {
+            let reason = format!(
+                "{reason}; there is no quorum to confirm this history, so it is not stored yet"
+            );
+            return Ok(Outcome::Late { reason });
+        }
+        self.check_majority(taken).await?;
+        let before = vault.head().lineage.clone();
+        let is_confirmed = self.succeed(vault, &taken.choice.status, &reason).await?;
+        vault.refresh().await?;
+        if vault.head().lineage != before {
+            let reason = "another writer began a new lineage during this round".to_owned();
+            return Ok(Outcome::Late { reason });
+        }
+        tracing::error!(
+            fork,
+            reason,
+            "The cluster's history differs from the one in the vault; beginning a new lineage."
+        );
+        let text = format!(
+            "the cluster's history differs from the vault's since revision {fork}: {reason}"
+        );
+        alarms.push(Alarm::new(AlarmId::NewLineage, text));
+        let options =
+            SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
+        Ok(vault.snapshot(taken.content.source(), &options).await?)
+    }
+
+    /// Fails if the other history is only that of one corrupt member.
+    async fn check_majority(&self, taken: &MemberSnapshot) -> Result<(), RoundError> {
+        let Some(asked) = taken.content.asked_hash() else { return Ok(()) };
+        let others = hash::other_hashes(&taken.client, &taken.choice, &asked).await;
+        if !others.is_outvoted() {
+            return Ok(());
+        }
+        self.member_failed(&taken.choice, "most members have another HashKV", true);
+        let (endpoint, others) = (taken.choice.endpoint.clone(), others.texts.join("; "));
+        Err(RoundError::Outvoted { endpoint, others })
+    }
+
+    /// Asks the other members about the contested records.
+    async fn decide_contested(
+        &self,
+        vault: &Vault,
+        taken: &MemberSnapshot,
+        summary: &Summary,
+    ) -> Verdicts {
+        if !summary.entry.contested {
+            return Vec::new();
+        }
+        let stored = vault.contested(summary.number, MOST_FINDINGS).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "Cannot compare the versions of the contested records.");
+            Vec::new()
+        });
+        let mut verdicts = Vec::new();
+        for versions in stored {
+            let Some(record) = taken.content.record(versions.revision) else { continue };
+            let (source, newest) = (&taken.choice, taken.revision());
+            let verdict =
+                contested::ask_members(&taken.client, source, &record, &versions, newest).await;
+            self.metrics.contested(verdict.side.label());
+            verdicts.push((versions.revision, verdict));
+        }
+        verdicts
+    }
+}

@@ -1,0 +1,183 @@
+//! Looks into a store as a restore would: opens it with today's key file, and asks what it can
+//! restore. What keeps its newest state from being restored is an alarm.
+
+use crate::context::Context;
+use crate::log::{LogLink, Role, Sealed};
+use crate::vaults::{self, OpenError, damage};
+use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::init::VaultError;
+use holdfast_vault::log::Log;
+use holdfast_vault::restorable::Restorable;
+use holdfast_vault::snapshot::SnapshotError;
+use holdfast_vault::{StoreError, Vault};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause after a check that did not pass. It doubles up to the usual one.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+
+/// What a check has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Sound,
+    /// The store or the key service is away. Whoever writes to it reports that.
+    Unknown,
+    Problem(String),
+}
+
+/// The checks of one store.
+pub(super) struct Monitor<'a> {
+    context: &'a Context,
+    /// 0 for the vault, from 1 for its replicas.
+    store_number: usize,
+    /// The log as the last check saw it, so that the next one reads little.
+    log: Option<Log>,
+    pause: Duration,
+    /// When the next check is due.
+    pub(super) due: Instant,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+}
+
+impl CheckError {
+    fn is_temporary(&self) -> bool {
+        let of_store = |error: &StoreError| !error.is_loss();
+        match self {
+            Self::Open(OpenError::Store(error)) => of_store(error),
+            Self::Open(OpenError::Vault(VaultError::Chain(error)))
+            | Self::Chain(error)
+            | Self::Snapshot(SnapshotError::Chain(error)) => match error {
+                ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)) => {
+                    of_store(error)
+                }
+                ChainError::Keys(error) => error.is_key_service(),
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+}
+
+/// The time between two checks. They cost a small part of the log's own requests.
+fn interval(context: &Context) -> Duration {
+    let longest = Duration::from_secs(900);
+    context.config.revision_log.map_or(longest, |log| longest.min(log.recovery_point * 60))
+}
+
+impl<'a> Monitor<'a> {
+    pub(super) fn new(context: &'a Context, store_number: usize) -> Monitor<'a> {
+        let due = Instant::now() + interval(context);
+        Monitor { context, store_number, log: None, pause: FIRST_PAUSE, due }
+    }
+
+    /// Checks the store, which should have the log up to `newest`, and shows its recovery point.
+    pub(super) async fn check(&mut self, newest: Option<&Sealed>) -> Verdict {
+        let verdict = match self.look(newest).await {
+            Ok(verdict) => verdict,
+            Err(error) if error.is_temporary() => Verdict::Unknown,
+            Err(error) => Verdict::Problem(error.to_string()),
+        };
+        let usual = interval(self.context);
+        let pause = if verdict == Verdict::Sound { usual } else { self.pause.min(usual) };
+        self.pause = if verdict == Verdict::Sound { FIRST_PAUSE } else { pause * 2 };
+        self.due = Instant::now() + pause;
+        verdict
+    }
+
+    async fn look(&mut self, newest: Option<&Sealed>) -> Result<Verdict, CheckError> {
+        let Context { config, connect, metrics, .. } = self.context;
+        let Some(cluster) = self.context.witness().and_then(|known| known.cluster.parse().ok())
+        else {
+            return Ok(Verdict::Unknown);
+        };
+        let mut vault = vaults::open_cluster(config, connect, (self.store_number, cluster)).await?;
+        let mut log = Log::list(vault.chain()).await?;
+        if let Some(earlier) = &self.log {
+            log = log.knowing(earlier);
+        }
+        self.log = Some(log.clone());
+        let found = Restorable::with_log(vault.chain(), async { Ok(log) }).await?;
+        found.check_keys(vault.chain()).await?;
+        let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
+        // The upload knows a newer time for the vault itself.
+        let is_shown = self.store_number > 0 || problem.is_some() && config.revision_log.is_some();
+        if let Some(point) = found.recovery_point().filter(|_| is_shown) {
+            metrics.log.stored(vault.store().address(), point.time_ms);
+        }
+        if self.store_number == 0 {
+            self.note_damage(&mut vault, &found).await?;
+        }
+        Ok(problem.map_or(Verdict::Sound, Verdict::Problem))
+    }
+
+    /// The next round then stores the content of the newest snapshot's lost objects again.
+    async fn note_damage(&self, vault: &mut Vault, found: &Restorable) -> Result<(), ChainError> {
+        let latest = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
+        let is_known = || {
+            damage::broken(&self.context.shared.lock().state.damaged, vault.chain())
+                .contains(&latest)
+        };
+        if found.broken.contains_key(&latest) && !is_known() {
+            let damaged = damage::search(vault, latest).await?;
+            damage::add(&mut self.context.shared.lock().state.damaged, damaged);
+        }
+        Ok(())
+    }
+}
+
+/// No listing shows that the last objects of the log are missing.
+fn lacks_end(vault: &Vault, found: &Restorable, newest: &Sealed) -> Option<String> {
+    let (span, epoch) = (found.newest.as_ref()?, vault.head().log_epochs().last()?);
+    let is_current = epoch.epoch == newest.place.0 && epoch.lineage_id == span.base.lineage_id;
+    let (reached, wanted) = (span.route.through, newest.through);
+    (is_current && reached < wanted)
+        .then(|| format!("the revision log leads only to revision {reached}, not to {wanted}"))
+}
+
+/// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
+pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
+    let (mut monitor, mut commits) = (Monitor::new(context, 0), link.head.subscribe());
+    let mut outage = context.outage("the vault cannot restore its newest state");
+    let (mut was_problem, mut next_round) = (false, Instant::now());
+    loop {
+        let is_eager = was_problem || context.config.revision_log.is_some();
+        tokio::select! {
+            _ = commits.changed(), if is_eager => {}
+            () = tokio::time::sleep_until(monitor.due) => {}
+        }
+        drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
+        commits.mark_unchanged();
+        // An incident has its own alarm and its own rounds.
+        let verdict = if link.role() == Role::Standby || link.incident().is_some() {
+            monitor.due = Instant::now() + FIRST_PAUSE;
+            Verdict::Sound
+        } else {
+            monitor.check(None).await
+        };
+        match &verdict {
+            Verdict::Unknown => continue,
+            Verdict::Sound => outage.ended(),
+            // The first one may come from a prune or a commit at the same moment.
+            Verdict::Problem(_) if !was_problem => {}
+            Verdict::Problem(text) => {
+                outage.raise(text);
+                if Instant::now() >= next_round && context.shared.lock().state.failures == 0 {
+                    next_round = Instant::now()
+                        + context.config.schedule.longest_retry.max(interval(context));
+                    link.round_wanted.notify_one();
+                }
+            }
+        }
+        was_problem = verdict != Verdict::Sound;
+        link.has_loss.send_replace(was_problem);
+    }
+}

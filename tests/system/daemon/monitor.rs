@@ -1,0 +1,139 @@
+//! The running agent notices what its stores lose, hands the log over, and drills all of it.
+
+use super::logged::*;
+use super::running::{Agent, configure};
+use holdfast_peers::any_etcd;
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::google::Google;
+use holdfast_tests::site::{Provider, Site};
+use holdfast_tests::workload::until;
+
+async fn in_bucket(etcd: &Etcd) -> (Google, Site) {
+    let google = Google::start(1).await;
+    let site = Site::in_store("gs://backups/prod", google.environment());
+    prepare(&site, etcd).await;
+    (google, site)
+}
+
+#[tokio::test]
+async fn a_lost_log_object_is_an_alarm_and_a_snapshot() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let (google, site) = in_bucket(&etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("lost", "", 0)]).await).await;
+    let lost = google.names("/log/").pop().unwrap();
+    agent.stored(write(&etcd.client(), [put("hidden", "", 0)]).await).await;
+    google.lose(&lost);
+    // A commit brings the next check forward.
+    site.succeed(&site.on_vault(&["vault", "pin", "2", "--reason", "a commit"])).await;
+    agent.until("holdfast_snapshot_revision", |revision| revision == 4.0).await;
+    agent.says(503, "the stored revision log is incomplete").await;
+    assert!(agent.log().contains("the vault cannot restore its newest state"));
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+    site.back_up().await;
+    agent.says(200, "ok").await;
+}
+
+#[tokio::test]
+async fn an_agent_without_its_store_hands_the_log_over() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let site = Site::on_disk();
+    prepare(&site, &etcd).await;
+    let cut_off = site.neighbour();
+    std::os::unix::fs::symlink(site.path("vault"), cut_off.path("mount")).unwrap();
+    reconfigure(&cut_off, site.url(), cut_off.path("mount").to_str().unwrap());
+    // A snapshot is not due.
+    cut_off.back_up().await;
+    let mut first = active(&cut_off).await;
+    first.stored(write(&etcd.client(), [put("before", "", 0)]).await).await;
+    let mut second = Agent::start(&site, &[]);
+    second.logged("Standby").await;
+    std::fs::rename(site.path("vault"), site.path("disk")).unwrap();
+    write(&etcd.client(), [put("nobody has the store", "", 0)]).await;
+    first.logged("another agent may take over").await;
+    second.logged("cannot take over the revision log").await;
+    assert_eq!(first.metric(ACTIVE), Some(1.0), "it goes on in its spool");
+    first.signal("STOP");
+    std::fs::rename(site.path("disk"), site.path("vault")).unwrap();
+    second.stored(write(&etcd.client(), [put("after", "", 0)]).await).await;
+    first.signal("CONT");
+    first.logged("Standby").await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_key_is_rotated_without_a_restart() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("old key", "", 0)]).await).await;
+    site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22), ("first", 0x11)])]);
+    site.back_up().await;
+    agent.wait("a new epoch", |agent| agent.log().matches("Took over").count() > 1).await;
+    site.succeed(&site.on_vault(&["vault", "rewrap"])).await;
+    site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22)])]);
+    agent.stored(write(&etcd.client(), [put("new key", "", 0)]).await).await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+
+    site.write_keys(&[Provider::Local("aesgcm", vec![("wrong", 0x33)])]);
+    write(&etcd.client(), [put("keys in memory", "", 0)]).await;
+    site.back_up().await;
+    agent.says(503, "the vault cannot restore its newest state").await;
+}
+
+#[tokio::test]
+async fn a_replica_gets_back_what_it_has_lost() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let (google, site) = in_bucket(&etcd).await;
+    configure(&site, "", "  replicas: gs://backups/copy\n");
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
+    let lost = google
+        .names("prod/")
+        .into_iter()
+        .rfind(|name| name.contains("/log/"))
+        .unwrap()
+        .replacen("prod/", "copy/", 1);
+    until("the replica has it", || !google.names(&lost).is_empty()).await;
+    google.lose(&lost);
+    site.back_up().await;
+    until("it is copied again", || !google.names(&lost).is_empty()).await;
+}
+
+#[tokio::test]
+async fn scheduled_drills_prove_a_moment_the_oldest_snapshot_and_the_replica_in_turn() {
+    let (etcd, site, replica) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    write(&etcd.client(), [put("second", "", 0)]).await;
+    site.back_up().await;
+    agent.stored(write(&etcd.client(), [put("only in the log", "", 0)]).await).await;
+    drop(agent);
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    let drills = "drill: {schedule: '@yearly', directory: drills}\n";
+    configure(&site, drills, &format!("  replicas: {}\n", replica.url()));
+    // A bit flips in the replica, where no listing shows it.
+    let segments =
+        replica.path("vault/c").read_dir().unwrap().next().unwrap().unwrap().path().join("seg");
+    for segment in segments.read_dir().unwrap() {
+        let path = segment.unwrap().path();
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes.iter_mut().skip(200).step_by(16).for_each(|byte| *byte ^= 1);
+        std::fs::write(path, bytes).unwrap();
+    }
+    for target in ["Revision(", "Snapshot(2)", "Replica("] {
+        let path = site.path("state/agent.json");
+        let mut state: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        state["lastDrillMs"] = 0.into();
+        std::fs::write(path, state.to_string()).unwrap();
+        let mut agent = Agent::start(&site, &[]);
+        agent.until("holdfast_jobs_completed_total{job=\"drill\"}", |count| count > 0.0).await;
+        agent.signal("TERM");
+        agent.ended().await;
+        let log = agent.log();
+        assert!(log.contains(&format!("target={target}")), "{target}: {}", agent.tail());
+        assert_eq!(log.contains("Drill FAILED") && log.contains("Healed"), target == "Replica(");
+    }
+    State::of(&etcd).await.assert_restored(&replica, &[]).await;
+}

@@ -1,0 +1,127 @@
+//! Whose history the vault holds: that of production, of a restored cluster, or of a rehearsal.
+
+use super::logged::*;
+use super::running::Agent;
+use holdfast_peers::any_etcd;
+use holdfast_tests::contents;
+use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::site::Site;
+use std::time::Duration;
+
+/// A cluster restored from the vault, and another machine whose agent has the same vault.
+async fn restored(site: &Site, from: &Etcd, options: &[&str]) -> (Etcd, Site) {
+    let other = site.neighbour();
+    let data_dir = other.restore("data", "3.6", options).await;
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+    reconfigure(&other, &from.endpoint(), &etcd.endpoint());
+    (etcd, other)
+}
+
+fn once(site: &Site, more: &[&str]) -> Vec<String> {
+    let config = site.path("agent.yaml").display().to_string();
+    [&["agent", "--once", "--config", &config], more]
+        .concat()
+        .into_iter()
+        .map(str::to_owned)
+        .collect()
+}
+
+#[tokio::test]
+async fn a_rehearsal_is_refused_until_an_operator_decides_otherwise() {
+    let (production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &production).await;
+    let mut agent = active(&site).await;
+    let (rehearsal, other) = restored(&site, &production, &["--bump", "500"]).await;
+    // The longest watch, so that production shows itself on a slow machine too.
+    reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 10s");
+    write(&rehearsal.client(), [put("who", "rehearsal", 0)]).await;
+    let client = production.client();
+    let busy = tokio::spawn(async move {
+        loop {
+            write(&client, [put("who", "production", 0)]).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    let refusal = other.refuse(&once(&other, &[])).await;
+    assert!(refusal.contains("still writes") && refusal.contains("--take-over"), "{refusal}");
+    busy.abort();
+    let refusal = other.refuse(&once(&other, &[])).await;
+    assert!(refusal.contains("still writes"), "an idle cluster is not dead: {refusal}");
+    assert_eq!(printed(&site, "get who").await.trim(), "production");
+
+    let mut second = Agent::start(&other, &[]);
+    second.says(503, "--take-over").await;
+    other.succeed(&once(&other, &["--take-over"])).await;
+    second.stored(write(&rehearsal.client(), [put("who", "chosen", 0)]).await).await;
+    agent.says(503, "another cluster still writes").await;
+    assert_eq!(printed(&site, "get who").await.trim(), "chosen");
+}
+
+#[tokio::test]
+async fn production_wins_the_vault_back_but_an_old_node_does_not() {
+    let (mut production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &production).await;
+    let (rehearsal, other) = restored(&site, &production, &[]).await;
+    write(&rehearsal.client(), [put("who", "rehearsal", 0)]).await;
+    other.back_up().await;
+    write(&production.client(), [put("who", "production", 0)]).await;
+    site.back_up().await;
+    assert!(other.refuse(&once(&other, &[])).await.contains("still writes"));
+    assert_eq!(printed(&site, "get who").await.trim(), "production");
+
+    production.kill().await;
+    let (successor, third) = restored(&site, &production, &[]).await;
+    write(&successor.client(), [put("who", "successor", 0)]).await;
+    third.back_up().await;
+    production.boot().await;
+    assert!(site.refuse(&once(&site, &[])).await.contains("still writes"));
+    assert_eq!(printed(&site, "get who").await.trim(), "successor");
+}
+
+#[tokio::test]
+async fn a_cluster_that_was_restored_from_an_old_state_is_recognised() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    // These exist only in the log.
+    write(&client, [delete("first"), put("a", "1", 0), put("b", "1", 0)]).await;
+    write(&client, [delete("a"), delete("b"), put("c", "1", 0)]).await;
+    let revision = write(&client, [put("c", "2", 0)]).await;
+    agent.stored(revision).await;
+    contents::compact(&client, revision).await.unwrap();
+    site.back_up().await;
+    drop(agent);
+    let (old, other) = restored(&site, &etcd, &["--revision", "3", "--bump", "1000"]).await;
+    write(&old.client(), [put("after", "", 0)]).await;
+    assert!(other.back_up().await.out.contains("restored from an earlier state"));
+    assert_eq!(printed(&site, "ls").await, "a\nafter\nb\n");
+}
+
+#[tokio::test]
+async fn an_empty_cluster_is_advised_to_restore_and_a_foreign_one_may_take_over() {
+    let (etcd, empty, site) =
+        (Etcd::start(any_etcd()).await, Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    reconfigure(&site, &etcd.endpoint(), &empty.endpoint());
+    let refusal = site.refuse(&once(&site, &[])).await;
+    assert!(refusal.contains("etcd is empty") && refusal.contains("holdfast restore"), "{refusal}");
+    write(&empty.client(), [put("foreign", "", 0)]).await;
+    assert!(site.refuse(&once(&site, &[])).await.contains("not the cluster in the vault"));
+    site.succeed(&once(&site, &["--take-over"])).await;
+    assert_eq!(printed(&site, "ls").await, "foreign\n");
+}
+
+#[tokio::test]
+async fn an_alarm_outlasts_a_failed_round_and_a_restart() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (successor, other) = restored(&site, &etcd, &[]).await;
+    assert!(other.back_up().await.out.contains("ALARM: the cluster's history differs"));
+    std::fs::rename(other.keys(), other.path("away")).unwrap();
+    other.refuse(&once(&other, &[])).await;
+    let state = std::fs::read_to_string(other.path("state/agent.json")).unwrap();
+    assert!(state.contains("history differs") && state.contains("no such key file"), "{state}");
+    std::fs::rename(other.path("away"), other.keys()).unwrap();
+    assert!(!other.back_up().await.out.contains("ALARM"));
+    drop(successor);
+}
