@@ -75,8 +75,8 @@ prune:
   enabled: true                    # default; false: the agent deletes nothing; run `holdfast vault prune` instead
   grace: 72h                       # default; time between marking an object for deletion and deleting it
 
-# Drills prove the newest snapshot: they restore it into a private sandbox, start a server there, compare the data and
-# remove everything.
+# Drills restore the newest state into a private sandbox, start a server there, compare the data and remove everything.
+# Then they do the same for a random revision, the oldest snapshot or a replica, in turn.
 drill:
   schedule: "30 4 * * *"
   # serverBinary: /usr/local/bin/etcd  # left out: the bundled server; a name without a slash is looked up in PATH
