@@ -16,6 +16,7 @@
 #   make robustness    only that harness; ROUNDS
 #   make faults  3 and 5 members under kills, partitions, power loss and more, checked for linearizability; SEED
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
+#   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server and on upstream's; SEQUENCES and SEED
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
@@ -30,7 +31,8 @@ export CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
-	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream
+	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
+	lifecycle
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -92,7 +94,7 @@ image:
 	etc/packages/container/build.sh $(TARGET)/packages
 
 development-binary:
-	$(BUILD) --bin faults
+	$(BUILD) --bin faults --bin lifecycle
 
 monitoring: packages development-binary
 	tests/peers/build.sh etcd-3.6
@@ -118,6 +120,12 @@ bench: peers
 faults: packages
 	$(CARGO) build --release --locked -p holdfast -p holdfast-tests --bin holdfast --bin faults
 	$(TARGET)/release/faults --holdfast $(TARGET)/release/holdfast --seed $(or $(SEED),1)
+
+lifecycle: development-binary
+	tests/packages.sh faketime
+	tests/peers/build.sh etcd-3.6
+	$(TARGET)/debug/lifecycle --holdfast $(TARGET)/debug/holdfast --seed $(or $(SEED),1) \
+		--sequences $(or $(SEQUENCES),300) $(if $(STEPS),--steps $(STEPS))
 
 soak:
 	tests/peers/build.sh etcd-3.6

@@ -12,7 +12,7 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
-regular=(lint test upstream monitoring packages)
+regular=(lint test upstream lifecycle monitoring packages)
 # `install` replaces the binary, so it is the last.
 slow=(runbooks common faults e2e install)
 declare -A inputs=(
@@ -36,6 +36,7 @@ stage_build() { "${CARGO:-cargo}" test --workspace --locked --no-run && make dev
 stage_lint() { make lint && tests/conformance/test_run.py; }
 stage_test() { make test T=; }
 stage_upstream() { tests/run.sh upstream; }
+stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --seconds 120; }
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }

@@ -1,0 +1,210 @@
+//! The third check: backups go on, or an alarm names a true cause and a remedy that works.
+
+use crate::causes::{self, Cause};
+use crate::failure::{Checked, fail};
+use crate::life::Life;
+use crate::restores::Choice;
+use crate::status::Status;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// The first pause between two looks. Later ones are longer, to save processor time.
+const PAUSE: Duration = Duration::from_millis(250);
+/// For so long the operator leaves it to the agents.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What to wait for. Each includes those before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Goal {
+    /// The vault's newest state is production's.
+    Stored,
+    /// An agent writes the log, the replica has the state too, and a second cluster is refused.
+    Logged,
+    /// `status` and `/healthz` are ok.
+    Well,
+}
+
+impl Life {
+    /// The cause that a message names. It must have happened.
+    pub(crate) fn true_cause(&self, message: &str) -> Checked<Cause> {
+        match causes::named_in(message).find(|cause| self.has(*cause)) {
+            Some(cause) => Ok(cause),
+            None => fail("an alarm names no true cause", format!("{message}\n{:?}", self.causes)),
+        }
+    }
+
+    /// Waits until the agents have stored the present state, if one runs.
+    pub(crate) async fn await_backups(&mut self) -> Checked {
+        if self.production.has_agent() {
+            self.reach(Goal::Logged).await?;
+        }
+        self.is_logging = self.production.has_agent();
+        Ok(())
+    }
+
+    /// `agent --once` stores the present state, if need be after a remedy.
+    pub(crate) async fn back_up(&mut self, node: usize) -> Checked {
+        let end = Instant::now() + self.deadline;
+        loop {
+            let output = self.production.agents[node].once(&self.site, &[]).await;
+            if output.succeeded {
+                break;
+            }
+            let cause = self.true_cause(output.error())?;
+            // Only a daemon has to win the vault back by itself.
+            self.is_contested |= !self.production.has_agent();
+            if Instant::now() >= end {
+                return fail("agent --once fails also after the remedy", output.text);
+            }
+            self.remedy(cause).await;
+            tokio::time::sleep(PAUSE).await;
+        }
+        // Without a daemon on production, a second cluster may follow at once.
+        if self.production.has_agent() || self.rehearsal.is_some() {
+            return Ok(());
+        }
+        self.reach(Goal::Stored).await
+    }
+
+    /// Removes the lasting causes. Then the remedies must end all alarms.
+    pub(crate) async fn recover(&mut self) -> Checked {
+        self.end_rehearsal();
+        self.set_clock(0);
+        if !self.production.has_agent() {
+            self.production.agents[0].start(&self.site).await;
+        }
+        self.production.write(&mut self.model, 1).await;
+        self.await_backups().await?;
+        self.reach(Goal::Well).await
+    }
+
+    async fn reach(&mut self, goal: Goal) -> Checked {
+        let (began, since) = (Instant::now(), self.production.state());
+        let mut next_remedy = if goal == Goal::Well { began } else { began + PATIENCE };
+        let mut seen = BTreeSet::new();
+        loop {
+            let status = self.status().await;
+            let mut alarms = status.problems.clone();
+            for agent in self.production.running() {
+                alarms.extend(agent.alarms().await);
+            }
+            let mut causes = BTreeSet::new();
+            for alarm in &alarms {
+                causes.insert(self.true_cause(alarm)?);
+                if seen.insert(alarm.replace(|c: char| c.is_ascii_digit(), "")) {
+                    self.site.note(&format!("  alarm: {alarm}"));
+                }
+            }
+            let lack = match self.lack(goal, &status, since).await? {
+                None if goal == Goal::Well && !alarms.is_empty() => "an alarm outlasts its remedy",
+                None => return Ok(()),
+                Some(lack) => lack,
+            };
+            if began.elapsed() >= self.deadline {
+                let revision = self.model.revision(self.production.state());
+                return fail(lack, format!("etcd is at {revision}\n{alarms:#?}\n{status:?}"));
+            }
+            if Instant::now() >= next_remedy && !causes.is_empty() {
+                for cause in causes {
+                    // A new history and a gap must not need the operator for backups to go on.
+                    if goal == Goal::Well || cause < Cause::Gap {
+                        self.remedy(cause).await;
+                    }
+                }
+                next_remedy = Instant::now() + PATIENCE.min(began.elapsed()) + began.elapsed() / 4;
+            }
+            // Two clusters can be told apart only while they live.
+            if self.rehearsal.is_some() && goal > Goal::Stored && began.elapsed() > PATIENCE {
+                self.production.write(&mut self.model, 1).await;
+            }
+            tokio::time::sleep(PAUSE + began.elapsed() / 16).await;
+        }
+    }
+
+    /// What is missing for the goal. The vault must have production's state `since`, or a later.
+    async fn lack(
+        &mut self,
+        goal: Goal,
+        status: &Status,
+        since: usize,
+    ) -> Checked<Option<&'static str>> {
+        let has = |store: usize, since: usize| {
+            let mut states = self.production.states.iter().filter(|state| **state >= since);
+            states.any(|state| status.store(store).revision == Some(self.model.revision(*state)))
+        };
+        let is_guarded = self.is_logging && self.rehearsal.is_some() && !self.has(Cause::Loss);
+        if is_guarded && !has(0, 0) {
+            return fail("a history that is being written is displaced", format!("{status:?}"));
+        }
+        if goal >= Goal::Logged {
+            if !has(0, since) {
+                return Ok(Some("the vault does not get the present state"));
+            }
+            if self.site.stores.len() > 1 && !has(1, since) {
+                return Ok(Some("the replica does not get the present state"));
+            }
+            if let Some(lack) = self.lack_of_agents().await {
+                return Ok(Some(lack));
+            }
+        }
+        let newest =
+            async |status: &Status| self.try_out(&Choice::newest(0, &status.store(0))).await;
+        let restored = self.while_unchanged(newest).await?;
+        if !restored.iter().any(|state| *state >= since && self.production.states.contains(state)) {
+            return Ok(Some("the vault's newest state is not the present one"));
+        }
+        self.is_known = true;
+        Ok(None)
+    }
+
+    async fn lack_of_agents(&self) -> Option<&'static str> {
+        let mut writers = 0;
+        for agent in self.production.running() {
+            writers += usize::from(agent.writes_log().await);
+        }
+        if writers != 1 {
+            return Some("not exactly one agent writes the log");
+        }
+        let rival = self.rehearsal.as_ref().filter(|rival| rival.has_agent())?;
+        for agent in rival.running() {
+            if agent.alarms().await.iter().any(|alarm| alarm.contains("--take-over")) {
+                return None;
+            }
+        }
+        Some("the agent of a second cluster raises no alarm")
+    }
+
+    /// Does what the manual advises. Whether that helps shows afterwards.
+    async fn remedy(&mut self, cause: Cause) {
+        self.site.note(&format!("  the remedy for {cause:?}"));
+        let mut flags: &[&str] = &[];
+        match cause {
+            Cause::Rival if self.rehearsal.is_none() || !self.is_contested => return,
+            Cause::Rival => flags = &["--take-over"],
+            Cause::Clock => self.set_clock(0),
+            Cause::Promotion => {
+                let ran = self.production.stop_agents().await;
+                for agent in &self.production.agents {
+                    let state = self.site.path(&format!("{}/agent.json", agent.name));
+                    let _ = std::fs::remove_file(state);
+                }
+                self.start_agents(&ran).await;
+            }
+            Cause::FailedDrill => drop(self.holdfast(&["drill"]).await),
+            Cause::Loss => {
+                if let [vault, replica] = &self.site.stores[..] {
+                    for (from, to) in [(replica, vault), (vault, replica)] {
+                        let args = ["vault", "copy", "--heal", "--from", from, "--to", to];
+                        let _ = self.succeed(&args).await;
+                    }
+                }
+                self.holdfast(&["vault", "check"]).await;
+            }
+            Cause::Gap | Cause::NewHistory | Cause::Outage => {}
+        }
+        let first = self.production.agents.iter().take(usize::from(!self.production.has_agent()));
+        for agent in first.chain(self.production.running()) {
+            agent.once(&self.site, flags).await;
+        }
+    }
+}

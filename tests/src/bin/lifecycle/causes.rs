@@ -1,0 +1,40 @@
+//! What can go wrong in a sequence, and the words by which an alarm names it.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    /// Another cluster writes to the same vault.
+    Rival,
+    /// The agents' clock was set.
+    Clock,
+    /// A replica that may have been behind became the vault.
+    Promotion,
+    /// A drill failed on a lost object.
+    FailedDrill,
+    /// A store lost an object.
+    Loss,
+    /// etcd may have compacted revisions before an agent stored them.
+    Gap,
+    /// The cluster was restored or rolled back.
+    NewHistory,
+    /// etcd was down for a while.
+    Outage,
+}
+
+/// From the tables in docs/OPERATIONS.md.
+const WORDS: [(Cause, &[&str]); 9] = [
+    (Cause::Rival, &["--take-over"]),
+    (Cause::Clock, &["clock", "in the future"]),
+    (Cause::Promotion, &["rolled back or lost writes", "the chain was replaced"]),
+    (Cause::FailedDrill, &["the last drill"]),
+    (Cause::Loss, &["is missing", "are missing", "damaged", "lost", "is broken", "incomplete"]),
+    (Cause::Loss, &["does not exist in the store", "is empty", "but should have"]),
+    (Cause::Gap, &["are missing in the revision log", "compacted"]),
+    (Cause::NewHistory, &["history differs", "does not continue", "is behind the vault"]),
+    (Cause::Outage, &["cannot follow etcd", "no member can give", "cannot take over the"]),
+];
+
+/// The causes that a message names.
+pub(crate) fn named_in(message: &str) -> impl Iterator<Item = Cause> {
+    let is_named = |(_, words): &(Cause, &[&str])| words.iter().any(|word| message.contains(word));
+    WORDS.into_iter().filter(is_named).map(|(cause, _)| cause)
+}

@@ -1,0 +1,152 @@
+//! One sequence: its world, and the order of steps and checks.
+
+use crate::causes::Cause;
+use crate::cluster::{self, Cluster};
+use crate::failure::{Checked, Failure, fail};
+use crate::model::{Model, Moment, now_ms};
+use crate::site::{self, Output, Site};
+use crate::status::Status;
+use crate::step::{self, Action, Step};
+use futures::FutureExt;
+use holdfast_peers::BUNDLED;
+use holdfast_tests::objects::Random;
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub(crate) struct Life {
+    pub(crate) production: Cluster,
+    /// A second cluster with the same vault.
+    pub(crate) rehearsal: Option<Cluster>,
+    /// After the clusters, so that it is removed when their processes have ended.
+    pub(crate) site: Site,
+    pub(crate) model: Model,
+    /// All that has gone wrong so far.
+    pub(crate) causes: BTreeSet<Cause>,
+    /// Whether production's log was running after the last step, and nothing has disturbed it.
+    pub(crate) is_logging: bool,
+    /// Whether the vault has held a state of production since its history last changed.
+    pub(crate) is_known: bool,
+    /// Whether the vault cannot tell which of the two clusters is production.
+    pub(crate) is_contested: bool,
+    pub(crate) is_clock_right: bool,
+    pub(crate) has_pruned: bool,
+    /// Lost objects that `vault check` must report.
+    pub(crate) holes: Vec<PathBuf>,
+    /// The numbers of the keys in the key file.
+    pub(crate) keys: Vec<u8>,
+    pub(crate) deadline: Duration,
+    steps_begun: usize,
+}
+
+/// How a sequence went.
+pub(crate) struct Report {
+    pub(crate) failure: Option<Failure>,
+    pub(crate) steps_begun: usize,
+    pub(crate) journal: String,
+}
+
+/// Runs the steps on a new cluster with a new vault. The seed chooses the server, and the states
+/// that the checks restore.
+pub(crate) async fn run(seed: u64, steps: &[Step], deadline: Duration) -> Report {
+    let mut life = Life::new(seed, steps, deadline).await;
+    let result = AssertUnwindSafe(life.live(seed, steps)).catch_unwind().await;
+    let result = result.unwrap_or_else(|panic| {
+        fail("a step cannot be done", panic.downcast_ref::<String>().cloned().unwrap_or_default())
+    });
+    if result.is_err() {
+        for agent in life.clusters().flat_map(|cluster| &cluster.agents) {
+            let tail = agent.log_tail(&life.site);
+            if !tail.is_empty() {
+                life.site.note(&format!("the log of {} ends with\n{tail}", agent.name));
+            }
+        }
+    }
+    Report { failure: result.err(), steps_begun: life.steps_begun, journal: life.site.journal() }
+}
+
+impl Life {
+    async fn new(seed: u64, steps: &[Step], deadline: Duration) -> Life {
+        let has = |action| steps.iter().any(|step| step.action == action);
+        let site = Site::new(if has(Action::PruneLog) { "1m" } else { "1d" }, has(Action::Clock));
+        let version = if seed.is_multiple_of(2) { BUNDLED } else { "3.6" };
+        site.note(&format!("seed {seed}, etcd {version}"));
+        let mut model = Model::default();
+        let etcd = cluster::start_member(version, &site.path("etcd")).await;
+        Life {
+            production: Cluster::new("agent", etcd, &site, &mut model).await,
+            rehearsal: None,
+            site,
+            model,
+            causes: BTreeSet::new(),
+            is_logging: false,
+            is_known: false,
+            is_contested: false,
+            is_clock_right: true,
+            has_pruned: false,
+            holes: Vec::new(),
+            keys: vec![0],
+            deadline,
+            steps_begun: 0,
+        }
+    }
+
+    async fn live(&mut self, seed: u64, steps: &[Step]) -> Checked {
+        self.production.write(&mut self.model, 3).await;
+        self.succeed(&["vault", "init"]).await?;
+        self.succeed(&["vault", "copy", "--to", &self.site.stores[1]]).await?;
+        self.back_up(0).await?;
+        self.note_moment();
+        for step in steps {
+            self.steps_begun += 1;
+            self.site.note(&step::line(&[*step]));
+            self.take(*step).await?;
+            self.production.assert_modelled(&self.model).await;
+            self.await_backups().await?;
+            self.note_moment();
+            // The same choice if other steps are dropped.
+            let name = (step.action as u64) << 48 | (step.number as u64) << 32;
+            self.check_promises(Random::new(seed ^ name)).await?;
+        }
+        self.site.note("the end: all must become well");
+        self.recover().await?;
+        self.check_promises(Random::new(!seed)).await
+    }
+
+    fn note_moment(&mut self) {
+        let state = self.production.state();
+        if self.is_clock_right {
+            let logged = self.is_logging.then_some(state);
+            self.model.moments.push(Moment { time_ms: now_ms(), logged });
+        }
+    }
+
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = &Cluster> {
+        std::iter::once(&self.production).chain(&self.rehearsal)
+    }
+
+    pub(crate) fn has(&self, cause: Cause) -> bool {
+        self.causes.contains(&cause)
+    }
+
+    /// Runs the binary on production's first node.
+    pub(crate) async fn holdfast(&self, args: &[&str]) -> Output {
+        site::run(self.site.command(&self.production.agents[0].config(), args)).await
+    }
+
+    /// Runs a command that may fail only after the loss of an object.
+    pub(crate) async fn succeed(&self, args: &[&str]) -> Checked<bool> {
+        let output = self.holdfast(args).await;
+        let result = if output.succeeded { "done" } else { output.error() };
+        self.site.note(&format!("  {}: {result}", args.join(" ")));
+        if !output.succeeded && !self.has(Cause::Loss) {
+            return fail("a command fails without a cause", output.text);
+        }
+        Ok(output.succeeded)
+    }
+
+    pub(crate) async fn status(&self) -> Status {
+        Status::parse(&self.holdfast(&["status", "-o", "json"]).await)
+    }
+}

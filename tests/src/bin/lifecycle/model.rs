@@ -1,0 +1,79 @@
+//! The model: every state that any cluster of a sequence has had, and when.
+
+use holdfast_tests::contents::Contents;
+
+/// What one cluster served for some time.
+pub(crate) struct State {
+    pub(crate) contents: Contents,
+    /// From before the request that made it.
+    pub(crate) from_ms: i64,
+    /// Until after the request that ended it.
+    pub(crate) until_ms: i64,
+}
+
+/// A time between two steps, for `--time`.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    pub(crate) time_ms: i64,
+    /// Production's state, if the log had it by then.
+    pub(crate) logged: Option<usize>,
+}
+
+/// The last large deletion.
+#[derive(Clone)]
+pub(crate) struct Deletion {
+    /// One of its keys. No other deletion has it.
+    pub(crate) key: String,
+    /// The state before it.
+    pub(crate) before: usize,
+    /// Whether the log has it.
+    pub(crate) is_logged: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Model {
+    /// In the order in which they began. Other code names a state by its index.
+    pub(crate) states: Vec<State>,
+    pub(crate) moments: Vec<Moment>,
+    pub(crate) deletion: Option<Deletion>,
+}
+
+impl Model {
+    /// Adds a state that follows `before`.
+    pub(crate) fn add(&mut self, before: Option<usize>, contents: Contents, from_ms: i64) -> usize {
+        if let Some(before) = before {
+            self.end(before);
+        }
+        self.states.push(State { contents, from_ms, until_ms: i64::MAX });
+        self.states.len() - 1
+    }
+
+    /// Notes that a state is no longer served.
+    pub(crate) fn end(&mut self, state: usize) {
+        let until_ms = &mut self.states[state].until_ms;
+        *until_ms = now_ms().min(*until_ms);
+    }
+
+    /// The states that have exactly these records.
+    pub(crate) fn matching(&self, found: &Contents) -> Vec<usize> {
+        let is_same = |at: &usize| self.states[*at].contents.records == found.records;
+        (0..self.states.len()).filter(is_same).collect()
+    }
+
+    pub(crate) fn revision(&self, state: usize) -> i64 {
+        self.states[state].contents.revision
+    }
+
+    /// How `found` differs from the state that is most like it.
+    pub(crate) fn nearest(&self, found: &Contents) -> String {
+        let differences =
+            |state: &State| (state.contents.differences(found), state.contents.revision);
+        let nearest = self.states.iter().map(differences).min_by_key(|one| one.0.len());
+        let (differences, revision) = nearest.expect("a cluster has a first state");
+        format!("compared with a state at revision {revision}: {}", differences.join(", "))
+    }
+}
+
+pub(crate) fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}

@@ -1,0 +1,299 @@
+//! What each step does to the clusters, the agents and the stores.
+
+use crate::agent::Agent;
+use crate::causes::Cause;
+use crate::cluster::{self, Cluster};
+use crate::failure::{Checked, fail};
+use crate::life::Life;
+use crate::restores::{Choice, Kind, NEVER_HAD, PEER_URL};
+use crate::site;
+use crate::status::Status;
+use crate::step::{Action, NODES, Step};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+/// A little more than the shortest `revisionLog.window`.
+const PAST_WINDOW: Duration = Duration::from_secs(62);
+/// How often the operator asks whether the replica still needs an old key.
+const KEY_QUESTIONS: usize = 10;
+
+impl Life {
+    pub(crate) async fn take(&mut self, Step { action, number }: Step) -> Checked {
+        let (node, production, model) = (number % NODES, &mut self.production, &mut self.model);
+        match action {
+            Action::Write => production.write(model, number).await,
+            Action::Churn => {
+                self.causes.insert(Cause::Gap);
+                production.churn(model).await;
+            }
+            Action::Delete => {
+                let mut deletion = production.delete_much(model).await;
+                deletion.is_logged = self.is_logging;
+                model.deletion = Some(deletion);
+            }
+            Action::Compact => {
+                self.causes.insert(Cause::Gap);
+                production.compact(model, number).await;
+            }
+            Action::Start => production.agents[node].start(&self.site).await,
+            Action::Stop => drop(production.stop_agents().await),
+            Action::Kill => {
+                production.write(model, 1).await;
+                production.agents[node].kill();
+                self.is_logging = false;
+            }
+            Action::Once => self.back_up(node).await?,
+            Action::RestoreNewest => self.replace(Kind::Newest, number).await?,
+            Action::RestoreRevision => self.replace(Kind::Revision, number).await?,
+            Action::RestoreTime => self.replace(Kind::Time, number).await?,
+            Action::RestoreSnapshot => self.replace(Kind::Snapshot, number).await?,
+            Action::RestoreBeforeDelete => self.replace(Kind::BeforeDelete, number).await?,
+            Action::Undo => self.undo().await?,
+            Action::Copy => self.copy().await,
+            Action::Force => self.force().await,
+            Action::ForceCopy => self.force_copy(number).await,
+            Action::Rehearse => self.rehearse(number).await?,
+            Action::EndRehearsal => self.end_rehearsal(),
+            Action::TakeOver => self.take_over().await?,
+            Action::Rotate => self.rotate(number.is_multiple_of(2)).await?,
+            Action::Prune => self.prune().await?,
+            Action::PruneLog => {
+                tokio::time::sleep(PAST_WINDOW).await;
+                self.prune().await?;
+            }
+            Action::Lose => self.lose(0, number).await?,
+            Action::LoseInReplica => self.lose(1, number).await?,
+            Action::Promote => self.promote().await?,
+            Action::Clock => self.set_clock(number),
+            Action::Drill => self.drill(number).await?,
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn start_agents(&mut self, nodes: &[usize]) {
+        for node in nodes {
+            self.production.agents[*node].start(&self.site).await;
+        }
+    }
+
+    async fn kill_etcd(&mut self) {
+        self.production.etcd.kill().await;
+        self.causes.insert(Cause::Outage);
+        self.is_logging = false;
+    }
+
+    /// Production's data may no longer continue what the vault holds.
+    fn note_new_history(&mut self) {
+        self.causes.insert(Cause::NewHistory);
+        (self.is_known, self.is_contested) = (false, true);
+        // The deletion may be in a history that is no longer the newest.
+        self.model.deletion.iter_mut().for_each(|deletion| deletion.is_logged = false);
+    }
+
+    /// Restores in place of production. Its agents keep running.
+    async fn replace(&mut self, kind: Kind, number: usize) -> Checked {
+        // This also shows that the member will accept a write.
+        let trial = async |_: &Status| self.try_out(&self.choose(0, kind, number).await).await;
+        if self.while_unchanged(trial).await?.is_empty() {
+            return Ok(());
+        }
+        self.kill_etcd().await;
+        let (data_dir, peer_url) = (self.production.data_dir(), self.production.etcd.peer_url());
+        let restore = async |_: &Status| {
+            let choice = self.choose(0, kind, number).await;
+            self.restore(&choice, &data_dir, &peer_url, number.is_multiple_of(2)).await
+        };
+        if self.while_unchanged(restore).await?.is_some() {
+            self.production.before_restore = Some(self.production.state());
+            self.note_new_history();
+        }
+        self.boot().await
+    }
+
+    /// Starts production's etcd, which must serve a state that it had before.
+    async fn boot(&mut self) -> Checked {
+        let found = self.production.boot(&mut self.model).await;
+        self.site.note(&format!("  etcd serves revision {}", found.revision));
+        // One of them is the state that was just added.
+        if self.model.matching(&found).len() < 2 {
+            self.model.states.pop();
+            return fail(NEVER_HAD, self.model.nearest(&found));
+        }
+        Ok(())
+    }
+
+    async fn undo(&mut self) -> Checked {
+        let Some(before) = self.production.before_restore.take() else { return Ok(()) };
+        self.kill_etcd().await;
+        let output = self.holdfast(&["undo", "--data-dir", &self.production.data_dir()]).await;
+        self.note_new_history();
+        let found = self.production.boot(&mut self.model).await;
+        if !output.succeeded || found != self.model.states[before].contents {
+            return fail("undo does not bring the cluster back", output.text);
+        }
+        Ok(())
+    }
+
+    async fn copy(&mut self) {
+        self.kill_etcd().await;
+        let (from, to) = (self.production.data_dir(), self.production.data_dir() + ".copy");
+        site::remove(&to);
+        holdfast_peers::run(Command::new("cp").args(["-a", "--sparse=always", &from, &to]));
+        self.production.copy = Some(to);
+        self.production.boot(&mut self.model).await;
+    }
+
+    async fn force_copy(&mut self, writes: usize) {
+        let Some(copy) = self.production.copy.take() else { return };
+        if !writes.is_multiple_of(2) {
+            self.production.agents.iter_mut().for_each(Agent::kill);
+        }
+        self.kill_etcd().await;
+        site::remove(self.production.data_dir());
+        std::fs::rename(copy, self.production.data_dir()).expect("the folder is ours");
+        self.production.before_restore = None;
+        self.force().await;
+        self.production.write(&mut self.model, writes).await;
+    }
+
+    async fn force(&mut self) {
+        self.kill_etcd().await;
+        self.note_new_history();
+        self.production.etcd.flags().push("--force-new-cluster".to_owned());
+        let found = self.production.boot(&mut self.model).await;
+        self.production.etcd.flags().pop();
+        self.site.note(&format!("  etcd serves revision {}", found.revision));
+    }
+
+    async fn rehearse(&mut self, number: usize) -> Checked {
+        self.end_rehearsal();
+        let name = format!("rehearsal{}", self.model.states.len());
+        let data_dir = self.site.path(&name);
+        let choice = self.choose(0, Kind::any(number / 2), number).await;
+        // The other checks judge the promise, at a time when they can repeat the restore.
+        let choice = Choice { is_promised: false, ..choice };
+        if self.restore(&choice, &data_dir, PEER_URL, number.is_multiple_of(2)).await?.is_none() {
+            return Ok(());
+        }
+        let etcd = cluster::start_member(self.production.etcd.version(), &data_dir).await;
+        let mut rehearsal = Cluster::new(&name, etcd, &self.site, &mut self.model).await;
+        rehearsal.write(&mut self.model, 1 + number % 5).await;
+        rehearsal.agents[0].start(&self.site).await;
+        self.rehearsal = Some(rehearsal);
+        self.causes.extend([Cause::Rival, Cause::NewHistory]);
+        self.is_contested = !self.is_known;
+        // While production has no agent, the rehearsal's history may become the newest.
+        self.model.deletion.iter_mut().for_each(|deletion| deletion.is_logged = false);
+        Ok(())
+    }
+
+    pub(crate) fn end_rehearsal(&mut self) {
+        if let Some(rehearsal) = self.rehearsal.take() {
+            self.model.end(rehearsal.state());
+        }
+    }
+
+    async fn take_over(&mut self) -> Checked {
+        let Some(rehearsal) = &mut self.rehearsal else { return Ok(()) };
+        std::mem::swap(&mut self.production, rehearsal);
+        self.note_new_history();
+        self.is_logging = false;
+        let output = self.production.agents[0].once(&self.site, &["--take-over"]).await;
+        if !output.succeeded {
+            return fail("--take-over fails", output.text);
+        }
+        // The one command must be enough, if an agent goes on writing the history.
+        self.is_contested = !self.production.has_agent();
+        self.await_backups().await?;
+        self.is_contested = true;
+        Ok(())
+    }
+
+    async fn rotate(&mut self, restarts: bool) -> Checked {
+        self.keys.insert(0, self.keys[0] + 1);
+        self.site.write_keys(&self.keys);
+        if restarts {
+            let ran = self.production.stop_agents().await;
+            self.start_agents(&ran).await;
+            self.is_logging = false;
+        }
+        self.succeed(&["vault", "rewrap"]).await?;
+        for _ in 0..if self.production.has_agent() { KEY_QUESTIONS } else { 1 } {
+            let keys = self.holdfast(&["vault", "keys"]).await;
+            if keys.succeeded && !keys.out.contains("still needed") {
+                self.site.note("  the old keys are not needed, and are removed");
+                self.keys.truncate(1);
+                self.site.write_keys(&self.keys);
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        Ok(())
+    }
+
+    async fn prune(&mut self) -> Checked {
+        self.has_pruned = true;
+        self.holes.clear();
+        let output = self.holdfast(&["vault", "prune", "--keep-last=1", "--grace=0s"]).await;
+        self.site.note(&format!("  {}", output.text.lines().last().unwrap_or_default()));
+        if !output.succeeded {
+            self.true_cause(output.error())?;
+        }
+        Ok(())
+    }
+
+    /// Removes an object, or cuts it to nothing. Small numbers choose the newest ones.
+    async fn lose(&mut self, store: usize, number: usize) -> Checked {
+        let Some(folder) = self.site.stores.get(store) else { return Ok(()) };
+        let kind = ["/log/", "/seg/", "/log/", "/body/"][number % 4];
+        let mut objects: Vec<PathBuf> = site::files(folder.as_ref());
+        // Uploads that are not complete have a `#` in their name.
+        objects.retain(|path| path.to_str().is_some_and(|p| p.contains(kind) && !p.contains('#')));
+        let Some(at) = (number / 4).checked_rem(objects.len()) else { return Ok(()) };
+        let lost = &objects[objects.len() - 1 - at];
+        let is_cut = number.is_multiple_of(3);
+        let _ = if is_cut { std::fs::write(lost, "") } else { std::fs::remove_file(lost) };
+        self.site.note(&format!("  {} {}", if is_cut { "cut" } else { "removed" }, lost.display()));
+        let is_followed = objects.iter().any(|one| one.parent() == lost.parent() && one > lost);
+        if kind == "/log/" && is_followed && self.site.window == "1d" && !self.has_pruned {
+            self.holes.push(lost.clone());
+        }
+        self.causes.insert(Cause::Loss);
+        self.is_logging = false;
+        // Before any remedy.
+        self.while_unchanged(async |status| {
+            self.try_out(&Choice::newest(store, &status.store(store))).await?;
+            self.check_vault(store).await
+        })
+        .await
+    }
+
+    async fn promote(&mut self) -> Checked {
+        if self.site.stores.len() < 2 {
+            return Ok(());
+        }
+        self.end_rehearsal();
+        let ran = self.production.stop_agents().await;
+        let emptied = self.site.stores.remove(0);
+        site::remove(&emptied);
+        self.holes.retain(|hole| !hole.starts_with(&emptied));
+        self.causes.insert(Cause::Promotion);
+        self.is_logging = false;
+        self.production.configure(&self.site);
+        if self.succeed(&["vault", "copy", "--to", &emptied]).await? {
+            self.site.stores.push(emptied);
+            self.production.configure(&self.site);
+        }
+        self.start_agents(&ran).await;
+        Ok(())
+    }
+
+    pub(crate) fn set_clock(&mut self, number: usize) {
+        self.site.write("clock", ["+0", "-1h", "+1h"][number % 3]);
+        self.is_clock_right = number.is_multiple_of(3);
+        if !self.is_clock_right {
+            self.causes.insert(Cause::Clock);
+        }
+    }
+}

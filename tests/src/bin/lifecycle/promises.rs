@@ -1,0 +1,111 @@
+//! The second check: what `status`, `vault check` and a drill call ok is true.
+
+use crate::causes::Cause;
+use crate::failure::{Checked, fail};
+use crate::life::Life;
+use crate::restores::{Choice, Kind, NEVER_HAD, NO_WRITE};
+use crate::status::Status;
+use crate::step::below;
+use holdfast_tests::objects::Random;
+use serde_json::Value;
+
+/// The agents work while a check runs. It is repeated this often if the stores change meanwhile.
+const ATTEMPTS: usize = 5;
+
+impl Life {
+    /// Restores some state of some store, and compares `vault check` with what was lost.
+    pub(crate) async fn check_promises(&self, mut random: Random) -> Checked {
+        let store = usize::from(random.below(4) == 0).min(self.site.stores.len() - 1);
+        let (kind, number) = (Kind::any(below(&mut random, 7)), below(&mut random, 1 << 20));
+        self.while_unchanged(async |status| {
+            status.problems.iter().try_for_each(|problem| self.true_cause(problem).map(drop))?;
+            if status.is_ok && status.store(0).revision.is_none() {
+                return fail("status is ok, but names nothing to restore", format!("{status:?}"));
+            }
+            self.try_out(&self.choose(store, kind, number).await).await?;
+            self.check_vault(store).await
+        })
+        .await
+    }
+
+    /// Runs a check. Its failure counts unless the stores changed after `status` was asked.
+    pub(crate) async fn while_unchanged<T>(
+        &self,
+        check: impl AsyncFn(&Status) -> Checked<T>,
+    ) -> Checked<T> {
+        for _ in 1..ATTEMPTS {
+            let before = self.status().await;
+            match check(&before).await {
+                Err(failure) if [NEVER_HAD, NO_WRITE].contains(&failure.rule) => {
+                    return Err(failure);
+                }
+                Err(failure) if self.status().await != before => {
+                    self.site.note(&format!("  the stores changed meanwhile: {}", failure.rule));
+                }
+                result => return result,
+            }
+        }
+        check(&self.status().await).await
+    }
+
+    /// If `vault check` passes, no needed object is lost. If it fails, one was.
+    pub(crate) async fn check_vault(&self, store: usize) -> Checked {
+        let from = &self.site.stores[store];
+        let output = self.holdfast(&["vault", "check", "--from", from]).await;
+        if !self.has(Cause::Loss) && !output.succeeded {
+            return fail("vault check fails without a cause", output.text);
+        }
+        if !self.has(Cause::Loss) || !output.succeeded {
+            return Ok(());
+        }
+        let is_lost = |path: &&std::path::PathBuf| {
+            path.starts_with(from) && std::fs::metadata(path).map_or(0, |facts| facts.len()) == 0
+        };
+        if let Some(hole) = self.holes.iter().find(is_lost) {
+            let detail = format!("{} is lost\n{}", hole.display(), output.text);
+            return fail("vault check passes with a hole in the log", detail);
+        }
+        for (number, _) in self.snapshots(store).await {
+            let (snapshot, file) = (format!("--snapshot={number}"), self.site.path("export.db"));
+            let args = ["vault", "export", &snapshot, "--from", from, "--to", &file];
+            let export = self.holdfast(&args).await;
+            let _ = std::fs::remove_file(file);
+            if !export.succeeded {
+                return fail(
+                    "vault check passes with a broken snapshot",
+                    output.text + &export.text,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// A drill passes on what is promised, and then the same restore gives the drilled revision.
+    pub(crate) async fn drill(&mut self, number: usize) -> Checked {
+        let store = (number % 2).min(self.site.stores.len() - 1);
+        let drill = async |_: &Status| {
+            let choice = self.choose(store, Kind::any(number / 2), number).await;
+            let flags = choice.flags(self);
+            let mut args = vec!["drill", "-o", "json"];
+            args.extend(flags.iter().map(String::as_str));
+            let output = self.holdfast(&args).await;
+            self.site.note(&format!("  {}: passed: {}", args.join(" "), output.succeeded));
+            if !output.succeeded {
+                // It also fails if a restore works but gives less than the vault should hold.
+                let has_cause =
+                    !choice.is_promised || self.has(Cause::Loss) || self.has(Cause::Gap);
+                return if has_cause { Ok(false) } else { fail("a drill fails", output.text) };
+            }
+            let report: Value = serde_json::from_str(&output.out).expect("a drill prints JSON");
+            let states = self.try_out(&Choice { is_promised: true, ..choice }).await?;
+            if !states.iter().any(|state| report["revision"] == self.model.revision(*state)) {
+                return fail("a drill proves another state than the restore gives", output.text);
+            }
+            Ok(true)
+        };
+        if !self.while_unchanged(drill).await? {
+            self.causes.insert(Cause::FailedDrill);
+        }
+        Ok(())
+    }
+}
