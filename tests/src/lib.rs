@@ -11,6 +11,7 @@ pub mod holdfast;
 pub mod kms;
 pub mod objects;
 pub mod pki;
+pub mod recorder;
 pub mod s3;
 pub mod seed;
 pub mod site;

@@ -4,16 +4,25 @@
 //! Every wait is for a condition, with a deadline. Dropping an agent kills it by its process id.
 
 mod clouds;
+mod continuation;
+mod deletions;
+mod drills;
 mod faults;
 mod handover;
+mod key_index;
 mod keyless;
+mod log_space;
 pub(crate) mod logged;
 mod monitor;
 mod points;
 mod process;
+pub(crate) mod quota;
+pub(crate) mod recorded;
 mod replicas;
+mod restorable;
 pub(crate) mod running;
 mod secured;
+mod shortfalls;
 mod store;
 mod succession;
 mod watch_bugs;

@@ -12,6 +12,7 @@ mod client;
 mod cluster;
 mod contested;
 mod daemon;
+mod endpoints;
 mod growth;
 mod harness;
 mod keys;

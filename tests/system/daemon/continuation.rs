@@ -1,0 +1,111 @@
+//! The log of one history never continues a snapshot of another, though their revisions fit.
+//!
+//! In each test a member goes back to a copy of its data directory and writes other things. Only
+//! `agent --once` runs after that.
+
+use super::logged::*;
+use super::recorded::{json, on_vault};
+use holdfast_peers::any_etcd;
+use holdfast_tests::contents;
+use holdfast_tests::etcd::{Etcd, run};
+use holdfast_tests::site::Site;
+use std::process::Command;
+
+/// The keys that the lost history writes, in revisions 3 to 7.
+const LOST: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// A member at revision 2 again, and a vault whose log has the lost history.
+async fn rolled_back() -> (Etcd, Site) {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    etcd.stop().await;
+    run(Command::new("cp").arg("-a").arg(etcd.data_dir()).arg(site.path("copy")));
+    etcd.boot().await;
+    let mut agent = active(&site).await;
+    for key in LOST {
+        write(&etcd.client(), [put(key, "lost", 0)]).await;
+    }
+    agent.stored(7).await;
+    drop(agent);
+    etcd.kill().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    std::fs::rename(site.path("copy"), etcd.data_dir()).unwrap();
+    etcd.boot().await;
+    (etcd, site)
+}
+
+/// Writes the keys of the lost history again, in the same revisions, with these values.
+async fn write_again(etcd: &Etcd, values: &[&str]) {
+    for (key, value) in LOST.iter().cycle().zip(values) {
+        write(&etcd.client(), [put(key, value, 0)]).await;
+    }
+}
+
+/// Backs up. The newest state, and what `status` promises, must then be etcd's.
+async fn assert_only_the_new_history(etcd: &Etcd, site: &Site) {
+    site.back_up().await;
+    let state = State::of(etcd).await;
+    state.assert_restored(site, &[]).await;
+    let status = json(site, "status").await;
+    assert_eq!(status["stores"][0]["revision"], state.contents.revision, "{status:#}");
+}
+
+#[tokio::test]
+async fn a_shorter_history_does_not_get_the_rest_of_the_lost_one() {
+    let (etcd, site) = rolled_back().await;
+    write_again(&etcd, &["new", "new"]).await;
+    assert_only_the_new_history(&etcd, &site).await;
+    assert_eq!(printed(&site, "get a --revision 3").await, "new");
+    let lost = on_vault(&site, "get a --revision 6").await;
+    assert_eq!(lost.out, "lost");
+    assert!(lost.err.contains("WARNING: this is revision 6 of an earlier history"));
+}
+
+#[tokio::test]
+async fn an_equal_last_record_proves_nothing_to_an_agent_without_its_state() {
+    let (etcd, site) = rolled_back().await;
+    write_again(&etcd, &["new", "lost", "lost"]).await;
+    std::fs::remove_dir_all(site.path("state")).unwrap();
+    std::fs::create_dir(site.path("state")).unwrap();
+    assert_only_the_new_history(&etcd, &site).await;
+}
+
+#[tokio::test]
+async fn a_history_of_the_same_length_has_its_own_earlier_revisions() {
+    let (etcd, site) = rolled_back().await;
+    write_again(&etcd, &["lost", "new", "lost", "lost", "lost"]).await;
+    assert_only_the_new_history(&etcd, &site).await;
+    assert_eq!(printed(&site, "get b --revision 5").await, "new");
+}
+
+#[tokio::test]
+async fn a_longer_history_has_its_own_earlier_revisions() {
+    let (etcd, site) = rolled_back().await;
+    write_again(&etcd, &["new"; 8]).await;
+    assert_only_the_new_history(&etcd, &site).await;
+    assert_eq!(printed(&site, "get c --revision 6").await, "new");
+}
+
+#[tokio::test]
+async fn a_compacted_history_without_the_lost_keys_is_told_apart() {
+    let (etcd, site) = rolled_back().await;
+    write(&etcd.client(), [put("brief", "", 0)]).await;
+    let revision = write(&etcd.client(), [delete("brief")]).await;
+    contents::compact(&etcd.client(), revision).await.unwrap();
+    assert_only_the_new_history(&etcd, &site).await;
+}
+
+#[tokio::test]
+async fn a_single_round_of_the_same_history_is_continued() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let client = etcd.client();
+    active(&site).await.stored(write(&client, [put("logged", "", 0)]).await).await;
+    write(&client, [delete("logged")]).await;
+    site.back_up().await;
+    let revision = write(&client, [put("after the round", "", 0)]).await;
+    active(&site).await.stored(revision).await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+    let intervals = &json(&site, "status").await["stores"][0]["restorable"];
+    assert_eq!(intervals.as_array().unwrap().len(), 1, "{intervals:#}");
+}

@@ -1,0 +1,182 @@
+//! A restore never gives less than was asked for, or than exists, without saying so.
+
+use super::logged::*;
+use super::quota::exported;
+use super::recorded::*;
+use super::running::configure;
+use holdfast_api::etcdserverpb::RangeRequest;
+use holdfast_peers::any_etcd;
+use holdfast_tests::contents;
+use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::google::{Faults, Google};
+use holdfast_tests::holdfast::succeed;
+use holdfast_tests::site::Site;
+
+const MINUTE_MS: i64 = 60_000;
+
+/// The value of `key` at a time, and the warnings about it.
+async fn value_at(site: &Site, time_ms: i64) -> (String, String) {
+    let got = on_vault(site, &format!("get key --time {}", moment(time_ms))).await;
+    assert!(got.succeeded, "{}", messages(&got));
+    (got.out.clone(), warnings(&got))
+}
+
+#[tokio::test]
+async fn a_time_at_which_no_agent_ran_names_the_revisions_in_doubt() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    agent.stored(write(&client, [put("key", "followed", 0)]).await).await;
+    let followed_ms = between_ms().await;
+    agent.stored(write(&client, [put("other", "", 0)]).await).await;
+    agent.signal("TERM");
+    agent.ended().await;
+    write(&client, [put("key", "unseen", 0)]).await;
+    let unfollowed_ms = between_ms().await;
+    write(&client, [put("key", "unseen too", 0)]).await;
+    let mut agent = active(&site).await;
+    agent.stored(6).await;
+    let again_ms = between_ms().await;
+    agent.stored(write(&client, [put("key", "followed again", 0)]).await).await;
+
+    assert_eq!(value_at(&site, followed_ms).await, ("followed".into(), String::new()));
+    assert_eq!(value_at(&site, again_ms).await, ("unseen too".into(), String::new()));
+    let (value, warning) = value_at(&site, unfollowed_ms).await;
+    assert!(value == "followed" && warning.contains("Revisions 5 to 6"), "{value}: {warning}");
+    let plan = on_vault(&site, &plan(&site, &format!("--time {}", moment(unfollowed_ms)))).await;
+    assert!(plan.out.contains("WARNING: no agent followed etcd"), "{}", plan.out);
+}
+
+/// A log in which `key` has the minute of each write as its value, and the time of minute 0.
+async fn written_at(minutes: &[i64]) -> (Recorded, i64) {
+    let (mut log, start_ms) = (Recorded::start().await, between_ms().await);
+    for minute in minutes {
+        let revision = write(&log.client, [put("key", &minute.to_string(), 0)]).await;
+        log.recorder.record_at(revision, start_ms + minute * MINUTE_MS).await;
+    }
+    (log, start_ms)
+}
+
+#[tokio::test]
+async fn a_time_after_the_end_of_the_log_gets_a_warning() {
+    let (log, start_ms) = written_at(&[1, 10]).await;
+    assert_eq!(value_at(&log.site, start_ms + 5 * MINUTE_MS).await, ("1".into(), String::new()));
+    let (value, warning) = value_at(&log.site, start_ms + 11 * MINUTE_MS).await;
+    assert!(value == "10" && warning.contains("later changes are missing"), "{value}: {warning}");
+}
+
+#[tokio::test]
+async fn a_time_that_the_clock_showed_twice_gets_a_warning() {
+    let (log, start_ms) = written_at(&[1, 10, 20, 15, 30]).await;
+    assert_eq!(value_at(&log.site, start_ms + 5 * MINUTE_MS).await, ("1".into(), String::new()));
+    for minute in [21, 17] {
+        let (value, warning) = value_at(&log.site, start_ms + minute * MINUTE_MS).await;
+        assert!(warning.contains("clock went back"), "minute {minute} gives {value}: {warning}");
+    }
+}
+
+#[tokio::test]
+async fn a_newer_state_in_another_store_is_named() {
+    let (mut log, replica) = (Recorded::start().await, Site::on_disk());
+    configure(&log.site, "", &format!("  replicas: {}\n", replica.url()));
+    log.write([put("key", "in both", 0)]).await;
+    let (_, newest) = log.write([put("key", "in the replica", 0)]).await;
+    log.site.succeed(&log.site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    let warned = async |site: &Site, line: &str| warnings(&configured(site, line).await);
+    assert_eq!(warned(&log.site, &plan(&log.site, "")).await, "");
+
+    let (lost, site) = (Damage::Lost.to(&newest), &log.site);
+    let export = format!("vault export --to {}", site.path("export.db").display());
+    let advice = format!("the replica {} has a newer state, revision 4", replica.url());
+    for line in [plan(site, ""), plan(site, "--revision 4"), export] {
+        assert!(warned(site, &line).await.contains(&advice), "{line}");
+    }
+    assert_eq!(warned(site, &plan(site, "--revision 3")).await, "");
+    std::fs::rename(replica.path("vault"), replica.path("away")).unwrap();
+    assert!(warned(site, &plan(site, "")).await.contains("may have a newer state"));
+    std::fs::rename(replica.path("away"), replica.path("vault")).unwrap();
+
+    drop(lost);
+    log.write([put("key", "in the vault", 0)]).await;
+    let from_replica = plan(&log.site, &format!("--from {}", replica.url()));
+    let advice = format!("the vault {} has a newer state, revision 5", log.site.url());
+    assert!(warned(&log.site, &from_replica).await.contains(&advice));
+}
+
+#[tokio::test]
+async fn revisions_in_the_spool_are_named_and_the_advice_stores_them() {
+    let (mut etcd, google) = (Etcd::start(any_etcd()).await, Google::start(1).await);
+    let site = Site::in_store("gs://backups/prod", google.environment());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("stored", "", 0)]).await).await;
+    google.set(Faults { away: true, ..Faults::default() });
+    write(&etcd.client(), [put("/registry/secrets/spooled", &"x".repeat(50_000), 0)]).await;
+    agent.until("holdfast_log_spool_bytes", |bytes| bytes > 50_000.0).await;
+    agent.logged("the revision log waits in the spool").await;
+    drop(agent);
+    etcd.kill().await;
+    google.heal();
+
+    let restore = plan(&site, "");
+    let short = configured(&site, &restore).await;
+    assert_eq!(planned_revision(&short), 3);
+    assert!(short.out.contains("WARNING: the agent's spool on this machine"), "{}", short.out);
+    let _agent = super::running::Agent::start(&site, &[]);
+    holdfast_tests::workload::eventually(async || {
+        let plan = configured(&site, &restore).await;
+        let found = (planned_revision(&plan), warnings(&plan));
+        (found == (4, String::new())).then_some(()).ok_or(found)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_export_that_is_printed_for_k3s_gives_the_chosen_state() {
+    let mut log = Recorded::start().await;
+    log.write([put("/registry/pods/a/x", "1", 0), put("/registry/pods/b/y", "1", 0)]).await;
+    let time = moment(between_ms().await);
+    log.write([put("/registry/pods/a/x", "2", 0)]).await;
+    log.write([delete("/registry/pods/a/x")]).await;
+    log.write([delete("/registry/pods/b/y")]).await;
+    let (site, first) = (&log.site, log.site.snapshots().await[0]["number"].to_string());
+    let data_dir = site.path("k3s/server/db/etcd");
+    std::fs::create_dir_all(&data_dir).unwrap();
+    for (options, revision) in [
+        (format!("--snapshot {first} --bump 100"), 102),
+        (format!("--time {time} --bump none"), 3),
+        ("--revision 4 --bump 1000".to_owned(), 1004),
+        ("--before-delete /registry/pods/b/y --bump 10".to_owned(), 15),
+        ("--before-delete-prefix /registry/pods/ --bump none".to_owned(), 4),
+    ] {
+        let line = format!("restore --plan-only {MEMBER} --data-dir {}", data_dir.display());
+        let plan = printed(site, &format!("{line} {options}")).await;
+        let step = plan.split_once("holdfast vault export ").unwrap_or_else(|| panic!("{plan}")).1;
+        let file = site.path(&format!("{revision}.db")).display().to_string();
+        let step = step.split_once("   (").unwrap().0.replace("/root/snapshot.db", &file);
+        let export = on_vault(site, &format!("vault export {step}")).await;
+        assert!(export.succeeded, "{step}: {}", messages(&export));
+        let status = succeed(&["utl", "snapshot", "status", &file, "-w", "json"]);
+        assert!(status.contains(&format!("\"revision\":{revision},")), "{step}: {status}");
+    }
+}
+
+#[tokio::test]
+async fn an_export_raises_the_revision_only_on_request() {
+    let mut log = Recorded::start().await;
+    log.write([put("key", "wanted", 0)]).await;
+    let wanted = State::of(&log.etcd).await.contents;
+    log.write([put("key", "served", 0)]).await;
+    for (name, bump) in [("kept", &[][..]), ("raised", &["--bump", "auto"])] {
+        let data_dir = exported(&log.site, name, &[&["--revision", "3"], bump].concat()).await;
+        let etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+        let found = contents::read(&etcd.client()).await.unwrap();
+        assert_eq!(wanted.differences(&found), [""; 0], "{name}");
+        let old = RangeRequest { key: "key".into(), revision: 3, ..RangeRequest::default() };
+        let is_compacted = etcd.client().kv().range(old).await.is_err();
+        match bump {
+            [] => assert_eq!((found.revision, is_compacted), (3, false)),
+            _ => assert!(found.revision >= 1_000_000_004 && is_compacted, "{}", found.revision),
+        }
+    }
+}
