@@ -4,6 +4,7 @@
 //! The files in `tests/data/released/` come from the released binary; `record.sh` there creates
 //! them. They define what must keep working, so never create them again to make a test pass.
 
+mod logs;
 mod pages;
 
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options, free_ports};
@@ -38,14 +39,18 @@ fn text(name: &str) -> String {
 /// Unpacks an archive into a temporary folder.
 fn unpack(name: &str) -> TempDir {
     let folder = TempDir::new().unwrap();
+    unpack_to(&released(name), folder.path());
+    folder
+}
+
+fn unpack_to(archive: &Path, folder: &Path) {
     let mut tar = std::process::Command::new("tar");
-    let mut tar = tar.args(["-x", "-C"]).arg(folder.path()).stdin(Stdio::piped()).spawn().unwrap();
-    let archive = std::fs::File::open(released(name)).unwrap();
+    let mut tar = tar.args(["-x", "-C"]).arg(folder).stdin(Stdio::piped()).spawn().unwrap();
+    let archive = std::fs::File::open(archive).unwrap();
     let mut input = tar.stdin.take().unwrap();
     std::io::copy(&mut zstd::Decoder::new(archive).unwrap(), &mut input).unwrap();
     drop(input);
     assert!(tar.wait().unwrap().success());
-    folder
 }
 
 #[test]

@@ -1,0 +1,118 @@
+#!/usr/bin/env bash
+# Has a released binary write vaults with a revision log beside upstream's etcd, for tests/system/released/logs.rs:
+#
+#   record-log.sh BINARY NAME FOLDER
+#
+# FOLDER/NAME-SCENE is the vault. NAME-SCENE.tar.zst has etcd's data directory, the agent's state directory, and what
+# etcdctl read at some revisions. The agent's clock is set back by libfaketime, so that no machine finds the vaults to
+# be from the future. Run it with the binary of a release only.
+set -euo pipefail
+H=$(readlink -f "$1"); NAME=$2; OUT=$(readlink -f "$3")
+PEERS=${HOLDFAST_PEERS:-$HOME/.cache/holdfast/peers}
+FAKE=(env LD_PRELOAD="$(ls /usr/lib/*/faketime/libfaketimeMT.so.1)" FAKETIME=-1000d FAKETIME_DONT_FAKE_MONOTONIC=1)
+CLIENT=http://127.0.0.1:22479; PEER=http://127.0.0.1:22480; PAGES=127.0.0.1:22989
+unset ${!HOLDFAST@} ${!ETCD@} ${!AWS@}
+W=$(mktemp -d); AGENT=; SERVER=
+stop() { kill "-${2:-TERM}" "$1" 2>/dev/null || true; wait "$1" 2>/dev/null || true; }
+trap 'for pid in $AGENT $SERVER; do stop "$pid" KILL; done; cd /; rm -rf "$W"' EXIT
+wait_for() { # COMMAND...
+  local end=$((SECONDS + 60))
+  until "$@" > /dev/null 2>&1; do
+    [ "$SECONDS" -lt "$end" ] || { echo "never came true: $*" >&2; tail -5 ./*.log >&2; exit 1; }
+    sleep 0.1
+  done
+}
+ctl() { "$PEERS/etcdctl-3.6" --endpoints $CLIENT "$@"; }
+revision() { ctl get x -w fields | sed -n 's/^"Revision" : //p'; }
+shows() { curl -s $PAGES/metrics | grep -x "holdfast_$1"; }
+logged() { wait_for shows "log_revision $(revision)"; }
+follow() { "${FAKE[@]}" "$H" agent --config agent.yaml >> agent.log 2>&1 & AGENT=$!; wait_for shows "log_active 1"; }
+round() { "${FAKE[@]}" "$H" agent --once --config agent.yaml >> once.log 2>&1; }
+# Grants a lease whose id is its time to live, so that a state needs no list of leases.
+grant() { curl -sf $CLIENT/v3/lease/grant -d "{\"ID\": $1, \"TTL\": $1}"; printf -v LEASE %x "$1"; }
+remember() { ctl get "" --prefix -w json > "$1/$(revision).json"; }
+
+begin() { # SCENE
+  SCENE=$NAME-$1
+  [ ! -e "$OUT/$SCENE" ] || { echo "$OUT/$SCENE exists" >&2; exit 1; }
+  mkdir -p "$W/$1"/{stored,spooled}; cd "$W/$1"
+  "$PEERS/etcd-3.6" --data-dir data --listen-client-urls $CLIENT --advertise-client-urls $CLIENT \
+    --listen-peer-urls $PEER --initial-advertise-peer-urls $PEER --initial-cluster default=$PEER \
+    --quota-backend-bytes $((4 << 20)) >> server.log 2>&1 & SERVER=$!
+  wait_for ctl endpoint health
+  cat > keys.yaml <<E
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+  - resources: ["*.*"]
+    providers:
+      - aesgcm: {keys: [{name: key1, secret: $(printf 0123456789abcdef0123456789abcdef | base64)}]}
+E
+  cat > agent.yaml <<E
+etcd: {endpoints: ["$CLIENT"]}
+vault: {url: "file://$PWD/vault", encryptionConfig: keys.yaml}
+stateDirectory: state
+listen: $PAGES
+schedule: {rounds: "@yearly", jitter: 0s}
+retention: {last: 100}
+prune: {enabled: false}
+revisionLog: {recoveryPoint: 1s}
+E
+  ctl put /registry/configmaps/shop/first 1
+  "${FAKE[@]}" "$H" vault init --config agent.yaml
+  round; follow
+}
+
+finish() {
+  stop "$SERVER"; AGENT=; SERVER=
+  cp -r vault "$OUT/$SCENE"
+  rm -f data/member/wal/*.tmp
+  tar -c --sparse --exclude '*.sock' keys.yaml data state stored spooled | zstd -q -19 -o "$OUT/$SCENE.tar.zst"
+}
+
+# 12 MB are written under a quota of 4 MiB. After each period, the one before it is compacted.
+quota() {
+  begin quota
+  local before=
+  for period in $(seq 20); do
+    for n in $(seq 12); do
+      printf "status $period.$n %.0s" $(seq 4500) | ctl put "/registry/pods/shop/p$((n % 4))"
+    done
+    printf 'job %.0s' $(seq 10000) | ctl put "/registry/jobs/shop/j$period"
+    ctl del "/registry/jobs/shop/j$((period - 1))"
+    logged
+    [ -z "$before" ] || ctl compact --physical "$before"
+    before=$(revision)
+    ((period != 13 && period != 20)) || remember stored
+  done
+  stop "$AGENT"; finish
+}
+
+# Two epochs with leases and deletions, a snapshot from the log, and objects that were left in the spool.
+epochs() {
+  begin epochs
+  grant 7000000
+  for n in 1 2 3; do ctl put "/registry/events/shop/e$n" "event $n" --lease "$LEASE"; done
+  for n in 1 2 3 4; do ctl put "/registry/secrets/shop/s$n" "secret $n"; done
+  logged; remember stored
+  ctl lease revoke "$LEASE"; ctl del /registry/secrets/shop/s2
+  logged; round
+  grant 8000000; ctl put /registry/masterleases/cp1 up --lease "$LEASE"
+  logged; remember stored; stop "$AGENT"
+
+  ctl put /registry/configmaps/shop/first "while no agent ran"
+  follow; logged; ctl compact --physical "$(revision)"
+  grant 9000000; ctl put /registry/events/shop/e1 again --lease "$LEASE"
+  ctl del /registry/secrets/ --prefix; ctl put /registry/secrets/shop/s4 back
+  logged; remember stored
+
+  mv vault away; ctl put /registry/configmaps/shop/spooled 1; remember spooled
+  wait_for eval '! shows "log_spool_bytes 0"'
+  stop "$AGENT" KILL; mv away vault
+  # The agent's own lease would keep its successor waiting.
+  for id in $(ctl lease list | grep -v -e found -e '^00000000'); do ctl lease revoke "$id"; done
+  finish
+}
+
+quota > /dev/null
+epochs > /dev/null

@@ -1,0 +1,138 @@
+//! Golden vaults with a revision log that the release f914213 wrote beside upstream's etcd.
+//!
+//! `tests/data/released/record-log.sh` made them. Their times are years in the past, so each lies
+//! beyond the log's window on every day on which the tests run. The agent's state has an alarm
+//! about the clock from that recording, which must end with its cause.
+
+use crate::daemon::logged::*;
+use crate::daemon::quota::{assert_fits, exported, with_quota};
+use crate::daemon::recorded::{files, json, on_vault};
+use crate::daemon::running::{QUICK, configure};
+use base64::Engine;
+use holdfast_api::mvccpb::KeyValue;
+use holdfast_tests::contents::Contents;
+use holdfast_tests::etcd::{Etcd, run};
+use holdfast_tests::site::{Login, Site};
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+
+/// The vault with its keys, its agent's state directory, and its cluster's data directory.
+fn unpack(name: &str) -> Site {
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("vault/tests/golden/vaults");
+    let site = Site::on_disk();
+    super::unpack_to(&golden.join(format!("{name}.tar.zst")), &site.path(""));
+    run(Command::new("cp").arg("-r").arg(golden.join(name)).arg(site.path("vault")));
+    site
+}
+
+/// What etcdctl read at some revisions, oldest first.
+fn states(site: &Site, folder: &str) -> Vec<State> {
+    let mut states: Vec<State> =
+        files(&site.path(folder), ".json").keys().map(read_state).collect();
+    states.sort_by_key(|state| state.contents.revision);
+    states
+}
+
+fn read_state(file: impl AsRef<Path>) -> State {
+    let answer: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    let record = |kv: &Value| {
+        let number = |field| kv[field].as_i64().unwrap_or(0);
+        let bytes = |field| {
+            base64::engine::general_purpose::STANDARD.decode(kv[field].as_str().unwrap()).unwrap()
+        };
+        let record = KeyValue {
+            key: bytes("key").into(),
+            value: bytes("value").into(),
+            create_revision: number("create_revision"),
+            mod_revision: number("mod_revision"),
+            version: number("version"),
+            lease: number("lease"),
+        };
+        (bytes("key"), record)
+    };
+    let contents = Contents {
+        revision: answer["header"]["revision"].as_i64().unwrap(),
+        records: answer["kvs"].as_array().unwrap().iter().map(record).collect(),
+    };
+    // The script grants each lease with its id as the time to live.
+    let leases = contents.records.values().filter(|one| one.lease != 0);
+    State { leases: leases.map(|one| (one.lease, one.lease)).collect(), contents }
+}
+
+async fn assert_sound(site: &Site, revision: i64) {
+    let check = on_vault(site, "vault check --level 3").await;
+    assert!(check.succeeded && check.out.contains(&format!(" to {revision}, ")), "{}", check.out);
+    let drill = json(site, "drill").await;
+    assert!(drill["failure"].is_null() && drill["revision"] == revision, "{drill:#}");
+}
+
+async fn restores_within_its_quota(name: &str) {
+    let site = unpack(name);
+    let mut states = states(&site, "stored");
+    let newest = states.pop().unwrap();
+    assert!(!states.is_empty());
+    for state in states {
+        let revision = state.contents.revision.to_string();
+        let options = ["--bump", "none", "--revision", &revision];
+        assert_fits(&site.restore(&revision, "3.6", &options).await, &state).await;
+    }
+    assert_fits(&site.restore("newest", "3.6", &["--bump", "none"]).await, &newest).await;
+    assert_fits(&exported(&site, "exported", &[]).await, &newest).await;
+    assert_sound(&site, newest.contents.revision).await;
+}
+
+async fn is_continued(name: &str) {
+    let site = unpack(name);
+    let etcd = Etcd::start_with(with_quota().with_data_dir(&site.path("data"))).await;
+    site.configure_agent(&etcd, Login::default());
+    // A prune would let the old log expire.
+    let more = "prune:\n  enabled: false\nrevisionLog:\n  recoveryPoint: 1s\n";
+    configure(&site, &format!("{QUICK}{more}"), "");
+    let (snapshots, client) = (site.snapshots().await.len(), etcd.client());
+    let mut agent = active(&site).await;
+    // The first round reads the whole database, because the last one that did is long ago.
+    site.back_up().await;
+    let from_log = agent.metric(FROM_LOG).unwrap();
+    write(&client, [delete("/registry/configmaps/shop/first"), put("today", "1", 0)]).await;
+    site.back_up().await;
+    assert_eq!(agent.metric(FROM_LOG), Some(from_log + 1.0), "{}", agent.tail());
+    let revision = write(&client, [put("today", "2", 0)]).await;
+    agent.stored(revision).await;
+    assert_eq!((agent.metric("holdfast_alarms"), agent.metric(INCIDENTS)), (Some(0.0), Some(0.0)));
+    assert!(!agent.log().contains("Raised an alarm"), "{}", agent.log());
+    let (health, status) = (agent.page("/healthz").unwrap(), json(&site, "status").await);
+    assert!(health.0 == 200 && status["ok"] == true, "{health:?} {status:#}");
+    drop(agent);
+
+    let intervals = status["stores"][0]["restorable"].as_array().unwrap();
+    assert!(intervals.len() == 1 && intervals[0]["last_revision"] == revision, "{status:#}");
+    assert!(site.snapshots().await.len() > snapshots);
+    let old = states(&site, "spooled").pop().or(states(&site, "stored").into_iter().next());
+    old.unwrap().assert_restored_by_revision(&site).await;
+    // Now the old log expires, and the newest state does without it.
+    assert!(on_vault(&site, "vault prune --keep-last 1 --grace 0s").await.succeeded);
+    let data_dir = site.restore("newest", "3.6", &["--bump", "none"]).await;
+    assert_fits(&data_dir, &State::of(&etcd).await).await;
+    assert_sound(&site, revision).await;
+}
+
+#[tokio::test]
+async fn a_log_of_three_times_the_quota_restores_within_it() {
+    restores_within_its_quota("f914213-quota").await;
+}
+
+#[tokio::test]
+async fn two_epochs_with_leases_and_deletions_restore() {
+    restores_within_its_quota("f914213-epochs").await;
+}
+
+#[tokio::test]
+async fn a_log_without_its_compactions_is_continued() {
+    is_continued("f914213-quota").await;
+}
+
+#[tokio::test]
+async fn two_epochs_and_a_spool_are_continued() {
+    is_continued("f914213-epochs").await;
+}
