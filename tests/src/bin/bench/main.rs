@@ -3,7 +3,8 @@
 //! All parts use the same store, which is generated once and cached. They measure the first backup,
 //! restores (compared with etcdutl), the growth of the vault (compared with the new records alone
 //! and with restic), a day of hourly backups, the bundled server under load (compared with etcd
-//! 3.6), and incremental backups (compared with whole streams).
+//! 3.6), incremental backups (compared with whole streams), restores with a long revision log, and
+//! the cost of an hour of protection. Only the part `far` has a small cluster of its own.
 //!
 //! The benchmark prints results and their bounds. A result outside its bound is no failure; a
 //! program that fails is. Compared programs run alternately, and the medians count. All processes
@@ -13,6 +14,7 @@ mod backup;
 mod changes;
 mod cluster;
 mod day;
+mod far;
 mod figures;
 mod growth;
 mod idle;
@@ -20,16 +22,21 @@ mod load;
 mod log;
 mod member;
 mod process;
+mod protection;
+mod proxy;
 mod recovery;
 mod reference;
+mod replay;
 mod replication;
 mod restic;
 mod server;
 mod store;
+mod traffic;
 mod vault;
 
 use clap::{Parser, ValueEnum};
 use cluster::Cluster;
+use far::Window;
 use figures::Result;
 use server::Scale;
 use std::path::{Path, PathBuf};
@@ -64,7 +71,10 @@ struct Arguments {
     /// Number of simulated hours
     #[arg(long, default_value_t = 24)]
     hours: u64,
-    /// Share of the operations in each load test, in percent
+    /// Log objects in an hour, for the store that is far away
+    #[arg(long, value_name = "N", default_value_t = 720)]
+    log_objects: u64,
+    /// Share of the operations in each load test, and of the writes in a simulated hour, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 100)]
     share: u64,
     /// Working folder, removed at the end; a folder of an earlier run is replaced
@@ -93,6 +103,12 @@ enum Part {
     Changes,
     /// The revision log: snapshots from it, and what it costs etcd
     Log,
+    /// Commands on a store that is far away, with an hour of log and with --hours of it.
+    Far,
+    /// Restores with one hour of log and with ten, against etcdutl.
+    Replay,
+    /// The processor time of an hour of protection, against `etcdctl snapshot save`.
+    Protection,
 }
 
 /// The working folder and the holdfast binary.
@@ -140,38 +156,19 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     let wanted = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     let setup = Setup::new(&arguments.dir, &arguments.holdfast)?;
     print_machine();
+    if !arguments.huge && wanted(Part::Far) {
+        let window = Window { objects_per_hour: arguments.log_objects, hours: arguments.hours };
+        far::compare(&setup, window, arguments.runs).await?;
+    }
+    if arguments.only == [Part::Far] {
+        return Ok(std::fs::remove_dir_all(&setup.dir)?);
+    }
     let size_mb = if arguments.huge { 8 * arguments.size_mb } else { arguments.size_mb };
     let spec = StoreSpec::of_size(size_mb);
     let plain = store::obtain(&spec, &cache(arguments)?).await?;
-    if !arguments.huge && wanted(Part::Server) {
-        let scale = Scale { runs: arguments.runs, share: arguments.share };
-        server::compare(&setup, &plain, scale).await?;
-    }
-    if !arguments.huge && wanted(Part::Cluster) {
-        replication::compare(
-            &setup,
-            &plain,
-            Scale { runs: arguments.runs, share: arguments.share },
-        )
-        .await?;
-    }
-    if !arguments.huge && wanted(Part::Changes) {
-        let updates = updates(arguments).into_iter().max().unwrap_or(0);
-        changes::compare(&setup, &plain, &spec, (updates, arguments.runs)).await?;
-    }
-    if wanted(Part::Log) {
-        let baseline = arguments.baseline.as_ref().unwrap_or(&arguments.holdfast).canonicalize()?;
-        let mut cluster = Cluster::boot(&setup, &plain, &spec).await?;
-        log::snapshots(&setup, &mut cluster, (!arguments.huge).then_some(baseline), arguments.runs)
-            .await?;
-        cluster.stop().await;
-        std::fs::remove_dir_all(cluster.etcd().data_dir())?;
-        if !arguments.huge {
-            log::puts(&setup, arguments.runs).await?;
-        }
-    }
+    compare_apart(arguments, &setup, &plain, &spec).await?;
     let alone =
-        |part: &Part| matches!(part, Part::Server | Part::Cluster | Part::Changes | Part::Log);
+        |part: &Part| !matches!(part, Part::Backup | Part::Recovery | Part::Growth | Part::Day);
     if !arguments.only.is_empty() && arguments.only.iter().all(alone) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }
@@ -197,6 +194,51 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     }
     cluster.stop().await;
     Ok(std::fs::remove_dir_all(&setup.dir)?)
+}
+
+/// The parts that start members of their own.
+async fn compare_apart(
+    arguments: &Arguments,
+    setup: &Setup,
+    plain: &Path,
+    spec: &StoreSpec,
+) -> Result<()> {
+    let wanted = |part| arguments.only.is_empty() || arguments.only.contains(&part);
+    let scale = Scale { runs: arguments.runs, share: arguments.share };
+    if !arguments.huge && wanted(Part::Server) {
+        server::compare(setup, plain, scale).await?;
+    }
+    if !arguments.huge && wanted(Part::Cluster) {
+        replication::compare(setup, plain, scale).await?;
+    }
+    if !arguments.huge && wanted(Part::Changes) {
+        let updates = updates(arguments).into_iter().max().unwrap_or(0);
+        changes::compare(setup, plain, spec, (updates, arguments.runs)).await?;
+    }
+    if wanted(Part::Log) {
+        let baseline = arguments.baseline.as_ref().unwrap_or(&arguments.holdfast).canonicalize()?;
+        let mut cluster = Cluster::boot(setup, plain, spec).await?;
+        log::snapshots(setup, &mut cluster, (!arguments.huge).then_some(baseline), arguments.runs)
+            .await?;
+        cluster.stop().await;
+        std::fs::remove_dir_all(cluster.etcd().data_dir())?;
+        if !arguments.huge {
+            log::puts(setup, arguments.runs).await?;
+        }
+    }
+    for part in [Part::Replay, Part::Protection] {
+        if arguments.huge || !wanted(part) {
+            continue;
+        }
+        let mut cluster = Cluster::boot(setup, plain, spec).await?;
+        match part {
+            Part::Replay => replay::compare(setup, &cluster, scale).await?,
+            _ => protection::compare(setup, &cluster, scale).await?,
+        }
+        cluster.stop().await;
+        std::fs::remove_dir_all(cluster.etcd().data_dir())?;
+    }
+    Ok(())
 }
 
 /// The numbers of updates for the steps.

@@ -84,7 +84,7 @@ pub(crate) async fn compare(setup: &Setup, first: &First, runs: usize) -> Result
 }
 
 /// Starts etcd 3.6 with fsync. Returns the time until its first linearizable read.
-async fn boot(setup: &Setup, data_dir: &Path, revision: i64) -> Result<Duration> {
+pub(crate) async fn boot(setup: &Setup, data_dir: &Path, revision: i64) -> Result<Duration> {
     let spec = ServerSpec {
         program: peer("etcd-3.6").into(),
         data_dir: data_dir.to_owned(),

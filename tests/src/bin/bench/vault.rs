@@ -60,10 +60,15 @@ impl Vault {
 
     /// Starts the agent as a daemon with the revision log and without a schedule.
     pub(crate) fn start_logging(&self) -> Result<tokio::process::Child> {
+        self.start_logging_with("")
+    }
+
+    /// The same, with more lines in its configuration.
+    pub(crate) fn start_logging_with(&self, more: &str) -> Result<tokio::process::Child> {
         let config = std::fs::read_to_string(self.folder.join("agent.yaml"))?;
         std::fs::write(
             self.folder.join("daemon.yaml"),
-            config + "revisionLog:\nschedule:\n  rounds: '@yearly'\n",
+            config + "revisionLog:\nschedule:\n  rounds: '@yearly'\n" + more,
         )?;
         let mut command = tokio::process::Command::new(&self.holdfast);
         command.args(["agent", "--config", "daemon.yaml"]).current_dir(&self.folder);
@@ -142,15 +147,25 @@ impl Vault {
         Stored::of(&self.folder.join("store"))
     }
 
+    /// A path in its folder, which has the store, the keys and the logs.
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.join(name)
+    }
+
+    /// The holdfast binary, to be run in that folder.
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.holdfast);
+        command.args(arguments).current_dir(&self.folder);
+        command
+    }
+
     fn url(&self) -> String {
         format!("file://{}", self.folder.join("store").display())
     }
 
     /// Runs the holdfast binary in the vault's folder.
     fn run(&self, verb: &str, arguments: &[&str]) -> Result<Run> {
-        let mut command = Command::new(&self.holdfast);
-        let log = self.folder.join(format!("{verb}.log"));
-        measure(command.args(arguments).current_dir(&self.folder), &log)
+        measure(&mut self.command(arguments), &self.folder.join(format!("{verb}.log")))
     }
 }
 

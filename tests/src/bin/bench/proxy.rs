@@ -1,0 +1,78 @@
+//! An HTTP proxy on loopback that makes a store seem far away, and keeps a list of the requests.
+
+use crate::figures::Result;
+use http::{Method, Request, Response, header};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::task::JoinSet;
+
+/// What is added to the time that the server takes for an answer.
+pub(crate) const DELAY: Duration = Duration::from_millis(100);
+
+type Requests = Arc<Mutex<Vec<(Method, String)>>>;
+
+/// A running proxy. Dropping it ends it.
+pub(crate) struct Proxy {
+    address: SocketAddr,
+    requests: Requests,
+    _task: JoinSet<()>,
+}
+
+impl Proxy {
+    /// Starts it in front of the server at this URL.
+    pub(crate) fn start(server: &str) -> Result<Proxy> {
+        let server: SocketAddr = server.trim_start_matches("http://").parse()?;
+        let socket = TcpSocket::new_v4()?;
+        socket.bind(([127, 0, 0, 1], 0).into())?;
+        // With a short queue, some of the connections that come at once would wait for a second.
+        let (listener, requests, mut task) =
+            (socket.listen(1024)?, Requests::default(), JoinSet::new());
+        let address = listener.local_addr()?;
+        task.spawn(serve(listener, server, requests.clone()));
+        Ok(Proxy { address, requests, _task: task })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// The method and the target of each request since the last call.
+    pub(crate) fn take_requests(&self) -> Vec<(Method, String)> {
+        std::mem::take(&mut self.requests.lock().expect("no panic while it is held"))
+    }
+}
+
+async fn serve(listener: TcpListener, server: SocketAddr, requests: Requests) {
+    while let Ok((client, _)) = listener.accept().await {
+        let requests = requests.clone();
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let line = (request.method().clone(), request.uri().to_string());
+            requests.lock().expect("no panic while it is held").push(line);
+            forward(request, server)
+        });
+        _ = client.set_nodelay(true);
+        let builder = hyper::server::conn::http1::Builder::new();
+        tokio::spawn(builder.serve_connection(TokioIo::new(client), service));
+    }
+}
+
+/// The request goes on unchanged, so its signature stays valid.
+async fn forward(
+    request: Request<Incoming>,
+    server: SocketAddr,
+) -> std::result::Result<Response<Incoming>, Box<dyn std::error::Error + Send + Sync>> {
+    let stream = TcpStream::connect(server).await?;
+    stream.set_nodelay(true)?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let mut response = sender.send_request(request).await?;
+    // The client keeps its connection, as it does with S3.
+    response.headers_mut().remove(header::CONNECTION);
+    tokio::time::sleep(DELAY).await;
+    Ok(response)
+}
