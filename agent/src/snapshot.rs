@@ -159,7 +159,8 @@ impl<'a> Round<'a> {
         let left_log = self.left_log(vault, incident.as_ref()).await;
         // A cluster that was refused is not read again just to be refused again.
         if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {
-            self.succeed(vault, &self.choose().await?.choice.status, reason).await?;
+            let status = self.choose().await?.choice.status;
+            self.succeed(vault, &status, reason).await?;
         }
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };

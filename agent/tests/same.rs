@@ -47,8 +47,10 @@ fn with_another_record() -> Vec<u8> {
         }
         values.swap_remove(values.len() - 2)
     };
-    let at = bytes.windows(value.len()).rposition(|window| window == value).unwrap();
-    bytes[at + value.len() - 1] ^= 1;
+    // Free pages may have copies of it.
+    while let Some(at) = bytes.windows(value.len()).position(|window| window == value) {
+        bytes[at + value.len() - 1] ^= 1;
+    }
     bytes
 }
 

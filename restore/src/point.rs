@@ -10,7 +10,7 @@ use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
 use holdfast_vault::proto::{CatalogueEntry, HighWater};
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, open_newest_seeds};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
 use crate::browse::BrowseError;
@@ -124,7 +124,9 @@ impl<'a> Points<'a> {
     #[holdfast_vault::boxed]
     pub async fn find(chain: &'a Chain) -> Result<Points<'a>, PointError> {
         let log = async { Ok(Log::list(chain).await?.caching()) };
-        Ok(Points { chain, restorable: Restorable::with_log(chain, log).await? })
+        let (found, ()) =
+            futures::join!(Restorable::with_log(chain, log), open_newest_seeds(chain));
+        Ok(Points { chain, restorable: found? })
     }
 
     /// The newest state.

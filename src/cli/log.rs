@@ -6,9 +6,9 @@ use super::runtime;
 use super::store::Output;
 use clap::Args;
 use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
+use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
-use holdfast_vault::restorable::Restorable;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::io::{Write, stdout};
@@ -34,7 +34,7 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let (vault, key) =
             (arguments.vault.resolve()?.open().await?, arguments.key.as_encoded_bytes());
-        let restorable = Restorable::find(vault.chain()).await?;
+        let restorable = Points::find(vault.chain()).await?.restorable;
         let mut history = KeyHistory::new(vault.chain(), &restorable, Keys::Exact(key.to_vec()));
         let mut previous = None;
         for _ in 0..arguments.limit.map_or(u64::MAX, NonZeroU64::get) {

@@ -9,7 +9,7 @@ use crate::chain::state::StoredObject;
 use crate::chain::{Chain, ChainError};
 use crate::format::SeedId;
 use crate::log::{Log, Obstacle, Route};
-use crate::proto::{CatalogueEntry, ObjectKind};
+use crate::proto::{CatalogueEntry, LogEpoch, ObjectKind};
 use crate::snapshot::SnapshotError;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
@@ -193,18 +193,7 @@ impl Restorable {
     /// Fails unless the available keys open all that the newest state needs.
     pub async fn check_keys(&self, chain: &Chain) -> Result<(), ChainError> {
         let Some(Span { base, route }) = &self.newest else { return Ok(()) };
-        let needed =
-            chain.state().objects().values().filter(|one| is_of_snapshot(one, base.number));
-        let mut seeds: Vec<&Bytes> =
-            needed.flat_map(|one| [&one.object.data_seed_id, &one.object.index_seed_id]).collect();
-        let epochs = chain.head().log_epochs().iter();
-        let epochs = epochs.filter(|listed| route.epochs().any(|epoch| epoch == listed.epoch));
-        seeds.extend(epochs.map(|listed| &listed.data_seed_id));
-        seeds.sort();
-        seeds.dedup();
-        let ids = seeds.into_iter().filter_map(|seed| SeedId::from_bytes(seed).ok());
-        try_join_all(ids.map(|id| chain.access().ensure_seed(id))).await?;
-        Ok(())
+        open_seeds(chain, base, |listed| route.epochs().any(|epoch| epoch == listed.epoch)).await
     }
 
     /// The intervals, oldest first.
@@ -230,6 +219,34 @@ impl Restorable {
             }
         }
         intervals
+    }
+}
+
+/// Opens the seeds of a snapshot and of some epochs.
+async fn open_seeds(
+    chain: &Chain,
+    base: &CatalogueEntry,
+    is_wanted: impl Fn(&LogEpoch) -> bool,
+) -> Result<(), ChainError> {
+    let needed = chain.state().objects().values().filter(|one| is_of_snapshot(one, base.number));
+    let mut seeds: Vec<&Bytes> =
+        needed.flat_map(|one| [&one.object.data_seed_id, &one.object.index_seed_id]).collect();
+    let epochs = chain.head().log_epochs().iter().filter(|listed| is_wanted(listed));
+    seeds.extend(epochs.map(|listed| &listed.data_seed_id));
+    seeds.sort();
+    seeds.dedup();
+    let ids = seeds.into_iter().filter_map(|seed| SeedId::from_bytes(seed).ok());
+    try_join_all(ids.map(|id| chain.access().ensure_seed(id))).await?;
+    Ok(())
+}
+
+/// Opens the seeds that the newest state is likely to need, so that a reader does not wait for them
+/// one after the other. Errors show when a seed is needed.
+#[crate::boxed]
+pub async fn open_newest_seeds(chain: &Chain) {
+    if let Some(latest) = chain.catalogue().latest() {
+        let newest = chain.head().epoch;
+        drop(open_seeds(chain, latest, |listed| listed.epoch == newest).await);
     }
 }
 

@@ -73,9 +73,10 @@ impl Renewal {
     async fn plan(access: &Access, seed: &Seed) -> Result<Option<Renewal>, AccessError> {
         let recipient = access.recipient();
         let mut plan = Renewal { first: true, recovery: recipient.is_some(), ..Renewal::default() };
-        let mut others = Vec::new();
+        let (mut others, needs_old) = (Vec::new(), access.needs_condemned(seed).await);
         for wrap in &seed.wraps {
-            let current = access.is_current(wrap).await?;
+            // A lost one is made again while an old one still opens the seed.
+            let current = access.is_current(wrap).await? && (!needs_old || is_recovery(wrap, None));
             plan.first &= !current;
             if is_recovery(wrap, recipient) {
                 plan.recovery = false;
@@ -144,6 +145,7 @@ impl Vault {
         }
         let mut uses: BTreeMap<(String, String, String), KeyUse> = BTreeMap::new();
         for seed in &self.head().seeds {
+            let needs_old = self.access().needs_condemned(seed).await;
             let (objects, bytes) = sealed.get(&seed.seed_id).copied().unwrap_or_default();
             for (wrap, condemned) in seed
                 .wraps
@@ -167,7 +169,7 @@ impl Vault {
                     current: false,
                 });
                 line.current |= current;
-                if condemned {
+                if condemned && !needs_old {
                     line.condemned_wraps += 1;
                     continue;
                 }

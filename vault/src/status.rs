@@ -73,7 +73,8 @@ impl Vault {
     }
 }
 
-pub(crate) async fn read(access: &Access) -> Result<Status, AccessError> {
+/// Like [`Vault::read_status`], with the error.
+pub async fn read(access: &Access) -> Result<Status, AccessError> {
     let bytes = access.store().get(&access.names().status(), STATUS_LIMIT_BYTES).await?;
     let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
     access.ensure_seed(header.index_seed).await?;

@@ -181,6 +181,41 @@ async fn a_rewrap_and_a_sweep_delete_both_copies_of_the_old_wraps() {
     assert_eq!(read_inline(&mut vault, number).await.unwrap().0, filled().plain());
 }
 
+#[tokio::test]
+async fn the_old_key_is_needed_while_the_wraps_of_the_new_one_are_lost() {
+    let newer = "          - name: key2\n              secret: \
+         YWJjZGVmZ2hpamtsbW5vcGFiY2RlZmdoaWprbG1ub3A=\n            - name: key1";
+    let both = CONFIG.replace("          - name: key1", newer);
+    let (inner, number) = with_one().await;
+    let (old, rotated) = (copies(&inner).await, |seed| VaultOptions {
+        providers: providers(&both),
+        ..options(seed)
+    });
+    let mut vault = Vault::open(over(inner.clone()), rotated(3)).await.unwrap();
+    vault.rewrap().await.unwrap();
+    for (now, old) in copies(&inner).await.iter().zip(&old) {
+        for name in now.difference(old) {
+            delete(&inner, name).await;
+        }
+    }
+    let old_seeds = async |vault: &Vault| {
+        vault
+            .key_uses()
+            .await
+            .unwrap()
+            .iter()
+            .filter(|key| !key.current)
+            .map(|key| key.seeds)
+            .sum::<usize>()
+    };
+    assert_eq!(old_seeds(&vault).await, 2);
+    vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+    let mut vault = Vault::open(over(inner.clone()), rotated(4)).await.unwrap();
+    assert_eq!(vault.rewrap().await.unwrap().rewrapped, 2);
+    assert_eq!(old_seeds(&vault).await, 0);
+    assert_eq!(read_inline(&mut vault, number).await.unwrap().0, filled().plain());
+}
+
 /// The old wraps are still there until their grace is over, and a listing shows both.
 #[tokio::test]
 async fn after_a_rewrap_the_new_key_opens_every_seed() {

@@ -32,12 +32,12 @@ impl RevisionLogConfig {
     /// The time between two log objects while nothing is written. They tell an idle cluster from an
     /// agent that has stopped.
     pub fn heartbeat(&self) -> Duration {
-        self.recovery_point.max(Duration::from_secs(60))
+        self.recovery_point.max(Duration::from_secs(60).min(self.recovery_point * 12))
     }
 
     /// The age at which the end of the log needs attention.
     pub fn overdue(&self) -> Duration {
-        self.heartbeat() * 3
+        self.recovery_point.max(Duration::from_secs(60)) * 3
     }
 
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {

@@ -9,7 +9,7 @@ use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Status};
-use holdfast_vault::status::write;
+use holdfast_vault::status::{read, write};
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,9 +152,16 @@ impl Drop for StatusWriter {
 
 /// Writes the status of a process that is about to end.
 pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
-    if let Some((access, status)) = pending(shared, rounds, plan) {
-        store(&access, status, WRITE_TIMEOUT_ONCE).await;
+    let Some((access, mut status)) = pending(shared, rounds, plan) else { return };
+    // Without a new snapshot, a restore still needs the end of the log that a daemon has named.
+    if plan.log_overdue.is_some()
+        && status.log_end.is_none()
+        && status.last_round.as_ref().is_some_and(|round| !round.completed)
+    {
+        let before = tokio::time::timeout(WRITE_TIMEOUT_ONCE, read(&access)).await;
+        status.log_end = before.ok().and_then(|before| before.ok()?.log_end);
     }
+    store(&access, status, WRITE_TIMEOUT_ONCE).await;
 }
 
 fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Pending {

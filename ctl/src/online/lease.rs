@@ -119,7 +119,12 @@ impl Renewal {
 
     async fn renew_at_any(&mut self) -> Result<LeaseKeepAliveResponse, Status> {
         loop {
+            let was_open = self.open.is_some();
             match self.renew_here().await {
+                // The stream's token has expired; a new stream gets a new one.
+                Err(status) if was_open && status.code() == Code::Unauthenticated => {
+                    self.open = None;
+                }
                 Err(status)
                     if status.code() == Code::Unavailable || status.code() == Code::Unknown =>
                 {

@@ -89,7 +89,14 @@ async fn a_deleted_key_is_found_and_brought_back() {
         site.path("planned").display()
     );
     let plan = printed(&site, &line).await;
-    assert!(plan.contains("raised to    1000000005"), "the log knows the high-water mark: {plan}");
+    // The margin is a multiple of 100.
+    let raised = plan.split("raised to").nth(1).and_then(|rest| {
+        rest.split([' ', ',', ':', '\n']).find_map(|word| word.parse::<i64>().ok())
+    });
+    assert!(
+        raised.is_some_and(|to| to > 1_000_000_000 && to % 100 == 5),
+        "the log knows the high-water mark: {plan}"
+    );
     contents::compact(&client, 5).await.unwrap();
     site.back_up().await;
 

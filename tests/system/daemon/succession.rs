@@ -6,7 +6,6 @@ use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::site::Site;
-use std::time::Duration;
 
 /// A cluster restored from the vault, and another machine whose agent has the same vault.
 async fn restored(site: &Site, from: &Etcd, options: &[&str]) -> (Etcd, Site) {
@@ -32,35 +31,38 @@ async fn a_rehearsal_is_refused_until_an_operator_decides_otherwise() {
     prepare(&site, &production).await;
     let mut agent = active(&site).await;
     let (rehearsal, other) = restored(&site, &production, &["--bump", "500"]).await;
-    // The longest watch, so that production shows itself on a slow machine too.
+    // A long watch, so that production shows itself on a slow machine too.
     reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 10s");
     write(&rehearsal.client(), [put("who", "rehearsal", 0)]).await;
+    // Production is idle from here on.
+    agent.stored(write(&production.client(), [put("who", "production", 0)]).await).await;
+    let refusal = other.refuse(&once(&other, &[])).await;
+    assert!(refusal.contains("still writes") && refusal.contains("--take-over"), "{refusal}");
+
+    assert_eq!(printed(&site, "get who").await.trim(), "production");
+
+    reconfigure(&other, "recoveryPoint: 10s", "recoveryPoint: 1s");
     let client = production.client();
     let busy = tokio::spawn(async move {
         loop {
             write(&client, [put("who", "production", 0)]).await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
     });
-    let refusal = other.refuse(&once(&other, &[])).await;
-    assert!(refusal.contains("still writes") && refusal.contains("--take-over"), "{refusal}");
-    busy.abort();
-    let refusal = other.refuse(&once(&other, &[])).await;
-    assert!(refusal.contains("still writes"), "an idle cluster is not dead: {refusal}");
-    assert_eq!(printed(&site, "get who").await.trim(), "production");
-
     let mut second = Agent::start(&other, &[]);
     second.says(503, "--take-over").await;
     other.succeed(&once(&other, &["--take-over"])).await;
     second.stored(write(&rehearsal.client(), [put("who", "chosen", 0)]).await).await;
     agent.says(503, "another cluster still writes").await;
     assert_eq!(printed(&site, "get who").await.trim(), "chosen");
+    busy.abort();
 }
 
 #[tokio::test]
 async fn production_wins_the_vault_back_but_an_old_node_does_not() {
     let (mut production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &production).await;
+    reconfigure(&site, "revisionLog:\n  recoveryPoint: 1s\n", "");
     let (rehearsal, other) = restored(&site, &production, &[]).await;
     write(&rehearsal.client(), [put("who", "rehearsal", 0)]).await;
     other.back_up().await;

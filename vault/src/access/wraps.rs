@@ -257,14 +257,32 @@ impl Access {
     /// Whether a seed in use has no wrap left: every copy of every wrap that the head lists is
     /// missing by name. After any other error the answer is no.
     pub(crate) async fn is_seed_lost(&self, seed: &crate::proto::Seed) -> bool {
-        for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
-            for name in self.wrap_names(seed, wrap) {
-                if !self.store.head(&name).await.is_err_and(|error| error.is_not_found()) {
-                    return false;
-                }
+        !seed.wraps.is_empty()
+            && self.are_lost(seed, seed.wraps.iter().chain(&seed.condemned_wraps)).await
+    }
+
+    /// Whether every copy of these wraps is missing by name. After any other error the answer is
+    /// no.
+    pub(crate) async fn are_lost(
+        &self,
+        seed: &crate::proto::Seed,
+        wraps: impl IntoIterator<Item = &WrapRef>,
+    ) -> bool {
+        let names: Vec<String> =
+            wraps.into_iter().flat_map(|wrap| self.wrap_names(seed, wrap)).collect();
+        for name in names {
+            if !self.store.head(&name).await.is_err_and(|error| error.is_not_found()) {
+                return false;
             }
         }
-        !seed.wraps.is_empty()
+        true
+    }
+
+    /// Whether the condemned wraps of a seed are needed, because one that replaced them is lost.
+    pub(crate) async fn needs_condemned(&self, seed: &crate::proto::Seed) -> bool {
+        let is_own = |wrap: &&WrapRef| !is_recovery(wrap, None);
+        let own: Vec<&WrapRef> = seed.wraps.iter().filter(is_own).collect();
+        !own.is_empty() && !seed.condemned_wraps.is_empty() && self.are_lost(seed, own).await
     }
 
     /// The store names of a wrap that a commit lists.

@@ -108,7 +108,9 @@ impl Sweeper {
                 continue;
             }
             for wrap in &seed.condemned_wraps {
-                if now_ms.saturating_sub(wrap.condemned_ms) < grace_ms {
+                if now_ms.saturating_sub(wrap.condemned_ms) < grace_ms
+                    || vault.access().needs_condemned(&seed).await
+                {
                     continue;
                 }
                 for name in vault.access().wrap_names(&seed, wrap) {

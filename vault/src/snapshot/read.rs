@@ -83,6 +83,8 @@ pub struct SnapshotReader {
     access: Arc<Access>,
     entry: CatalogueEntry,
     opened: OpenedBody,
+    /// The body as it is stored, once a bucket was read from it.
+    sealed_body: std::sync::OnceLock<bytes::Bytes>,
     segments: Arc<Vec<Segment>>,
     frames: Arc<[PlannedFrame]>,
     tail: Option<LogTail>,
@@ -155,7 +157,15 @@ impl SnapshotReader {
         drop(indexes);
         merge::order(&mut frames);
         let (segments, frames) = (Arc::new(segments), frames.into());
-        Ok(SnapshotReader { access, entry, opened, segments, frames, tail: None })
+        Ok(SnapshotReader {
+            access,
+            entry,
+            opened,
+            sealed_body: std::sync::OnceLock::new(),
+            segments,
+            frames,
+            tail: None,
+        })
     }
 
     /// Makes [`SnapshotReader::records`] go on with this part of the log.
@@ -199,8 +209,13 @@ impl SnapshotReader {
         let access = &self.access;
         let Some(reference) = &bucket.spill else {
             let name = super::body_name(access, &self.entry)?;
-            let bytes = access.store().get(&name, self.entry.body_size_bytes).await?;
-            return Ok(self.opened.bucket(&bytes, bucket, &access.keyring())?);
+            let bytes = match self.sealed_body.get() {
+                Some(bytes) => bytes.clone(),
+                None => access.store().get(&name, self.entry.body_size_bytes).await?,
+            };
+            let entries = self.opened.bucket(&bytes, bucket, &access.keyring())?;
+            self.sealed_body.get_or_init(|| bytes);
+            return Ok(entries);
         };
         access.ensure_seeds(reference).await?;
         let id = ObjectId::from_bytes(&reference.object_id)
