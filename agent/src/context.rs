@@ -43,7 +43,10 @@ impl Context {
 
     /// Opens the vault from the store and the key files alone.
     pub(crate) async fn open_vault(&self) -> Result<Vault, OpenError> {
-        vaults::open(&self.config, &self.connect, self.witness().as_ref()).await
+        let vault = vaults::open(&self.config, &self.connect, self.witness().as_ref()).await?;
+        // The status is written from now on, also before the first round.
+        self.shared.lock().access.get_or_insert_with(|| vault.access().clone());
+        Ok(vault)
     }
 
     /// Opens the vault again if the key file is no longer the `known` one. If the new file does not

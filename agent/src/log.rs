@@ -13,6 +13,7 @@ mod events;
 
 mod link;
 mod recorder;
+pub(crate) mod rival;
 mod spool;
 mod term;
 mod upload;
@@ -35,6 +36,7 @@ use holdfast_vault::format::ClusterId;
 pub(crate) use holdfast_vault::log::Place;
 use holdfast_vault::snapshot::SnapshotError;
 use spool::LogSpool;
+use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,6 +52,12 @@ enum LogError {
     Chain(#[from] ChainError),
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
+    #[error(
+        "another cluster still writes the vault's history ({0}). If this is a rehearsal or an \
+         old node, stop its agent or give it another vault. To back up this cluster instead, run \
+         `holdfast agent --once --take-over`"
+    )]
+    Rival(String),
 }
 
 /// What the parts of the log share.
@@ -60,6 +68,9 @@ struct Log<'a> {
     shutdown: &'a Shutdown,
     access: Arc<Access>,
     spool: Arc<LogSpool>,
+    renewals: RefCell<election::Renewals>,
+    /// An epoch whose writer has just been watched, and has added nothing.
+    silent_epoch: Cell<u64>,
 }
 
 /// The vault, and the key file with which it was opened.
@@ -84,6 +95,8 @@ pub(crate) async fn run(
         config,
         shutdown,
         access: vault.access().clone(),
+        renewals: RefCell::default(),
+        silent_epoch: Cell::default(),
         spool: Arc::new(spool),
     };
     tokio::select! {
@@ -127,6 +140,7 @@ impl Log<'_> {
         }
         self.context.metrics.log.active.set(i64::from(role == Role::Active));
         if role == Role::Standby {
+            self.link.has_rival.send_replace(false);
             self.context.metrics.log.stand_by();
         }
     }
@@ -184,8 +198,10 @@ impl Log<'_> {
         let mut lease = election::Lease::new(client, self.access.cluster());
         loop {
             // Only an agent that reaches the store asks for the lease.
-            if !lease.is_taken().await? && refresh().await? && lease.acquire().await? {
-                return Ok(lease);
+            match lease.remaining().await? {
+                None if refresh().await? && lease.acquire().await? => return Ok(lease),
+                None => {}
+                Some(remaining) => self.renewals.borrow_mut().saw(remaining),
             }
             outage.ended();
             self.set_role(Role::Standby);

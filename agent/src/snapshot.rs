@@ -156,7 +156,10 @@ impl<'a> Round<'a> {
         self.metrics.store_reachable.set(1);
         let known = vault.head().number;
         let incident = self.link.incident();
-        let left_log = self.left_log(vault, incident.as_ref()).await;
+        let mut left_log = self.left_log(vault, incident.as_ref()).await;
+        if left_log.is_none() {
+            left_log = self.check_rival(vault).await?;
+        }
         // A cluster that was refused is not read again just to be refused again.
         if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {
             let status = self.choose().await?.choice.status;

@@ -75,6 +75,12 @@ pub struct Points<'a> {
 /// See [`PointError`].
 pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selected, PointError> {
     match selector {
+        Some(time @ Selector::Time(time_ms)) if chain.head().log_epochs().is_empty() => {
+            let selected = select_in(chain, time)?;
+            let known_ms =
+                chain.catalogue().get(selected.number).map_or(0, CatalogueEntry::moment_ms);
+            Ok(selected.with_warnings(Vec::from_iter(shortfall(known_ms, time_ms))))
+        }
         _ if chain.head().log_epochs().is_empty() => {
             Ok(select_in(chain, selector.unwrap_or_default())?)
         }
@@ -317,14 +323,20 @@ fn time_doubts(base: &CatalogueEntry, tail: &LogTail, time_ms: i64) -> Vec<Strin
         ),
     }));
     let complete_ms = tail.complete_ms.max(tail.time_ms).max(base.moment_ms());
-    // Printed times are rounded up to seconds.
-    if !tail.continues && tail.obstacle.is_none() && time_ms - complete_ms >= 1000 {
-        doubts.push(format!(
-            "the vault knows the state at {}, {} before the requested time; later changes are \
-             missing",
-            text::time(complete_ms),
-            text::span(time_ms - complete_ms)
-        ));
+    if !tail.continues && tail.obstacle.is_none() {
+        doubts.extend(shortfall(complete_ms, time_ms));
     }
     doubts
+}
+
+/// Printed times are rounded up to seconds.
+fn shortfall(known_ms: i64, time_ms: i64) -> Option<String> {
+    (time_ms - known_ms >= 1000).then(|| {
+        format!(
+            "the vault knows the state at {}, {} before the requested time; later changes are \
+         missing",
+            text::time(known_ms),
+            text::span(time_ms - known_ms)
+        )
+    })
 }

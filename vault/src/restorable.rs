@@ -175,7 +175,7 @@ impl Restorable {
             }
         }
         if let Some(Span { route, .. }) = &newest
-            && let Some(obstacle @ (Obstacle::Lost(_) | Obstacle::Gap(_))) = &route.obstacle
+            && let Some(obstacle) = &route.obstacle
         {
             let through = route.through;
             self.problem =

@@ -1,6 +1,6 @@
 //! The agent's status in the vault: `c/<cluster>/status`.
 //!
-//! This is the only sealed object that is overwritten. It is a hint: no write depends on it. A
+//! This is the only sealed object that is overwritten. It is only a hint. A
 //! reader that cannot get it (missing, damaged, sealed under a key that is not available, written
 //! by a newer version, store unreachable) reports an unknown status and no error. Its size is
 //! bounded, however many problems there are.

@@ -50,6 +50,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
+/// The objects in one answer to a listing.
+pub const PAGE_OBJECTS: usize = 1000;
 /// How a store is opened, with its time limits and retries.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
@@ -358,6 +360,22 @@ impl Store {
             Ok(found)
         })
         .await
+    }
+
+    /// The first objects after `start_after`, at most [`PAGE_OBJECTS`], with one request. `None`:
+    /// this kind of store lists in no order, or cannot begin in the middle.
+    #[crate::boxed]
+    pub async fn list_page(
+        &self,
+        prefix: &str,
+        start_after: Option<&str>,
+    ) -> Result<Option<Vec<ObjectInfo>>, StoreError> {
+        if self.local_file("").is_some() || self.address.starts_with(Service::Azure.scheme()) {
+            return Ok(None);
+        }
+        let page = || self.list(prefix, start_after).take(PAGE_OBJECTS).try_collect::<Vec<_>>();
+        let page = self.retry_call(prefix, page).await?;
+        Ok(page.is_sorted_by(|a, b| a.name < b.name).then_some(page))
     }
 
     /// The names of the folders directly below `prefix`, sorted.

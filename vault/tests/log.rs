@@ -138,6 +138,23 @@ async fn a_reader_reaches_all_that_the_sound_objects_of_any_epochs_cover() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_log_of_many_pages_is_listed_whole() {
+    let inner = memory();
+    let (mut vault, _) = started(&inner, 0).await;
+    let mut wanted = Vec::new();
+    for (count, lost) in [(1_000, 0..0), (3, 0..0), (24_500, 900..2_200)] {
+        let epoch = begin(&mut vault, 5).await.unwrap().last().epoch;
+        for number in (1..=count).filter(|number| !lost.contains(number)) {
+            put(&inner, &vault.access().names().log(epoch, number), "listed, never read").await;
+        }
+        wanted.push((1..count + 1, count - (lost.end - lost.start)));
+    }
+    let log = holdfast_vault::log::Log::list(vault.chain()).await.unwrap();
+    let found = log.runs().iter().map(|run| (run.numbers.clone(), run.sizes.len() as u64));
+    assert_eq!(found.collect::<Vec<_>>(), wanted);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_end_of_a_long_epoch_is_found_behind_lost_objects() {
     let inner = memory();
     let (mut vault, etcd) = started(&inner, 1).await;

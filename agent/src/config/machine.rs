@@ -16,8 +16,12 @@ const LIMIT_BYTES: u64 = 256;
 /// The machine's id, if there is one, and the host name. Both are needed: a container has the id of
 /// its image and a host name of its own, and a cloned machine may share either.
 pub fn name() -> String {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    of(Path::new(ID_FILE), &host)
+    of(Path::new(ID_FILE), &host())
+}
+
+/// The host name.
+pub fn host() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 fn of(id_file: &Path, host: &str) -> String {

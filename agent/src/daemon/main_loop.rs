@@ -156,7 +156,8 @@ impl Daemon {
         if was_active {
             // With the last log object, so that its loss would show.
             self.log_end = None;
-            let (plan, rounds) = (self.plan(Timestamp::now()), self.context.rounds());
+            let (plan, rounds) =
+                (Plan { has_stopped: true, ..self.plan(Timestamp::now()) }, self.context.rounds());
             let writing = status::write_once(&self.context.shared, &rounds, plan);
             let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
         }
@@ -317,6 +318,20 @@ impl Daemon {
         self.context.metrics.next_run.set(next);
     }
 
+    /// The status of the log's writer is the one that counts. An agent that cannot find out who
+    /// that is writes its problems.
+    fn writes_status(&self, now: Timestamp) -> bool {
+        match self.link.role() {
+            Role::Standby => false,
+            Role::Undecided if self.context.config.revision_log.is_some() => {
+                let current = self.context.shared.lock();
+                let problems = current.health().problems_and_warnings(&self.context.rounds(), now);
+                !problems.is_empty() && !self.link.is_outsider()
+            }
+            Role::Active | Role::Undecided => true,
+        }
+    }
+
     fn plan(&mut self, now: Timestamp) -> Plan {
         if self.log_end.is_none_or(|(_, since)| since.elapsed() > LOG_END_EVERY) {
             self.log_end = self.link.stored_place.borrow().map(|place| (place, Instant::now()));
@@ -325,6 +340,7 @@ impl Daemon {
             round: self.cycle.next_round(now),
             drill: self.cycle.next_drill(now),
             is_scheduled: true,
+            has_stopped: false,
             log_overdue: self.context.config.revision_log.map(|log| log.overdue()),
             log_end: self.log_end.map(|(place, _)| place),
         }
@@ -340,8 +356,7 @@ impl Daemon {
             }
             self.save_state();
             let plan = self.plan(now);
-            // The status of the active agent is the one that counts.
-            if self.link.role() != Role::Standby {
+            if self.writes_status(now) {
                 self.status.update(&self.context.shared, &self.context.rounds(), plan);
             }
         }

@@ -63,6 +63,8 @@ pub struct Survey {
     pub failed: Vec<FailedMember>,
     /// Members whose stream failed in this round, with the error.
     pub tried: BTreeMap<u64, String>,
+    /// Two endpoints whose clusters have the same id, but other leaders and other members.
+    pub split: Option<[String; 2]>,
     /// The revision of a linearizable read; `None`: there is no quorum.
     pub quorum_revision: Option<i64>,
 }
@@ -101,6 +103,10 @@ pub enum NoMember {
         list_clusters(.0)
     )]
     TwoClusters(Vec<(String, u64)>),
+    /// As after `--force-new-cluster`, if the old members run again.
+    #[error("the endpoints belong to different clusters with the same id: {} and {} have other \
+         leaders and other members; stop the old members, or correct etcd.endpoints", .0[0], .0[1])]
+    Split([String; 2]),
     /// All members are down, learners, corrupt or lagging.
     #[error("no member can give a snapshot: {}", reasons(.0))]
     NoneUsable(Vec<Candidate>),
@@ -124,6 +130,9 @@ enum Rank {
 /// [`NoMember`].
 pub fn choose(survey: &Survey) -> Result<Choice, NoMember> {
     one_cluster(survey)?;
+    if let Some(split) = &survey.split {
+        return Err(NoMember::Split(split.clone()));
+    }
     let newest = survey.statuses().map(|answer| answer.raft_index).max().unwrap_or(0);
     let mut ranked: Vec<(Rank, &Probe, String)> = survey
         .probes

@@ -9,7 +9,7 @@ use crate::config::EtcdConfig;
 use crate::etcd::member::{self, MemberStatus, Probe, Survey};
 use futures::future::join_all;
 use holdfast_api::client::{Client, ClientConfig, ClientError, Member, Pem, Tls};
-use holdfast_api::etcdserverpb::StatusResponse;
+use holdfast_api::etcdserverpb::{MemberListRequest, StatusResponse};
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -82,7 +82,30 @@ pub async fn survey(client: &Client) -> Survey {
     let probes: Vec<Probe> = probes.collect();
     let answers = probes.iter().filter_map(|probe| probe.status.as_ref().ok());
     let corrupt = answers.flat_map(|answer| member::corrupt_members(&answer.errors)).collect();
-    Survey { probes, corrupt, quorum_revision, ..Survey::default() }
+    let split = split(client, &probes).await;
+    Survey { probes, corrupt, split, quorum_revision, ..Survey::default() }
+}
+
+/// Two members with other leaders, one of which does not count the other as a member.
+async fn split(client: &Client, probes: &[Probe]) -> Option<[String; 2]> {
+    let answers = client.members().iter().zip(probes).filter_map(|(member, probe)| {
+        Some((member, probe.status.as_ref().ok().filter(|status| status.leader_id != 0)?))
+    });
+    let answers: Vec<_> = answers.collect();
+    for (member, own) in &answers {
+        let mut others =
+            answers.iter().filter(|(_, other)| other.leader_id != own.leader_id).peekable();
+        if others.peek().is_some()
+            && let Ok(list) =
+                member.cluster().member_list(MemberListRequest { linearizable: false }).await
+        {
+            let is_member = |id| list.get_ref().members.iter().any(|listed| listed.id == id);
+            if let Some((other, _)) = others.find(|(_, other)| !is_member(other.member_id)) {
+                return Some([member, other].map(|one| one.endpoint().to_owned()));
+            }
+        }
+    }
+    None
 }
 
 fn member_status(status: StatusResponse) -> MemberStatus {

@@ -29,6 +29,33 @@ pub(super) struct Lease {
     renewing: Option<JoinHandle<()>>,
 }
 
+/// Whether the lease is renewed, and so the log's writer is in this cluster. A copy of a member's
+/// disk has the lease too, until it expires.
+#[derive(Default)]
+pub(super) struct Renewals {
+    /// When the lease would have expired, by the first answer.
+    expiry: Option<Instant>,
+    renewed: Option<Instant>,
+}
+
+impl Renewals {
+    pub(super) fn saw(&mut self, remaining_seconds: i64) {
+        let expiry =
+            Instant::now() + Duration::from_secs(remaining_seconds.clamp(0, 60).unsigned_abs());
+        // The remaining time is given in whole seconds.
+        let moved = expiry.saturating_duration_since(*self.expiry.get_or_insert(expiry));
+        if moved > RENEW_EVERY * 5 / 4 {
+            self.renewed = (moved < TAKEOVER).then(Instant::now);
+            self.expiry = Some(expiry);
+        }
+    }
+
+    /// Whether it was renewed a short time ago.
+    pub(super) fn is_recent(&self) -> bool {
+        self.renewed.is_some_and(|renewed| renewed.elapsed() < TAKEOVER * 2)
+    }
+}
+
 async fn grant(client: &Client, id: i64) -> Result<bool, ClientError> {
     match client.lease().lease_grant(LeaseGrantRequest { ttl: TTL_SECONDS, id }).await {
         Err(status) if status.message().ends_with("lease already exists") => Ok(false),
@@ -64,11 +91,17 @@ impl Lease {
         Lease { client, id, renewing: None }
     }
 
-    /// Asked first, because a refused grant is an entry in etcd's raft log too.
     pub(super) async fn is_taken(&self) -> Result<bool, ClientError> {
+        Ok(self.remaining().await?.is_some())
+    }
+
+    /// The seconds that it has left; `None`: nobody has it. Asked first, because a refused grant is
+    /// an entry in etcd's raft log too.
+    pub(super) async fn remaining(&self) -> Result<Option<i64>, ClientError> {
         let request = LeaseTimeToLiveRequest { id: self.id, keys: false };
         let answer = self.client.lease().lease_time_to_live(request).await;
-        Ok(self.client.check("LeaseTimeToLive", answer)?.granted_ttl > 0)
+        let answer = self.client.check("LeaseTimeToLive", answer)?;
+        Ok((answer.granted_ttl > 0).then_some(answer.ttl))
     }
 
     /// `false`: another agent has it.

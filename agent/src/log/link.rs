@@ -22,12 +22,14 @@ pub struct LogLink {
     pub(super) is_store_away: Sender<bool>,
     /// Whether the vault has lost something that its newest state needs.
     pub(crate) has_loss: Sender<bool>,
+    /// Whether another cluster writes the log, or this agent is finding that out.
+    pub(super) has_rival: Sender<bool>,
     /// etcd's cluster id and raft term, as the watch last saw them.
     pub(super) source: Sender<(u64, u64)>,
     /// The revision up to which a round needs the log.
     pub(super) wanted: Sender<i64>,
     /// The revision up to which the log is stored.
-    pub(super) stored: Sender<i64>,
+    pub(crate) stored: Sender<i64>,
     /// The newest commit that this process has seen.
     pub(crate) head: Sender<u64>,
     pub(crate) sealed: Sender<Option<Sealed>>,
@@ -82,6 +84,15 @@ impl Incident {
 impl LogLink {
     pub(crate) fn role(&self) -> Role {
         *self.role.borrow()
+    }
+
+    /// Whether the vault may hold the history of another cluster.
+    pub(crate) fn is_outsider(&self) -> bool {
+        self.has_rival() || self.incident().is_some_and(|open| open.left_lineage.is_some())
+    }
+
+    pub(crate) fn has_rival(&self) -> bool {
+        *self.has_rival.borrow()
     }
 
     pub(crate) fn incident(&self) -> Option<Incident> {

@@ -34,8 +34,7 @@ pub(super) struct Recorder<'a> {
     pub(super) sealed_at: Instant,
     records: LogRecords,
     last_time_ms: i64,
-    /// What the clock last showed.
-    clock_ms: i64,
+
     /// A list that waits until the watch has reached its revision.
     lease_list: Option<LeaseList>,
     sensitive_prefixes: Vec<Vec<u8>>,
@@ -52,7 +51,7 @@ fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
         compact_revision: before.compact_revision,
         late_through: before.late_through,
         late_since_ms: before.late_since_ms,
-        clock_step: before.clock_step,
+
         ..LogObject::default()
     }
 }
@@ -60,10 +59,11 @@ fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
 impl<'a> Recorder<'a> {
     pub(super) fn new(
         log: &'a Log<'a>,
-        writer: LogWriter,
+        mut writer: LogWriter,
         start: &LogObject,
         end: HistoryEnd,
     ) -> Recorder<'a> {
+        writer.continue_clock(start);
         Recorder {
             log,
             writer,
@@ -75,7 +75,7 @@ impl<'a> Recorder<'a> {
             sealed_at: Instant::now(),
             records: LogRecords::default(),
             last_time_ms: 0,
-            clock_ms: start.sealed_ms,
+
             lease_list: None,
             sensitive_prefixes: log.context.config.vault.sensitive_prefixes(),
         }
@@ -94,15 +94,10 @@ impl<'a> Recorder<'a> {
         self.records.bytes() >= OBJECT_BYTES
     }
 
-    fn note_clock(&mut self, now_ms: i64) {
-        let (next, before_ms) = (self.through() + 1, std::mem::replace(&mut self.clock_ms, now_ms));
-        self.object.note_clock(next, before_ms, now_ms);
-    }
-
     /// Adds the next revision.
     pub(super) fn add(&mut self, revision: &Revision, now_ms: i64) {
         assert_eq!(revision.main, self.through() + 1, "revisions are contiguous");
-        self.note_clock(now_ms);
+
         let (mut value, mut left) = (Vec::new(), revision.events.len());
         for (sub, event) in (0..).zip(&revision.events) {
             let content = stored(event);
@@ -161,7 +156,6 @@ impl<'a> Recorder<'a> {
 
     /// Seals the object into the spool and begins the next.
     pub(super) fn seal(&mut self) -> Result<(), ChainError> {
-        self.note_clock(self.log.access.clock().now_ms());
         let (through, Log { context, access, spool, .. }) = (self.through(), self.log);
         self.object.served_revision = self.object.served_revision.max(through);
         let known = |(id, revision): (&i64, &i64)| {

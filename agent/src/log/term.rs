@@ -3,7 +3,9 @@
 use super::LogError;
 use super::election::Lease;
 use super::recorder::Recorder;
+use super::rival;
 use super::{Incident, Log, OpenVault, Role};
+use crate::config::machine;
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::outage::Outage;
 use crate::report::state::ClusterMark;
@@ -33,14 +35,14 @@ impl Log<'_> {
         mut lease: Lease,
         outage: &mut Outage<'_>,
     ) -> Result<(), LogError> {
-        let mut recorder = match self.shutdown.unless(self.take_over(&mut open.vault, &lease)).await
-        {
-            Some(Ok(Some(recorder))) => recorder,
-            other => {
-                lease.resign().await;
-                return other.transpose().map(drop);
-            }
-        };
+        let mut recorder =
+            match self.shutdown.unless(self.take_over(&mut open.vault, &mut lease)).await {
+                Some(Ok(Some(recorder))) => recorder,
+                other => {
+                    lease.resign().await;
+                    return other.transpose().map(drop);
+                }
+            };
         outage.ended();
         self.set_role(Role::Active);
         self.link.saw_commit(open.vault.head().number);
@@ -63,11 +65,11 @@ impl Log<'_> {
     }
 
     /// Continues after the last log object of the lineage, or else after the newest snapshot.
-    /// `None`: a new lineage had to begin first.
+    /// `None`: a new lineage had to begin first, or the last writer had to be watched.
     async fn take_over(
         &self,
         vault: &mut Vault,
-        lease: &Lease,
+        lease: &mut Lease,
     ) -> Result<Option<Recorder<'_>>, LogError> {
         vault.refresh().await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
@@ -80,10 +82,29 @@ impl Log<'_> {
                 self.link.source.send_replace((header.cluster_id, header.raft_term))
             }
             Continuity::Differs(reason) => {
-                self.leave_lineage(latest.lineage_id, &reason).await;
+                // Any agent of this cluster may begin the new lineage.
+                tokio::select! {
+                    () = self.leave_lineage(latest.lineage_id.clone(), &reason) => {}
+                    () = until_replaced(vault, &latest.lineage_id) => {}
+                }
                 return Ok(None);
             }
         };
+        if let Some(settled) = self.link.incident().filter(|open| {
+            open.left_lineage.as_ref().is_some_and(|left| *left != latest.lineage_id)
+        }) {
+            self.link.close(&settled);
+            if self.context.shared.lock().state.failures > 0 {
+                self.link.round_wanted.notify_one();
+            }
+        }
+        let is_doubted = rival::is_possible(vault, &self.context.shared.lock().state)
+            && self.silent_epoch.take() != vault.head().epoch
+            && !self.renewals.borrow().is_recent();
+        self.link.has_rival.send_replace(is_doubted);
+        if is_doubted {
+            return self.watch_for_rival(vault, lease).await.map(|()| None);
+        }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
         let new = NewEpoch {
@@ -91,7 +112,7 @@ impl Log<'_> {
             after_revision: end.revision,
             served_revision,
             window_ms: millis(self.config.window),
-            host: self.context.machine.to_string(),
+            host: machine::host(),
         };
         let writer = vault.begin_epoch(&new).await?;
         tracing::info!(
@@ -107,6 +128,18 @@ impl Log<'_> {
         self.link.stored.send_replace(new.after_revision);
         self.context.metrics.log.revision.set(new.after_revision);
         Ok(Some(Recorder::new(self, writer, &start, end)))
+    }
+
+    /// Fails if another cluster writes the log. The lease is given up meanwhile, since the agents
+    /// on standby would take its renewals for those of the writer.
+    async fn watch_for_rival(&self, vault: &mut Vault, lease: &mut Lease) -> Result<(), LogError> {
+        lease.resign().await;
+        let epoch = vault.head().epoch;
+        if let Some(evidence) = rival::evidence(&self.context.config, vault).await? {
+            return Err(LogError::Rival(evidence));
+        }
+        self.silent_epoch.set(epoch);
+        Ok(())
     }
 
     /// Ends when the chain ends the epoch. While the store is away, nothing can.
@@ -150,5 +183,14 @@ impl Log<'_> {
             let _ = tokio::time::timeout(READ_CHAIN_EVERY, commits.changed()).await;
         }
         End::Over
+    }
+}
+
+/// Waits until the vault has another lineage.
+async fn until_replaced(vault: &mut Vault, lineage: &[u8]) {
+    while vault.head().lineage.as_ref().is_some_and(|now| now.lineage_id == lineage) {
+        tokio::time::sleep(READ_CHAIN_EVERY / 3).await;
+        // The rounds report a store that is away.
+        let _ = vault.refresh().await;
     }
 }

@@ -35,6 +35,8 @@ pub struct Plan {
     pub log_overdue: Option<Duration>,
     /// Epoch and number of a log object that the agent has stored.
     pub log_end: Option<(u64, u64)>,
+    /// Whether the agent has stopped writing the log.
+    pub has_stopped: bool,
 }
 
 /// The agent's status, except for the time of writing.
@@ -55,7 +57,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     problems.sort_by_key(|problem| problem.since_ms);
     let witness = state.witness.as_ref();
     Status {
-        host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        host: crate::config::machine::host(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         next_run_ms: ms(plan.round),
         overdue_ms: ms(overdue),
@@ -66,6 +68,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
             number,
             ..LogPosition::default()
         }),
+        has_stopped: plan.has_stopped,
         last_round: last_round(current),
         problems,
         failed_drill: state.drill_failure.as_ref().map(|failure| FailedDrill {
@@ -165,8 +168,12 @@ pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
 }
 
 fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Pending {
+    // The status belongs to the cluster whose history the vault holds.
     let current = shared.lock();
-    Some((current.access.clone()?, status(&current, rounds, plan, Timestamp::now())))
+    Some((
+        current.access.clone().filter(|_| current.state.refused.is_none())?,
+        status(&current, rounds, plan, Timestamp::now()),
+    ))
 }
 
 async fn store(access: &Access, status: Status, timeout: Duration) {

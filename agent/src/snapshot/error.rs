@@ -69,17 +69,17 @@ pub enum RoundError {
         /// The reason.
         reason: String,
     },
-    /// The cluster has no keys, and the vault has some.
-    #[error(
-        "this is not the cluster in the vault: etcd is empty, and snapshot {number} has \
-         {records} records; nothing was stored. Bring the data back with `holdfast restore`. If \
-         it is meant to be empty, run `holdfast agent --once --take-over`"
-    )]
+    /// The cluster has begun anew, without the data that the vault has.
+    #[error("this is not the cluster in the vault: {}, and snapshot {number} has {vault_keys}; \
+         nothing was stored. Bring the data back with `holdfast restore`. If this is intended, \
+         run `holdfast agent --once --take-over`", begun_anew(*.keys))]
     Empty {
+        /// The cluster's keys.
+        keys: u64,
         /// The newest snapshot.
         number: u64,
-        /// Its records.
-        records: u64,
+        /// Its keys.
+        vault_keys: String,
     },
     /// The cluster has another history than the one that the vault is still given.
     #[error(
@@ -187,6 +187,7 @@ impl RoundError {
     /// Whether it is an alarm: trying again is not likely to help, so an operator must look at it.
     pub fn is_alarm(&self) -> bool {
         matches!(self.kind(), "rolledback" | "unrelated" | "verify" | "database" | "keys")
+            || matches!(self, RoundError::Member(NoMember::TwoClusters(_) | NoMember::Split(_)))
     }
 
     /// Whether the error is the member's, so that another member may give the snapshot. If so,
@@ -260,6 +261,16 @@ impl RoundError {
     /// Whether the store could not be reached.
     pub fn is_store(&self) -> bool {
         self.kind() == "store"
+    }
+}
+
+fn begun_anew(keys: u64) -> String {
+    match keys {
+        0 => "etcd is empty".to_owned(),
+        _ => format!(
+            "etcd has begun anew and has only {}",
+            holdfast_restore::text::count(keys, "key")
+        ),
     }
 }
 

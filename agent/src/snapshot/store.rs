@@ -95,19 +95,18 @@ impl Round<'_> {
             {
                 return Err(SnapshotError::Unfit { detail: reason }.into());
             }
-            Outcome::Diverged { fork, reason } => (fork, reason),
+            Outcome::Diverged { fork, reason } => {
+                self.check_not_wiped(vault, taken, Some(fork)).await?;
+                (fork, reason)
+            }
             Outcome::Unrelated { reason } if self.takes_over => (0, reason),
             Outcome::Unrelated { .. }
                 if recognition::is_restored(vault, &taken.content).await? =>
             {
                 (0, "it was restored from an earlier state of the vault".to_owned())
             }
-            Outcome::Unrelated { .. } if taken.content.source().facts().key_count == 0 => {
-                let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-                return Err(RoundError::Empty {
-                    number: latest.number,
-                    records: latest.record_count,
-                });
+            outcome @ Outcome::Unrelated { .. } => {
+                return self.check_not_wiped(vault, taken, None).await.map(|()| outcome);
             }
             outcome => return Ok(outcome),
         };
@@ -137,6 +136,33 @@ impl Round<'_> {
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
         Ok(vault.snapshot(taken.content.source(), &options).await?)
+    }
+
+    /// Fails if etcd has lost its data. An application that fills it again may write the same first
+    /// records, so that both histories agree up to a low `fork`.
+    async fn check_not_wiped(
+        &self,
+        vault: &Vault,
+        taken: &MemberSnapshot,
+        fork: Option<i64>,
+    ) -> Result<(), RoundError> {
+        let (now, before) = (taken.content.source().facts(), vault.newest_facts().await?);
+        let is_wiped = fork.map_or(now.key_count == 0, |fork| {
+            // A restore by Holdfast gives another cluster id.
+            now.etcd_cluster_id == before.etcd_cluster_id
+                && now.raft_index < before.raft_index
+                && fork * 10 < before.revision
+                && now.key_count * 2 < before.key_count
+        });
+        if !is_wiped || self.takes_over {
+            return Ok(());
+        }
+        let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
+        Err(RoundError::Empty {
+            keys: now.key_count,
+            number,
+            vault_keys: holdfast_restore::text::count(before.key_count, "key"),
+        })
     }
 
     /// Fails if the other history is only that of one corrupt member.

@@ -11,19 +11,14 @@ use crate::report::state::{AgentState, ClusterMark};
 
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::chain::ChainError;
-use holdfast_vault::clock::{Clock, SystemClock};
+
 use holdfast_vault::format::hex;
-use holdfast_vault::log::Log;
-use holdfast_vault::proto::{Lineage, LogEpoch};
+
+use holdfast_vault::proto::Lineage;
 use jiff::Timestamp;
 
-use std::time::{Duration, Instant};
-
-/// What a writer may take beyond its schedule to store an object.
-const DELAY: Duration = Duration::from_secs(2);
-/// How far the writer's clock may be behind.
-const SKEW_MS: i64 = 10_000;
+use crate::etcd::survey;
+use crate::log::{Role, rival};
 
 /// Whether a cluster may begin a lineage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,16 +75,12 @@ impl Round<'_> {
                 self.config.revision_log.is_some(),
             ),
         };
-        let epoch = vault
-            .head()
-            .log_epochs()
-            .last()
-            .filter(|last| last.lineage_id == head.lineage_id)
-            .cloned();
-        let evidence = match (rule, epoch) {
-            (Rule::Begin | Rule::Confirm, _) | (Rule::UnlessAdvancing, None) => None,
-            (_, Some(epoch)) => self.advance(vault, &epoch).await?,
-            (Rule::UnlessRecent, None) => self.recent_snapshot(vault),
+        let has_log = vault.head().log_epochs().iter().any(|one| one.lineage_id == head.lineage_id);
+
+        let evidence = match rule {
+            Rule::Begin | Rule::Confirm => None,
+            Rule::UnlessRecent if !has_log => self.recent_snapshot(vault),
+            _ => rival::evidence(self.config, vault).await?,
         };
         match evidence {
             Some(evidence) => {
@@ -106,57 +97,33 @@ impl Round<'_> {
         })
     }
 
-    /// Watches the log until even an idle cluster would have added to it, unless it is long
-    /// overdue. Objects that only come late from a spool do not count.
-    async fn advance(
+    /// Fails if another cluster writes the log, although this one has the same history so far: it
+    /// runs on a copy of a member's disk. With `--take-over`, gives the reason for a new lineage
+    /// instead.
+    pub(super) async fn check_rival(
         &self,
         vault: &mut Vault,
-        epoch: &LogEpoch,
-    ) -> Result<Option<String>, ChainError> {
-        let last = Log::list(vault.chain()).await?.newest().await?;
-        let last = last.filter(|last| last.position.epoch == epoch.epoch);
-        let (mut number, last_ms) =
-            last.map_or((0, epoch.begun_ms), |last| (last.position.number, last.message.sealed_ms));
-        let (config, now_ms) = (self.config.revision_log.unwrap_or_default(), SystemClock.now_ms());
-        let silence = Duration::from_millis((now_ms - last_ms).try_into().unwrap_or(0));
-        if silence > config.overdue() {
+    ) -> Result<Option<String>, RoundError> {
+        if self.link.role() != Role::Undecided || !rival::is_possible(vault, &self.state) {
             return Ok(None);
         }
-        let every = config.recovery_point;
-        let watch = config.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
-        tracing::info!(
-            seconds = watch.as_secs(),
-            "Watching whether another cluster still writes the revision log."
-        );
-        let (end, host) = (Instant::now() + watch, epoch.host.escape_debug());
-        while Instant::now() < end {
-            match vault.access().read_log(epoch.epoch, number + 1).await {
-                Ok(next) if next.message.complete_ms > last_ms.max(now_ms - SKEW_MS) => {
-                    let (revision, time) =
-                        (next.position.through_revision, text::time(next.message.complete_ms));
-                    return Ok(Some(format!(
-                        "the agent on {host} stored revision {revision} at {time}"
-                    )));
-                }
-                Ok(_) => number += 1,
-                Err(error) if !error.is_loss() => return Err(error),
-                Err(_) => {
-                    tokio::time::sleep(Duration::from_millis(500)).await;
-                    vault.refresh().await?;
-                    match vault.head().log_epochs().last().filter(|new| new.epoch > epoch.epoch) {
-                        Some(new) if new.lineage_id == epoch.lineage_id => {
-                            return Ok(Some(format!(
-                                "the agent on {} took the log over",
-                                new.host.escape_debug()
-                            )));
-                        }
-                        Some(_) => break,
-                        None => {}
-                    }
-                }
-            }
+        // A writer in this cluster has the lease. Without a quorum that is unknown.
+        let client = survey::connect(&self.config.etcd)?;
+        if !self.link.has_rival()
+            && !matches!(rival::is_lease_taken(&client, vault).await, Ok(false))
+        {
+            return Ok(None);
         }
-        Ok(None)
+        let Some(evidence) = rival::evidence(self.config, vault).await? else { return Ok(None) };
+        let reason = "that agent does not hold the lease in this cluster".to_owned();
+        if self.takes_over {
+            return Ok(Some(reason));
+        }
+        Err(RoundError::StillWritten {
+            evidence,
+            reason,
+            refused: mark(vault, &self.choose().await?.choice.status),
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 //! restore. What keeps its newest state from being restored is an alarm.
 
 use crate::context::Context;
-use crate::log::{LogLink, Role, Sealed};
+use crate::log::{LogLink, Role};
 use crate::vaults::{self, OpenError, damage};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
@@ -79,8 +79,9 @@ impl<'a> Monitor<'a> {
         Monitor { context, store_number, log: None, pause: FIRST_PAUSE, due }
     }
 
-    /// Checks the store, which should have the log up to `newest`, and shows its recovery point.
-    pub(super) async fn check(&mut self, newest: Option<&Sealed>) -> Verdict {
+    /// Checks the store, which should have the log up to `newest` (an epoch and a revision), and
+    /// shows its recovery point.
+    pub(super) async fn check(&mut self, newest: Option<(u64, i64)>) -> Verdict {
         let verdict = match self.look(newest).await {
             Ok(verdict) => verdict,
             Err(error) if error.is_temporary() => Verdict::Unknown,
@@ -93,7 +94,7 @@ impl<'a> Monitor<'a> {
         verdict
     }
 
-    async fn look(&mut self, newest: Option<&Sealed>) -> Result<Verdict, CheckError> {
+    async fn look(&mut self, newest: Option<(u64, i64)>) -> Result<Verdict, CheckError> {
         let Context { config, connect, metrics, .. } = self.context;
         let Some(cluster) = self.context.witness().and_then(|known| known.cluster.parse().ok())
         else {
@@ -135,10 +136,10 @@ impl<'a> Monitor<'a> {
 }
 
 /// No listing shows that the last objects of the log are missing.
-fn lacks_end(vault: &Vault, found: &Restorable, newest: &Sealed) -> Option<String> {
+fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Option<String> {
     let (span, epoch) = (found.newest.as_ref()?, vault.head().log_epochs().last()?);
-    let is_current = epoch.epoch == newest.place.0 && epoch.lineage_id == span.base.lineage_id;
-    let (reached, wanted) = (span.route.through, newest.through);
+    let is_current = epoch.epoch == own && epoch.lineage_id == span.base.lineage_id;
+    let reached = span.route.through;
     (is_current && reached < wanted)
         .then(|| format!("the revision log leads only to revision {reached}, not to {wanted}"))
 }
@@ -161,7 +162,9 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
             monitor.due = Instant::now() + FIRST_PAUSE;
             Verdict::Sound
         } else {
-            monitor.check(None).await
+            let epoch = link.stored_place.borrow().map(|(epoch, _)| epoch);
+            let stored = *link.stored.borrow();
+            monitor.check(epoch.map(|epoch| (epoch, stored))).await
         };
         match &verdict {
             Verdict::Unknown => continue,

@@ -206,7 +206,8 @@ impl Replica<'_> {
                 monitor = Monitor::new(self.context, self.index + 1);
                 proven = None;
             } else if is_doubted || Instant::now() >= monitor.due {
-                let verdict = monitor.check(newest.as_ref()).await;
+                let verdict =
+                    monitor.check(newest.as_ref().map(|one| (one.place.0, one.through))).await;
                 proven = (verdict == Verdict::Sound).then_some(stretch);
                 match verdict {
                     Verdict::Sound => loss.ended(),

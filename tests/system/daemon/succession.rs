@@ -127,3 +127,64 @@ async fn an_alarm_outlasts_a_failed_round_and_a_restart() {
     assert!(!other.back_up().await.out.contains("ALARM"));
     drop(successor);
 }
+
+#[tokio::test]
+async fn a_copy_of_a_members_disk_does_not_take_the_log_over() {
+    let (mut production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &production).await;
+    production.stop().await;
+    let other = site.neighbour();
+    holdfast_tests::etcd::run(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .args([production.data_dir(), &other.path("copy")]),
+    );
+    production.boot().await;
+    let mut agent = active(&site).await;
+    let copy = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&other.path("copy"))).await;
+    reconfigure(&other, &production.endpoint(), &copy.endpoint());
+    reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 10s");
+    write(&copy.client(), [put("who", "copy", 0)]).await;
+    let mut second = Agent::start(&other, &[]);
+    second.says(503, "another cluster still writes").await;
+    agent.stored(write(&production.client(), [put("who", "production", 0)]).await).await;
+    assert_eq!(printed(&site, "get who").await.trim(), "production");
+    assert!(!second.log().contains("Took over"));
+}
+
+#[tokio::test]
+async fn a_wiped_cluster_is_refused_although_its_first_write_is_the_same() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    for key in 0..40 {
+        write(&etcd.client(), [put(&format!("key {key}"), "", 0)]).await;
+    }
+    site.back_up().await;
+    etcd.kill().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    etcd.boot().await;
+    write(&etcd.client(), [put("first", "1", 0)]).await;
+    let refusal = site.refuse(&once(&site, &[])).await;
+    assert!(refusal.contains("begun anew") && refusal.contains("holdfast restore"), "{refusal}");
+}
+
+#[tokio::test]
+async fn old_members_beside_a_forced_cluster_are_not_backed_up() {
+    let (mut cluster, site) =
+        (holdfast_tests::etcd::Cluster::start(Options::new(any_etcd()), 3).await, Site::on_disk());
+    prepare(&site, &cluster.members[0]).await;
+    let last = &mut cluster.members[2];
+    contents::revision(&last.client()).await.unwrap();
+    last.stop().await;
+    let mut options = Options::new(any_etcd()).with_data_dir(last.data_dir());
+    options.extra.push("--force-new-cluster".to_owned());
+    let forced = Etcd::start_with(options).await;
+    let old = cluster.members[0].endpoint();
+    reconfigure(&site, &old, &format!("{old}\", \"{}", forced.endpoint()));
+    holdfast_tests::workload::eventually(async || {
+        contents::revision(&cluster.members[0].client()).await
+    })
+    .await;
+    let refusal = site.refuse(&once(&site, &[])).await;
+    assert!(refusal.contains("different clusters with the same id"), "{refusal}");
+}

@@ -7,7 +7,8 @@ use crate::access::Access;
 use crate::chain::{Chain, ChainError};
 use crate::proto::LogEpoch;
 use crate::status;
-use crate::store::StoreError;
+use crate::store::{ObjectInfo, PAGE_OBJECTS, StoreError};
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,6 +16,7 @@ use std::ops::Range;
 /// Numbers from here on belong to no epoch: one lasts 30 days at most.
 const MAX_NUMBER: u64 = 1 << 23;
 const MAX_OBJECTS: usize = 4_000_000;
+const PAGES_AT_ONCE: usize = 20;
 /// After this many holes that are real, the listing of an epoch is believed.
 const HOLES_ASKED: usize = 8;
 
@@ -60,15 +62,59 @@ impl Run {
     }
 }
 
+/// Lists the objects of these epochs, and perhaps others. A day of log has 18 pages, which are
+/// asked for at the same time.
+async fn list(access: &Access, epochs: &[LogEpoch]) -> Result<Vec<ObjectInfo>, StoreError> {
+    let (store, folder) = (access.store(), access.names().logs());
+    match store.list_page(&folder, None).await? {
+        Some(all) if all.len() < PAGE_OBJECTS => return Ok(all),
+        Some(_) => {}
+        None => return store.list_all(&folder, MAX_OBJECTS).await,
+    }
+    let listings: Vec<_> = epochs.iter().map(|listed| list_epoch(access, listed)).collect();
+    let mut listings = futures::stream::iter(listings).buffer_unordered(16);
+    let mut all = Vec::new();
+    while let Some(listed) = listings.try_next().await? {
+        all.extend(listed);
+        if all.len() > MAX_OBJECTS {
+            return Err(StoreError::Size {
+                name: folder,
+                detail: format!("more than {MAX_OBJECTS} objects"),
+            });
+        }
+    }
+    Ok(all)
+}
+
+async fn list_epoch(access: &Access, listed: &LogEpoch) -> Result<Vec<ObjectInfo>, StoreError> {
+    let (names, mut found) = (access.names(), Vec::new());
+    let folder = format!("{}/{}", names.logs(), listed.epoch);
+    let page = async |after: u64| {
+        let page = access.store().list_page(&folder, Some(&names.log(listed.epoch, after))).await?;
+        Ok::<_, StoreError>(page.unwrap_or_default())
+    };
+    let (mut after, mut width) = (listed.first_number.clamp(1, MAX_NUMBER) - 1, 1);
+    while after < MAX_NUMBER && found.len() <= MAX_OBJECTS {
+        let starts = (after..).step_by(PAGE_OBJECTS).take(width);
+        let pages = try_join_all(starts.map(&page).collect::<Vec<_>>()).await?;
+        let is_last = pages.last().is_none_or(|last| last.len() < PAGE_OBJECTS);
+        found.extend(pages.into_iter().flatten());
+        if is_last {
+            break;
+        }
+        (after, width) = (after + (width * PAGE_OBJECTS) as u64, PAGES_AT_ONCE);
+    }
+    Ok(found)
+}
+
 /// All epochs that the head lists, oldest first.
 pub(super) async fn runs(chain: &Chain) -> Result<Vec<Run>, ChainError> {
     let (access, epochs) = (chain.access(), chain.head().log_epochs());
     if epochs.is_empty() {
         return Ok(Vec::new());
     }
-    let folder = access.names().logs();
-    let (objects, status) =
-        futures::join!(access.store().list_all(&folder, MAX_OBJECTS), status::read(access));
+
+    let (objects, status) = futures::join!(list(access, epochs), status::read(access));
     let empty = |listed: &LogEpoch| {
         let first = listed.first_number.clamp(1, MAX_NUMBER);
         (

@@ -35,16 +35,45 @@ pub enum TimeDoubt {
     },
 }
 
-impl LogObject {
-    /// Records a step if the writer's clock has gone back from `from_ms` to `to_ms` before
-    /// `revision`.
-    pub fn note_clock(&mut self, revision: i64, from_ms: i64, to_ms: i64) {
+/// Follows a writer's times, and remembers where they last went back.
+#[derive(Debug, Default)]
+pub(super) struct WriterClock {
+    /// The time of the last revision.
+    received_ms: i64,
+    complete_ms: i64,
+    step: Option<ClockStep>,
+}
+
+impl WriterClock {
+    pub(super) fn after(object: &LogObject) -> WriterClock {
+        let complete_ms = object.complete_ms;
+        WriterClock { received_ms: complete_ms, complete_ms, step: object.clock_step }
+    }
+
+    /// Takes the next object, and gives the last step.
+    pub(super) fn follow(&mut self, object: &LogObject) -> Option<ClockStep> {
+        let mut time_ms = 0i64;
+        for (revision, delta) in (object.after_revision + 1..).zip(&object.time_deltas_ms) {
+            time_ms = time_ms.saturating_add(*delta);
+            let from_ms = std::mem::replace(&mut self.received_ms, time_ms);
+            self.note(revision, from_ms, time_ms);
+        }
+        if object.complete_ms > 0 {
+            let from_ms = std::mem::replace(&mut self.complete_ms, object.complete_ms);
+            self.note(object.after_revision + 1, from_ms, object.complete_ms);
+        }
+        self.step
+    }
+
+    fn note(&mut self, revision: i64, from_ms: i64, to_ms: i64) {
         if to_ms < from_ms - TOLERANCE_MS {
-            let earlier = self.clock_step.filter(|earlier| earlier.from_ms >= to_ms);
-            self.clock_step = Some(ClockStep {
-                revision,
-                from_ms: earlier.map_or(from_ms, |earlier| earlier.from_ms.max(from_ms)),
-                to_ms: earlier.map_or(to_ms, |earlier| earlier.to_ms.min(to_ms)),
+            self.step = Some(match self.step.filter(|earlier| earlier.from_ms >= to_ms) {
+                Some(earlier) => ClockStep {
+                    from_ms: earlier.from_ms.max(from_ms),
+                    to_ms: earlier.to_ms.min(to_ms),
+                    ..earlier
+                },
+                None => ClockStep { revision, from_ms, to_ms },
             });
         }
     }

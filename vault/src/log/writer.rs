@@ -3,6 +3,7 @@
 //! Sealing needs no store, so a writer goes on while the store is away. An object counts as stored
 //! only when it was read back.
 
+use super::times::WriterClock;
 use crate::access::{Access, AccessError, sha256};
 use crate::chain::{Chain, ChainError, Draft};
 use crate::format::{BLOCK_OBJECTS, ChangedKeys, LogRecords, NewObject, ObjectContext, seal_log};
@@ -39,6 +40,7 @@ pub struct LogWriter {
     last: LogPosition,
     /// The keys of the block so far.
     block: ChangedKeys,
+    clock: WriterClock,
 }
 
 /// A log object that is ready to be stored.
@@ -98,7 +100,13 @@ impl Vault {
             lineage_id: new.lineage_id.clone(),
             ..LogPosition::default()
         };
-        Ok(LogWriter { access, keys, last, block: ChangedKeys::default() })
+        Ok(LogWriter {
+            access,
+            keys,
+            last,
+            block: ChangedKeys::default(),
+            clock: WriterClock::default(),
+        })
     }
 
     /// Records that `base` and the log up to `through_revision` do not give the source's HashKV.
@@ -134,6 +142,11 @@ impl LogWriter {
         &self.last
     }
 
+    /// Goes on with the times of the lineage's last object.
+    pub fn continue_clock(&mut self, last: &LogObject) {
+        self.clock = WriterClock::after(last);
+    }
+
     /// Seals the next object. `message` has one time for each revision of `records`.
     pub fn seal(
         &mut self,
@@ -161,6 +174,7 @@ impl LogWriter {
             );
             message.key_index = index.map_err(AccessError::from)?.into();
         }
+        message.clock_step = self.clock.follow(&message);
         message.position = Some(position.clone());
         message.previous = Some(self.last.clone()).filter(|last| last.number > 0);
         message.sealed_ms = self.access.clock().now_ms();

@@ -29,7 +29,10 @@ const WORDS: [(Cause, &[&str]); 9] = [
     (Cause::Loss, &["is missing", "are missing", "damaged", "lost", "is broken", "incomplete"]),
     (Cause::Loss, &["does not exist in the store", "is empty", "but should have"]),
     (Cause::Gap, &["are missing in the revision log", "compacted"]),
-    (Cause::NewHistory, &["history differs", "does not continue", "is behind the vault"]),
+    (
+        Cause::NewHistory,
+        &["history differs", "does not continue", "is behind the vault", "another history"],
+    ),
     (Cause::Outage, &["cannot follow etcd", "no member can give", "cannot take over the"]),
 ];
 

@@ -1,0 +1,86 @@
+//! Whether an agent of another cluster still writes the log. The lease cannot tell, since each
+//! cluster has its own.
+
+use super::election::Lease;
+use crate::config::Config;
+use crate::report::state::AgentState;
+use holdfast_api::client::{Client, ClientError};
+use holdfast_restore::text;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::log::Log;
+use holdfast_vault::proto::LogEpoch;
+use holdfast_vault::{Vault, status};
+use std::time::{Duration, Instant};
+
+/// What a writer may take beyond its schedule to store an object.
+const DELAY: Duration = Duration::from_secs(2);
+/// How far the writer's clock may be behind.
+const SKEW_MS: i64 = 10_000;
+
+/// The newest epoch, if it belongs to the vault's lineage.
+fn current_epoch(vault: &Vault) -> Option<&LogEpoch> {
+    let lineage = &vault.head().lineage.as_ref()?.lineage_id;
+    vault.head().log_epochs().last().filter(|last| last.lineage_id == lineage)
+}
+
+/// Whether the vault's lineage has a log whose last writer was another agent.
+pub(crate) fn is_possible(vault: &Vault, state: &AgentState) -> bool {
+    let own = state.followed.as_ref().map(|followed| followed.epoch);
+    current_epoch(vault).is_some_and(|last| Some(last.epoch) != own)
+}
+
+pub(crate) async fn is_lease_taken(client: &Client, vault: &Vault) -> Result<bool, ClientError> {
+    Lease::new(client.clone(), vault.access().cluster()).is_taken().await
+}
+
+/// Watches the log until even an idle cluster would have added to it, unless it is long overdue or
+/// its writer has stopped. Gives the sign of life; objects that come late from a spool are none.
+pub(crate) async fn evidence(
+    config: &Config,
+    vault: &mut Vault,
+) -> Result<Option<String>, ChainError> {
+    let Some(epoch) = current_epoch(vault).cloned() else { return Ok(None) };
+    let status = status::read(vault.access()).await.unwrap_or_default();
+    if status.has_stopped && status.log_end.is_some_and(|end| end.epoch == epoch.epoch) {
+        return Ok(None);
+    }
+    let last = Log::list(vault.chain()).await?.newest().await?;
+    let last = last.filter(|last| last.position.epoch == epoch.epoch);
+    let (mut number, last_ms) =
+        last.map_or((0, epoch.begun_ms), |last| (last.position.number, last.message.sealed_ms));
+    let (config, now_ms) = (config.revision_log.unwrap_or_default(), SystemClock.now_ms());
+    let silence = Duration::from_millis((now_ms - last_ms).try_into().unwrap_or(0));
+    if silence > config.overdue() {
+        return Ok(None);
+    }
+    let every = config.recovery_point;
+    let watch = config.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
+    tracing::info!(
+        seconds = watch.as_secs(),
+        "Watching whether another cluster still writes the revision log."
+    );
+    let (end, host) = (Instant::now() + watch, epoch.host.escape_debug());
+    while Instant::now() < end {
+        match vault.access().read_log(epoch.epoch, number + 1).await {
+            Ok(next) if next.message.complete_ms > last_ms.max(now_ms - SKEW_MS) => {
+                let (revision, time) =
+                    (next.position.through_revision, text::time(next.message.complete_ms));
+                return Ok(Some(format!(
+                    "the agent on {host} stored revision {revision} at {time}"
+                )));
+            }
+            Ok(_) => number += 1,
+            Err(error) if !error.is_loss() => return Err(error),
+            Err(_) => {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                vault.refresh().await?;
+                // Whoever has begun a new epoch has asked the same question.
+                if current_epoch(vault).is_none_or(|now| now.epoch != epoch.epoch) {
+                    break;
+                }
+            }
+        }
+    }
+    Ok(None)
+}
