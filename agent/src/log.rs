@@ -222,13 +222,18 @@ impl Log<'_> {
         self.context.metrics.log.incidents.inc();
     }
 
-    /// Reports that etcd has another history, and waits until a round has stored that.
+    /// Reports that etcd has another history, and waits until a round has stored that, or has
+    /// failed.
     async fn leave_lineage(&self, lineage: bytes::Bytes, reason: &str) {
         let text = format!("etcd does not continue the revision log: {reason}");
         // The round compares etcd with the stored log.
         let _ = tokio::time::timeout(Duration::from_secs(3), self.spool.emptied()).await;
         self.report(Incident { text, revision: 0, left_lineage: Some(lineage) });
-        drop(self.link.incident.subscribe().wait_for(Option::is_none).await);
+        let failures = || self.context.shared.lock().state.failures;
+        let before = failures();
+        while self.link.incident().is_some() && failures() <= before {
+            let _ = tokio::time::timeout(election::ASK_EVERY, self.link.incident_closed()).await;
+        }
     }
 
     /// Asks for a round while an incident is open. The pauses grow, so that a watch that keeps

@@ -99,6 +99,10 @@ impl LogLink {
         self.incident.borrow().clone()
     }
 
+    pub(super) async fn incident_closed(&self) {
+        drop(self.incident.subscribe().wait_for(Option::is_none).await);
+    }
+
     pub(super) fn add_incident(&self, mut new: Incident) {
         self.incident.send_modify(|open| {
             match open.take().filter(|_| new.left_lineage.is_none()) {

@@ -1,7 +1,7 @@
 //! Whether an agent of another cluster still writes the log. The lease cannot tell, since each
 //! cluster has its own.
 
-use super::election::Lease;
+use super::election::{ASK_EVERY, Lease, Renewals};
 use crate::config::Config;
 use crate::report::state::AgentState;
 use holdfast_api::client::{Client, ClientError};
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// What a writer may take beyond its schedule to store an object.
 const DELAY: Duration = Duration::from_secs(2);
+/// A lease that exists for longer than this is renewed.
+const LONGEST_LEASE: Duration = Duration::from_secs(10);
 /// How far the writer's clock may be behind.
 const SKEW_MS: i64 = 10_000;
 
@@ -30,8 +32,19 @@ pub(crate) fn is_possible(vault: &Vault, state: &AgentState) -> bool {
     current_epoch(vault).is_some_and(|last| Some(last.epoch) != own)
 }
 
-pub(crate) async fn is_lease_taken(client: &Client, vault: &Vault) -> Result<bool, ClientError> {
-    Lease::new(client.clone(), vault.access().cluster()).is_taken().await
+/// Whether an agent renews the lease in this cluster. That shows within a few seconds.
+pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<bool, ClientError> {
+    let (lease, mut renewals) =
+        (Lease::new(client.clone(), vault.access().cluster()), Renewals::default());
+    let end = Instant::now() + LONGEST_LEASE;
+    while let Some(remaining) = lease.remaining().await? {
+        renewals.saw(remaining);
+        if renewals.is_recent() || Instant::now() > end {
+            return Ok(true);
+        }
+        tokio::time::sleep(ASK_EVERY / 2).await;
+    }
+    Ok(false)
 }
 
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or

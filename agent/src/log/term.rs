@@ -82,11 +82,19 @@ impl Log<'_> {
                 self.link.source.send_replace((header.cluster_id, header.raft_term))
             }
             Continuity::Differs(reason) => {
+                let leaving = async {
+                    if self.link.incident().is_none_or(|open| open.left_lineage.is_none()) {
+                        self.leave_lineage(latest.lineage_id.clone(), &reason).await;
+                    }
+                    // If this cluster is refused, its other agents should find that out too.
+                    lease.resign().await;
+                    self.link.incident_closed().await;
+                };
                 // Any agent of this cluster may begin the new lineage.
                 tokio::select! {
-                    () = self.leave_lineage(latest.lineage_id.clone(), &reason) => {}
-                    () = until_replaced(vault, &latest.lineage_id) => {}
-                }
+                () = leaving => {}
+                                () = until_replaced(vault, &latest.lineage_id) => {}
+                            }
                 return Ok(None);
             }
         };

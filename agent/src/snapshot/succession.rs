@@ -110,7 +110,7 @@ impl Round<'_> {
         // A writer in this cluster has the lease. Without a quorum that is unknown.
         let client = survey::connect(&self.config.etcd)?;
         if !self.link.has_rival()
-            && !matches!(rival::is_lease_taken(&client, vault).await, Ok(false))
+            && !matches!(rival::is_lease_renewed(&client, vault).await, Ok(false))
         {
             return Ok(None);
         }
