@@ -112,8 +112,13 @@ impl StorePoint {
             Ok(_) => {}
         }
         let age_ms = now_ms - self.known()?.time_ms;
-        (0 < limit_ms && limit_ms < age_ms)
-            .then(|| format!("the revision log in {address} ends {} ago", text::span(age_ms)))
+        (0 < limit_ms && limit_ms < age_ms).then(|| {
+            format!(
+                "the revision log in {address} ends {} ago: its agent does not write it, or a \
+                 clock is wrong",
+                text::span(age_ms)
+            )
+        })
     }
 }
 

@@ -16,6 +16,7 @@ use holdfast_vault::snapshot::{ReadOptions, RecordStream, SnapshotReader, Verifi
 
 use crate::compaction::{Bounds, Compaction, Ordinal};
 use crate::fetch::{FetchError, blocking, small_buckets};
+use crate::plan::Quota;
 use crate::rebuild::{RebuildError, RecordSink, SourceRecord};
 use crate::restore::source_hash;
 use crate::select::Selected;
@@ -91,9 +92,24 @@ impl StateReader {
         reader: SnapshotReader,
         trim_to: Option<i64>,
     ) -> Result<StateReader, FetchError> {
-        let entry = reader.entry();
         // If the log does not say how much history its source had, only the keys certainly fit.
-        let logged = reader.tail().map(|tail| tail.compact_revision.unwrap_or(tail.through));
+        let through = reader.tail().map(|tail| tail.through);
+        let logged = reader.tail().and_then(|tail| tail.compact_revision).or(through);
+        let state = StateReader::compacted(reader, trim_to, logged).await?;
+        // The log learns of a compaction a moment late, and etcd counts its quota late too.
+        let quota = Quota::of(None, &state.reader.facts());
+        if logged < through && state.size().database_bytes > quota.bytes / 4 * 3 {
+            return StateReader::compacted(state.reader, trim_to, through).await;
+        }
+        Ok(state)
+    }
+
+    async fn compacted(
+        reader: SnapshotReader,
+        trim_to: Option<i64>,
+        logged: Option<i64>,
+    ) -> Result<StateReader, FetchError> {
+        let entry = reader.entry();
         let bounds = Bounds {
             snapshot_compacted: entry.compact_revision,
             snapshot: entry.revision,

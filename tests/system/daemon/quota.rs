@@ -108,7 +108,7 @@ async fn the_plan_warns_when_the_log_brings_the_database_near_the_quota() {
     let (etcd, site) = (Etcd::start_with(with_quota()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let (mut agent, client) = (active(&site).await, etcd.client());
-    // The plan counts whole log objects, so each half has its own.
+
     for half in [0..80, 80..160] {
         let mut revision = 0;
         for number in half {

@@ -76,6 +76,15 @@ async fn a_time_that_the_clock_showed_twice_gets_a_warning() {
 }
 
 #[tokio::test]
+async fn a_clock_that_went_back_right_after_the_snapshot_gets_a_warning() {
+    let (log, _) = written_at(&[-600, -590]).await;
+    let taken_ms = log.site.snapshots().await[0]["taken_ms"].as_i64().unwrap();
+    let line = plan(&log.site, &format!("--time {}", moment(taken_ms + 1)));
+    let plan = on_vault(&log.site, &line).await.out;
+    assert!(plan.contains("clock went back"), "{plan}");
+}
+
+#[tokio::test]
 async fn a_newer_state_in_another_store_is_named() {
     let (mut log, replica) = (Recorded::start().await, Site::on_disk());
     configure(&log.site, "", &format!("  replicas: {}\n", replica.url()));

@@ -8,6 +8,8 @@ use crate::proto::{ClockStep, LogObject};
 
 /// Times may go back by this much, since two agents' clocks differ.
 const TOLERANCE_MS: i64 = 2_000;
+/// The same between a snapshot and the log after it.
+const SNAPSHOT_TOLERANCE_MS: i64 = 60_000;
 /// A clock that was set back may have run on for this long after its last time in the log: an idle
 /// log gets an object every minute.
 const SILENCE_MS: i64 = 120_000;
@@ -94,6 +96,9 @@ impl ClockStep {
 /// Follows the times of consecutive revisions up to a moment.
 pub(super) struct Timeline {
     moment_ms: i64,
+    /// The snapshot's time, which only the first revision is compared with.
+    taken_ms: i64,
+    is_first: bool,
     /// The latest time so far.
     latest_ms: i64,
     /// The log so far is complete up to this time.
@@ -104,13 +109,26 @@ pub(super) struct Timeline {
 impl Timeline {
     /// From a snapshot that was taken at `taken_ms`.
     pub(super) fn new(taken_ms: i64, moment_ms: i64) -> Timeline {
-        Timeline { moment_ms, latest_ms: 0, complete_ms: taken_ms, doubt: None }
+        Timeline {
+            moment_ms,
+            taken_ms,
+            is_first: true,
+            latest_ms: 0,
+            complete_ms: taken_ms,
+            doubt: None,
+        }
     }
 
     /// Whether the next revision, which is in `object`, came after the moment.
     pub(super) fn is_after(&mut self, object: &OpenedLog, revision: i64, time_ms: i64) -> bool {
-        let from_ms = std::mem::replace(&mut self.latest_ms, time_ms);
-        if time_ms < from_ms - TOLERANCE_MS {
+        let (from_ms, tolerance_ms) = match std::mem::replace(&mut self.latest_ms, time_ms) {
+            latest_ms if latest_ms < self.taken_ms - SNAPSHOT_TOLERANCE_MS && self.is_first => {
+                (self.taken_ms, SNAPSHOT_TOLERANCE_MS)
+            }
+            latest_ms => (latest_ms, TOLERANCE_MS),
+        };
+        self.is_first = false;
+        if time_ms < from_ms - tolerance_ms {
             self.doubt = Some(TimeDoubt::ClockStep { revision, from_ms, to_ms: time_ms });
             if self.moment_ms <= from_ms + SILENCE_MS {
                 return true;

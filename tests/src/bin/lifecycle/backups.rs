@@ -180,7 +180,7 @@ impl Life {
         let mut flags: &[&str] = &[];
         match cause {
             Cause::Rival if self.rehearsal.is_none() || !self.is_contested => return,
-            Cause::Rival => flags = &["--take-over"],
+            Cause::Rival | Cause::Emptied => flags = &["--take-over"],
             Cause::Clock => self.set_clock(0),
             Cause::Promotion => {
                 let ran = self.production.stop_agents().await;

@@ -4,6 +4,8 @@
 pub(crate) enum Cause {
     /// Another cluster writes to the same vault.
     Rival,
+    /// A state without any key was restored, which nothing tells from a cluster that lost its data.
+    Emptied,
     /// The agents' clock was set.
     Clock,
     /// A replica that may have been behind became the vault.
@@ -21,7 +23,8 @@ pub(crate) enum Cause {
 }
 
 /// From the tables in docs/OPERATIONS.md.
-const WORDS: [(Cause, &[&str]); 9] = [
+const WORDS: [(Cause, &[&str]); 10] = [
+    (Cause::Emptied, &["this is not the cluster in the vault"]),
     (Cause::Rival, &["--take-over"]),
     (Cause::Clock, &["clock", "in the future"]),
     (Cause::Promotion, &["rolled back or lost writes", "the chain was replaced"]),

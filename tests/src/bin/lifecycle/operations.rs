@@ -115,6 +115,7 @@ impl Life {
     async fn boot(&mut self) -> Checked {
         let found = self.production.boot(&mut self.model).await;
         self.site.note(&format!("  etcd serves revision {}", found.revision));
+        self.causes.extend(found.records.is_empty().then_some(Cause::Emptied));
         // One of them is the state that was just added.
         if self.model.matching(&found).len() < 2 {
             self.model.states.pop();
