@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# The stages of `make check`, and a table of their results and times. A stage that fails does not end the run.
+# The stages of `make check`, a table of their results and times, and the last lines of those that failed.
+# A stage that fails does not end the run.
 #
 #   tests/check.sh             the regular stages, and the slow ones that are due
 #   tests/check.sh --all       all stages
@@ -75,12 +76,14 @@ done
 [[ " $* " != *" upstream "* ]] || set -- test "$@"
 
 status=0
+logs=$(mktemp -d)
+trap 'rm -rf "$logs"' EXIT
 run() { # stage
   local began=$SECONDS result
   echo "check: $1"
   # A stage that fails in its turn stays due.
   rm -f "$stamps/$1"
-  "stage_$1"
+  "stage_$1" > >(tee "$logs/$1") 2>&1
   case $?${CI:+ in CI} in
     0*) result=passed ;;
     77) result='skipped, at least in part' ;;
@@ -103,6 +106,9 @@ fi
 printf '\ncheck: %d:%02d minutes, SEED=%s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed"
 for stage in tools build "${regular[@]}" "${slow[@]}"; do
   printf '  %-11s %s\n' "$stage" "${results[$stage]:-        not run}"
+done
+for stage in "${!results[@]}"; do
+  [[ ${results[$stage]} != *FAILED* ]] || { echo "check: $stage ended with"; tail -n 12 "$logs/$stage"; }
 done
 # After some errors Bash leaves a loop and goes on with the script.
 (($# > 0)) || status=1

@@ -86,16 +86,16 @@ async fn run_all(arguments: &Arguments) -> ExitCode {
     let count = if arguments.steps.is_empty() { arguments.sequences } else { 1 };
     let in_time = |_: &u64| arguments.seconds.is_none_or(|most| began.elapsed().as_secs() < most);
     let seeds = (0..count).map(|at| arguments.seed.wrapping_add(at)).take_while(in_time);
-    let results: Vec<(u64, bool)> = stream::iter(seeds)
-        .map(async |seed| (seed, passes(arguments, seed).await))
+    let results: Vec<Result<(), String>> = stream::iter(seeds)
+        .map(|seed| run_one(arguments, seed))
         .buffer_unordered(arguments.parallel.into())
         .collect()
         .await;
-    let failed: Vec<u64> = results.iter().filter(|one| !one.1).map(|one| one.0).collect();
+    let failed: Vec<&String> = results.iter().filter_map(|one| one.as_ref().err()).collect();
     let (all, passed) = (results.len(), results.len() - failed.len());
     println!("lifecycle: {passed} of {all} sequences passed in {:.0?}", began.elapsed());
     if !failed.is_empty() {
-        println!("lifecycle: FAILED with the seeds {failed:?}");
+        failed.iter().for_each(|line| println!("lifecycle: FAILED: {line}"));
         return ExitCode::FAILURE;
     }
     if agent::faketime().is_none() {
@@ -105,8 +105,8 @@ async fn run_all(arguments: &Arguments) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs one sequence and prints its result.
-async fn passes(arguments: &Arguments, seed: u64) -> bool {
+/// Runs one sequence and prints its result. The error is one line for the summary.
+async fn run_one(arguments: &Arguments, seed: u64) -> Result<(), String> {
     let (began, is_replay) = (Instant::now(), !arguments.steps.is_empty());
     let mut steps = if is_replay { arguments.steps.clone() } else { step::sequence(seed) };
     steps.retain(|step| step.action != Action::Clock || agent::faketime().is_some());
@@ -121,7 +121,7 @@ async fn passes(arguments: &Arguments, seed: u64) -> bool {
             began.elapsed(),
             step::line(&steps)
         );
-        return true;
+        return Ok(());
     };
     println!("lifecycle: seed {seed} failed ({}): {}", failure.rule, step::line(&steps));
     steps.truncate(report.steps_begun.max(1));
@@ -138,11 +138,10 @@ async fn passes(arguments: &Arguments, seed: u64) -> bool {
         }
     }
     let Failure { rule, detail } = failure;
+    let flags = format!("--seed {seed} --steps {}", step::line(&steps));
     println!(
-        "{}\nlifecycle: seed {seed} FAILED: {rule}\n{detail}\n\
-         lifecycle: repeat it with --seed {seed} --steps {}\n",
-        report.journal,
-        step::line(&steps)
+        "{}\nlifecycle: seed {seed} FAILED: {rule}\n{detail}\nlifecycle: repeat it with {flags}\n",
+        report.journal
     );
-    false
+    Err(format!("{flags}: {rule}: {:.400}", detail.replace('\n', " ")))
 }
