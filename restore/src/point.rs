@@ -232,7 +232,7 @@ impl<'a> Points<'a> {
         let tail =
             if is_broken { None } else { Some(self.tail(base, Until::Time(time_ms)).await?) };
         let mut before = entries.take_while(|entry| entry.lineage_id == base.lineage_id);
-        // A snapshot has the time at which its round began, and revisions from a little later.
+        // Some snapshots have the time at which their round began, and revisions from later.
         if tail.as_ref().is_none_or(|tail| tail.through == tail.after && time_ms < base.time_ms)
             && let Some(before) =
                 before.find(|entry| !self.restorable.broken.contains_key(&entry.number))

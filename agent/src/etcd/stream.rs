@@ -18,7 +18,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use holdfast_api::etcdserverpb::SnapshotResponse;
 use holdfast_restore::spool::{Spool, SpoolError, SpoolWriter};
+use holdfast_vault::clock::{Clock, SystemClock};
 use std::pin::pin;
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -50,6 +52,14 @@ pub struct Received {
     pub storage_version: String,
     /// From the request to the last byte.
     pub elapsed: Duration,
+    /// See [`answer_time`].
+    pub answered_ms: i64,
+}
+
+/// The time of a snapshot, in milliseconds since 1970; it is fixed by the first access. That must
+/// follow the member's first message: until then, later writes can become part of the snapshot.
+pub fn answer_time() -> LazyLock<i64> {
+    LazyLock::new(|| SystemClock.now_ms())
 }
 
 /// Why a stream gave no snapshot.
@@ -124,7 +134,8 @@ pub async fn receive(
     spool: SpoolWriter,
     deadlines: Deadlines,
 ) -> Result<Received, SourceError> {
-    let started = Instant::now();
+    let (started, answered_ms) = (Instant::now(), answer_time());
+    let stream = stream.inspect(|_| _ = *answered_ms);
     let (blobs, queue) = mpsc::channel(BLOBS_IN_FLIGHT);
     let writer = tokio::task::spawn_blocking(move || Assembly::new(spool).take_all(queue));
     let drained = drain(stream, blobs, deadlines).await;
@@ -133,7 +144,13 @@ pub async fn receive(
     let drained = drained?;
     let elapsed = started.elapsed();
     let (spool, sha256) = assembly.finish(&drained)?;
-    Ok(Received { spool, sha256, storage_version: drained.version, elapsed })
+    Ok(Received {
+        spool,
+        sha256,
+        storage_version: drained.version,
+        elapsed,
+        answered_ms: *answered_ms,
+    })
 }
 
 /// What the receiving side counted.

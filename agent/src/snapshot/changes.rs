@@ -16,7 +16,7 @@ mod tests;
 pub use assembly::Answer;
 pub use reader::{Changed, ChangesReader};
 
-use crate::etcd::stream::Deadlines;
+use crate::etcd::stream::{Deadlines, answer_time};
 use assembly::Assembly;
 use futures::{Stream, StreamExt};
 use holdfast_api::client::Member;
@@ -130,6 +130,8 @@ pub struct ReceivedChanges {
     pub named: Arc<BTreeSet<ObjectId>>,
     /// How many records were named.
     pub names: u64,
+    /// See [`answer_time`].
+    pub answered_ms: i64,
 }
 
 /// The messages of a member's answer.
@@ -161,7 +163,8 @@ pub async fn ask(
         Err(_) => return Err(stalled(deadlines, 0)),
     };
     let naming = tokio::spawn(name_all(naming, requests));
-    match receive(stream, spool, deadlines, end).await {
+    let answered_ms = answer_time();
+    match receive(stream.inspect(|_| _ = *answered_ms), spool, deadlines, end).await {
         // A Go server with TLS sends headers first and refuses after them.
         Err(ChangesError::Failed { received_bytes, status })
             if status.code() == Code::Aborted
@@ -183,8 +186,9 @@ pub async fn ask(
         Ok(answer) => {
             let ended = naming.await.map_err(|error| ChangesError::Thread(error.to_string()))?;
             let (named, names) = ended?;
-            let named = Arc::new(named);
-            Ok(ChangesResult::Received(Box::new(ReceivedChanges { answer, named, names })))
+            let (named, answered_ms) = (Arc::new(named), *answered_ms);
+            let received = ReceivedChanges { answer, named, names, answered_ms };
+            Ok(ChangesResult::Received(Box::new(received)))
         }
     }
 }

@@ -32,14 +32,13 @@ pub(super) struct DatabaseCounts<'a> {
 }
 
 impl StreamFacts {
-    /// The facts of a stream that was requested at `taken_ms`.
-    pub(super) fn of(received: &Received, taken_ms: i64) -> StreamFacts {
+    pub(super) fn of(received: &Received) -> StreamFacts {
         StreamFacts {
             bytes: received.spool.size_bytes() + received.sha256.len() as u64,
             sha256: received.sha256,
             storage_version: received.storage_version.clone(),
             milliseconds: duration::millis(received.elapsed),
-            taken_ms,
+            taken_ms: received.answered_ms,
         }
     }
 }

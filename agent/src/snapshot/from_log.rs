@@ -10,6 +10,7 @@ use super::take::{Content, MemberSnapshot, Target};
 use super::{Round, RoundError, RoundReport};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::hash;
+use crate::etcd::stream::answer_time;
 use crate::log::{Incident, Role};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
@@ -112,6 +113,7 @@ impl Round<'_> {
         let member = target.client.member(&target.choice.endpoint)?;
         let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
         let mut asked = hash::of_member(member, 0).await?;
+        let taken_ms = *answer_time();
         if asked.revision < base.revision {
             return Err(AuditError::Unfit("the member is behind the newest snapshot"));
         }
@@ -149,8 +151,9 @@ impl Round<'_> {
             return Ok(Audit::Failed(Box::new(Mismatch { base, history, text })));
         }
         tracing::info!(revision = asked.revision, "The revision log gives the member's HashKV.");
-        let logged = self.logged(&target, &reader, other, history, (found, asked))?;
-        let stream = StreamFacts { taken_ms: self.now_ms, ..StreamFacts::default() };
+        let mut logged = self.logged(&target, &reader, other, history, (found, asked))?;
+        logged.facts.taken_ms = taken_ms;
+        let stream = StreamFacts { taken_ms, ..StreamFacts::default() };
         Ok(Audit::Passed(Box::new(MemberSnapshot::of(
             target,
             Content::Log(Arc::new(logged)),
@@ -218,7 +221,6 @@ impl Round<'_> {
             quota_bytes: target.choice.status.quota_bytes,
             hash_kv: Some(hash),
             restored_hash_kv: None,
-            taken_ms: self.now_ms,
             stream_ms: 0,
             stream_sha256: bytes::Bytes::new(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -74,7 +74,7 @@ impl Round<'_> {
             sha256: answer.sha256,
             storage_version: answer.header.storage_version.clone(),
             milliseconds: duration::millis(elapsed),
-            taken_ms: self.now_ms,
+            taken_ms: answered.answered_ms,
         };
         let asked = self
             .timed("hash", hash::ask(&target.client, &target.choice, (revision, compacted)))

@@ -241,7 +241,7 @@ impl Round<'_> {
         let _guard = StopOnDrop(stop.clone());
         let (client, choice) = (&target.client, &target.choice);
         let received = self.timed("stream", self.stream(client, choice)).await?;
-        let stream = StreamFacts::of(&received, self.now_ms);
+        let stream = StreamFacts::of(&received);
         let (db, expected) = blocking(move || {
             let db = Db::open(received.spool)?;
             whole::revisions(&db).map(|revisions| (db, revisions))

@@ -3,9 +3,9 @@
 use super::logged::*;
 use super::quota::exported;
 use super::recorded::*;
-use super::running::configure;
+use super::running::{Agent, configure};
 use holdfast_api::etcdserverpb::RangeRequest;
-use holdfast_peers::any_etcd;
+use holdfast_peers::{BUNDLED, any_etcd, signal};
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::google::{Faults, Google};
@@ -45,6 +45,46 @@ async fn a_time_at_which_no_agent_ran_names_the_revisions_in_doubt() {
     assert!(value == "followed" && warning.contains("Revisions 5 to 6"), "{value}: {warning}");
     let plan = on_vault(&site, &plan(&site, &format!("--time {}", moment(unfollowed_ms)))).await;
     assert!(plan.out.contains("WARNING: no agent followed etcd"), "{}", plan.out);
+}
+
+/// Otherwise `--time` would select it for a moment before some of its writes.
+#[tokio::test]
+async fn a_snapshot_is_not_dated_before_the_member_answered() {
+    // From the log, from the server's changes, from the whole database.
+    let sources =
+        [("", "whole=false"), ("", "whole=false"), ("  wholeReading: 0s\n", "whole=true")];
+    for (at, (setting, sign)) in sources.into_iter().enumerate() {
+        let (etcd, site) = (Etcd::start(BUNDLED).await, Site::on_disk());
+        prepare(&site, &etcd).await;
+        reconfigure(&site, "etcd:\n", &format!("etcd:\n{setting}"));
+        let mut agent = if at == 0 {
+            active(&site).await
+        } else {
+            reconfigure(&site, "revisionLog:\n  recoveryPoint: 1s\n", "");
+            Agent::start(&site, &[])
+        };
+        agent.says(200, "").await;
+        write(&etcd.client(), [put("key", "before", 0)]).await;
+        site.back_up().await;
+        write(&etcd.client(), [put("key", "after", 0)]).await;
+        let (rounds, from_log) =
+            (|agent: &Agent<'_>| agent.log().matches("job=round").count(), agent.metric(FROM_LOG));
+        let before = rounds(&agent);
+        signal("STOP", etcd.process());
+        let frozen = async {
+            agent.wait("a round begins", |agent| rounds(agent) > before).await;
+            let frozen_ms = between_ms().await;
+            signal("CONT", etcd.process());
+            frozen_ms
+        };
+        let (frozen_ms, _) = tokio::join!(frozen, site.back_up());
+        let taken_ms = site.snapshots().await.pop().unwrap()["taken_ms"].as_i64().unwrap();
+        assert!(taken_ms > frozen_ms, "{sign}: {taken_ms}, frozen at {frozen_ms}");
+        assert_eq!(agent.metric(FROM_LOG) > from_log, at == 0, "{}", agent.log());
+        let log = agent.log();
+        let last = log.lines().rfind(|line| line.contains("Round complete.")).unwrap();
+        assert!(last.contains(sign), "{last}");
+    }
 }
 
 /// A log in which `key` has the minute of each write as its value, and the time of minute 0.
