@@ -4,7 +4,7 @@
 pub(crate) enum Cause {
     /// Another cluster writes to the same vault.
     Rival,
-    /// A state without any key was restored, which nothing tells from a cluster that lost its data.
+    /// After a restore no record is left that the vault knows, as in a cluster that lost its data.
     Emptied,
     /// The agents' clock was set.
     Clock,

@@ -28,6 +28,8 @@ pub(crate) struct Life {
     pub(crate) is_logging: bool,
     /// Whether the vault has held a state of production since its history last changed.
     pub(crate) is_known: bool,
+    /// The index of the first state after that change.
+    pub(crate) history_began: usize,
     /// Whether the vault cannot tell which of the two clusters is production.
     pub(crate) is_contested: bool,
     pub(crate) is_clock_right: bool,
@@ -82,6 +84,7 @@ impl Life {
             causes: BTreeSet::new(),
             is_logging: false,
             is_known: false,
+            history_began: 0,
             is_contested: false,
             is_clock_right: true,
             has_pruned: false,
@@ -103,6 +106,7 @@ impl Life {
             self.site.note(&step::line(&[*step]));
             self.take(*step).await?;
             self.production.assert_modelled(&self.model).await;
+            self.note_unrecognisable();
             self.await_backups().await?;
             self.note_moment();
             // The same choice if other steps are dropped.
@@ -112,6 +116,15 @@ impl Life {
         self.site.note("the end: all must become well");
         self.recover().await?;
         self.check_promises(Random::new(!seed)).await
+    }
+
+    fn note_unrecognisable(&mut self) {
+        let Some(first) = self.model.states.get(self.history_began) else { return };
+        let now = &self.model.states[self.production.state()].contents.records;
+        let is_kept = |(key, record)| now.get(key) == Some(record);
+        if !self.is_known && !first.contents.records.iter().any(is_kept) {
+            self.causes.extend(self.has(Cause::NewHistory).then_some(Cause::Emptied));
+        }
     }
 
     fn note_moment(&mut self) {

@@ -87,6 +87,7 @@ impl Life {
     fn note_new_history(&mut self) {
         self.causes.insert(Cause::NewHistory);
         (self.is_known, self.is_contested) = (false, true);
+        self.history_began = self.model.states.len();
         // The deletion may be in a history that is no longer the newest.
         self.model.deletion.iter_mut().for_each(|deletion| deletion.is_logged = false);
     }
@@ -115,7 +116,7 @@ impl Life {
     async fn boot(&mut self) -> Checked {
         let found = self.production.boot(&mut self.model).await;
         self.site.note(&format!("  etcd serves revision {}", found.revision));
-        self.causes.extend(found.records.is_empty().then_some(Cause::Emptied));
+
         // One of them is the state that was just added.
         if self.model.matching(&found).len() < 2 {
             self.model.states.pop();
