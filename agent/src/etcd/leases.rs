@@ -1,5 +1,5 @@
-//! Asks etcd about leases, which a watch does not show. A granted time to live never changes, so
-//! each lease is asked for once.
+//! Asks etcd about leases, which a watch does not show. A granted time to live never changes, but a
+//! client that chooses its ids can revoke one and grant it again.
 
 use futures::{StreamExt, TryStreamExt};
 use holdfast_api::client::{ClientError, Member};
@@ -10,16 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Leases by id. One without a time to live had ended when it was asked for.
 pub(crate) type KnownLeases = BTreeMap<i64, LogLease>;
 
-/// Adds those of `ids` that are not known yet.
+/// Asks for these leases. One that has ended keeps the time that is known for it.
 pub(crate) async fn learn(
     member: &Member,
     known: &mut KnownLeases,
     ids: impl Iterator<Item = i64>,
 ) -> Result<(), ClientError> {
-    let unknown: BTreeSet<i64> = ids.filter(|id| *id != 0 && !known.contains_key(id)).collect();
-    let mut answers = futures::stream::iter(unknown).map(|id| ask(member, id)).buffer_unordered(16);
+    let ids: BTreeSet<i64> = ids.filter(|id| *id != 0).collect();
+    let mut answers = futures::stream::iter(ids).map(|id| ask(member, id)).buffer_unordered(16);
     while let Some(lease) = answers.try_next().await? {
-        known.insert(lease.id, lease);
+        if lease.ttl_seconds > 0 || !known.contains_key(&lease.id) {
+            known.insert(lease.id, lease);
+        }
     }
     Ok(())
 }
@@ -31,7 +33,7 @@ async fn ask(member: &Member, id: i64) -> Result<LogLease, ClientError> {
     Ok(LogLease { id, ttl_seconds: answer.granted_ttl, remaining_seconds: answer.ttl, revision: 0 })
 }
 
-/// Lists all leases, and keeps only those in `known`.
+/// Lists all leases, and leaves them in `known`. Those that it has already are not asked for.
 pub(crate) async fn list(
     member: &Member,
     known: &mut KnownLeases,
@@ -40,7 +42,8 @@ pub(crate) async fn list(
     let listed =
         member.check("LeaseLeases", member.lease().lease_leases(LeaseLeasesRequest {}).await)?;
     let ids: BTreeSet<i64> = listed.leases.iter().map(|lease| lease.id).collect();
-    learn(member, known, ids.iter().copied()).await?;
+    let new: Vec<i64> = ids.iter().copied().filter(|id| !known.contains_key(id)).collect();
+    learn(member, known, new.into_iter()).await?;
     known.retain(|id, lease| ids.contains(id) && lease.ttl_seconds > 0);
     let to_revision = member.linearizable_header().await?.revision;
     Ok(LeaseList { from_revision, to_revision, leases: known.values().copied().collect() })

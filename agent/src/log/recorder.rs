@@ -133,7 +133,13 @@ impl<'a> Recorder<'a> {
     }
 
     /// Takes a list of leases that differs from the one before.
-    pub(super) fn add_leases(&mut self, list: LeaseList) {
+    pub(super) fn add_leases(&mut self, mut list: LeaseList) {
+        // The list does not see that an id was granted again; a write with it does.
+        for listed in &mut list.leases {
+            let is_newer =
+                |known: &&LogLease| ![0, listed.ttl_seconds].contains(&known.ttl_seconds);
+            *listed = self.leases.get(&listed.id).filter(is_newer).copied().unwrap_or(*listed);
+        }
         self.leases.retain(|id, _| self.used_leases.contains_key(id));
         self.leases.extend(list.leases.iter().map(|lease| (lease.id, *lease)));
         self.lease_list = Some(list);

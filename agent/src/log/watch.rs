@@ -304,7 +304,10 @@ impl Recorder<'_> {
         }
         let events = revisions.iter().flat_map(|revision| &revision.events);
         let earlier = session.lacks_leases.then(|| self.used_leases.keys().copied());
-        let ids = events.map(|event| stored(event).lease).chain(earlier.into_iter().flatten());
+        // Once for each object.
+        let new = events.map(|event| stored(event).lease);
+        let new = new.filter(|id| !self.used_leases.contains_key(id));
+        let ids = new.chain(earlier.into_iter().flatten());
         // At once, because a lease may end soon. Without an answer a restore creates the lease.
         let learned = timeout(PATIENCE, leases::learn(member, &mut self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));

@@ -1,6 +1,7 @@
 //! Every revision between snapshots can be restored and looked at, and snapshots come from the log.
 
 use super::logged::*;
+use holdfast_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
@@ -69,6 +70,23 @@ async fn snapshots_come_from_the_log_of_3_7() {
 #[tokio::test]
 async fn snapshots_come_from_the_log_of_the_bundled_server() {
     snapshots_come_from_the_log(BUNDLED).await;
+}
+
+#[tokio::test]
+async fn a_lease_whose_id_was_granted_again_has_its_new_time() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    for ttl in [900, 86_400] {
+        client.lease().lease_grant(LeaseGrantRequest { ttl, id: 7 }).await.unwrap();
+        agent.stored(write(&client, [put("key", "", 7)]).await).await;
+        let state = State::of(&etcd).await;
+        state.assert_restored(&site, &[]).await;
+        site.back_up().await;
+        state.assert_restored(&site, &["--snapshot", "latest"]).await;
+        client.lease().lease_revoke(LeaseRevokeRequest { id: 7 }).await.unwrap();
+    }
+    assert_eq!(agent.metric(FROM_LOG), Some(2.0), "{}", agent.log());
 }
 
 #[tokio::test]

@@ -32,11 +32,7 @@ impl OtherBuckets {
         base: &SnapshotReader,
     ) -> Result<OtherBuckets, AuditError> {
         let small = small_buckets(base).await?;
-        let stored = small.entries(LEASE).filter_map(|(_, value)| Lease::decode(value).ok());
-        let known = |Lease { id, ttl_seconds, .. }| {
-            (id, LogLease { id, ttl_seconds, ..LogLease::default() })
-        };
-        let leases = leases::list(member, &mut stored.map(known).collect()).await?;
+        let leases = leases::list(member, &mut KnownLeases::new()).await?;
         let changed = changed(member, status, &base.facts(), &small).await?;
         Ok(OtherBuckets { small, leases, changed })
     }
