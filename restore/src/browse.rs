@@ -14,7 +14,7 @@ mod sorted;
 
 pub use get::get;
 pub use hint::value_hint;
-pub use history::{KeyChange, KeyHistory, Keys};
+pub use history::{KeyChange, KeyHistory, Keys, Unknown};
 pub use lifecycle::Lifecycle;
 pub use list::{Listing, Values, list};
 

@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
         for obstacle in history.obstacles() {
             eprintln!("WARNING: changes may be missing: {obstacle}");
         }
-        if let Some((_, last)) = history.unknown().first() {
+        if let Some(last) = history.unknown().first().map(|range| range.last) {
             eprintln!(
                 "Changes up to revision {last} may be missing: the vault has only snapshots \
                  of that time."

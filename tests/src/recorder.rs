@@ -85,6 +85,11 @@ impl Recorder {
         contents::compact(&self.client, self.next.compact_revision).await.expect("a compaction");
     }
 
+    /// Marks the revisions up to `through` as served at some time after `since_ms`.
+    pub fn late(&mut self, through: i64, since_ms: i64) {
+        (self.next.late_through, self.next.late_since_ms) = (through, since_ms);
+    }
+
     /// Stores the revisions up to `through` as one object, received now. Returns its file.
     pub async fn record(&mut self, through: i64) -> PathBuf {
         self.record_at(through, jiff::Timestamp::now().as_millisecond()).await

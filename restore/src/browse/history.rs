@@ -40,9 +40,22 @@ pub struct KeyChange {
     pub lifecycle: Lifecycle,
     /// When the agent received it; `None`: it is known from a snapshot.
     pub time_ms: Option<i64>,
+    /// If the agent received it late: a time before etcd served it.
+    pub late_since_ms: Option<i64>,
     /// The key's lease, as the log knows it.
     pub lease: Option<LogLease>,
     /// The history that it belongs to.
+    pub lineage: Vec<u8>,
+}
+
+/// Revisions whose changes may be missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unknown {
+    /// The lowest.
+    pub first: i64,
+    /// The highest.
+    pub last: i64,
+    /// Their history.
     pub lineage: Vec<u8>,
 }
 
@@ -55,7 +68,7 @@ pub struct KeyHistory<'a> {
     parts: Vec<Part<'a>>,
     /// What was read and not returned yet, oldest first.
     changes: Vec<KeyChange>,
-    unknown: Vec<(i64, i64)>,
+    unknown: Vec<Unknown>,
     obstacles: Vec<String>,
 }
 
@@ -89,6 +102,7 @@ impl Keys {
             deleted: record.tombstone,
             lifecycle: Lifecycle::of(content.value),
             time_ms: None,
+            late_since_ms: None,
             lease: None,
             lineage: lineage.to_vec(),
         })
@@ -96,6 +110,11 @@ impl Keys {
 }
 
 impl KeyChange {
+    /// The earliest time at which etcd may have served it; `None`: it is known from a snapshot.
+    pub fn earliest_ms(&self) -> Option<i64> {
+        self.late_since_ms.or(self.time_ms)
+    }
+
     /// Whether it deletes the key, or belongs to its deletion.
     pub fn is_of_deletion(&self) -> bool {
         self.deleted || self.lifecycle == Lifecycle::Terminating
@@ -129,8 +148,8 @@ impl<'a> KeyHistory<'a> {
         }
     }
 
-    /// The first and last revision of each range so far whose changes may be missing, newest first.
-    pub fn unknown(&self) -> &[(i64, i64)] {
+    /// The ranges so far, newest first.
+    pub fn unknown(&self) -> &[Unknown] {
         &self.unknown
     }
 
@@ -189,7 +208,14 @@ impl<'a> KeyHistory<'a> {
             while times.next_if(|(revision, _)| *revision < record.revision.0).is_some() {}
             let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
             let time_ms = times.peek().map(|(_, time_ms)| *time_ms);
-            self.changes.push(KeyChange { time_ms, lease: lease.copied(), ..change });
+            let is_late = record.revision.0 <= log.late_through();
+            let late_since_ms = is_late.then_some(log.message.late_since_ms);
+            self.changes.push(KeyChange {
+                time_ms,
+                late_since_ms,
+                lease: lease.copied(),
+                ..change
+            });
         }
     }
 
@@ -199,7 +225,8 @@ impl<'a> KeyHistory<'a> {
         after: i64,
     ) -> Result<(), BrowseError> {
         if after + 1 < entry.compact_revision {
-            self.unknown.push((after + 1, entry.compact_revision - 1));
+            let (first, last) = (after + 1, entry.compact_revision - 1);
+            self.unknown.push(Unknown { first, last, lineage: entry.lineage_id.to_vec() });
         }
         let (keys, lineage, mut found) = (self.keys.clone(), entry.lineage_id.clone(), Vec::new());
         if let Keys::Exact(key) = &self.keys {

@@ -10,7 +10,7 @@ use holdfast_vault::snapshot::SnapshotReader;
 
 use super::{PointError, Points, WARNING};
 use crate::browse::{
-    BrowseError, KeyChange, KeyEntry, KeyHistory, Keys, Lifecycle, Listing, Values, list,
+    BrowseError, KeyChange, KeyEntry, KeyHistory, Keys, Lifecycle, Listing, Unknown, Values, list,
 };
 use crate::select::Selected;
 use crate::text;
@@ -44,9 +44,9 @@ impl Points<'_> {
             }
         };
         let revision = last.entry.mod_revision;
-        let unknown = history.unknown().iter().filter(|(first, _)| *first > revision);
-        let missing =
-            unknown.map(|(first, last)| format!("the vault lacks the revisions {first} to {last}"));
+        // Other lineages that were read first are newer.
+        let is_later = |range: &&Unknown| range.lineage != last.lineage || range.first > revision;
+        let missing = history.unknown().iter().filter(is_later).map(lacks);
         let hidden = history.obstacles().iter().cloned().chain(missing).next();
         let (Beginning { first, warnings }, what) = match keys {
             Keys::Exact(_) => {
@@ -84,25 +84,12 @@ impl Points<'_> {
         last: KeyChange,
         prefix: Vec<u8>,
     ) -> Result<(Beginning, String), PointError> {
-        let (revision, mut keys) =
-            (last.entry.mod_revision, BTreeSet::from([last.entry.key.clone()]));
-        let mut first = last;
-        loop {
-            history.skip_before(first.time_ms.map_or(0, |time_ms| time_ms - SERIES_MS));
-            let Some(change) = history.next().await?.filter(|change| is_near(change, &first))
-            else {
-                break;
-            };
-            if change.is_of_deletion() {
-                keys.insert(change.entry.key.clone());
-                first = change;
-            }
-        }
+        let revision = last.entry.mod_revision;
+        let (mut found, keys) = walk_series(&mut history, last).await?;
         let what = format!(
             "{} with the prefix deleted up to revision {revision}",
             text::count(keys.len(), "key")
         );
-        let mut found = Beginning { first, warnings: Vec::new() };
         let Ok(before) =
             self.at_revision(found.first.entry.mod_revision - 1, Some(&found.first.lineage)).await
         else {
@@ -199,10 +186,61 @@ async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Begin
     Ok(Beginning { first, warnings })
 }
 
-fn is_near(earlier: &KeyChange, later: &KeyChange) -> bool {
-    earlier.lineage == later.lineage
-        && match earlier.time_ms.zip(later.time_ms) {
-            Some((earlier_ms, later_ms)) => later_ms - earlier_ms <= SERIES_MS,
-            None => later.entry.mod_revision - earlier.entry.mod_revision <= SERIES_REVISIONS,
+/// Walks back from `last` through the deletions that belong to it. Also gives their keys.
+async fn walk_series(
+    history: &mut KeyHistory<'_>,
+    last: KeyChange,
+) -> Result<(Beginning, BTreeSet<Vec<u8>>), BrowseError> {
+    let (revision, obstacles) = (last.entry.mod_revision, history.obstacles().len());
+    let mut keys = BTreeSet::from([last.entry.key.clone()]);
+    let (mut first, mut doubt) = (last, None);
+    loop {
+        history.skip_before(first.earliest_ms().map_or(0, |time_ms| time_ms - SERIES_MS));
+        let change = history.next().await?.filter(|change| change.lineage == first.lineage);
+        let Some(change) = change else { break };
+        let (earlier, later) = (change.entry.mod_revision, first.entry.mod_revision);
+        let by_revisions = later - earlier <= SERIES_REVISIONS;
+        let is_near = match pause_ms(&change, &first) {
+            None => by_revisions,
+            Some((shortest, longest)) if longest <= SERIES_MS || SERIES_MS < shortest => {
+                longest <= SERIES_MS
+            }
+            Some(_) if !change.is_of_deletion() => true,
+            Some(_) => {
+                let count = if by_revisions { "one deletion" } else { "two deletions" };
+                doubt = Some(format!(
+                    "no agent followed etcd, so the time between the revisions {earlier} and \
+                     {later} is unknown; they count as {count}. Check the result, or choose by \
+                     `--revision`"
+                ));
+                by_revisions
+            }
+        };
+        if !is_near {
+            break;
         }
+        if change.is_of_deletion() {
+            keys.insert(change.entry.key.clone());
+            first = change;
+        }
+    }
+    // With a time, what is too old was not read.
+    let is_near = |range: &&Unknown| {
+        let distance = first.entry.mod_revision - range.last;
+        (range.lineage == first.lineage && range.first <= revision)
+            && (first.time_ms.is_some() || distance <= SERIES_REVISIONS)
+    };
+    let missing = history.unknown().iter().filter(is_near).map(lacks);
+    let hidden = history.obstacles()[obstacles..].iter().cloned().chain(missing).next();
+    let hidden = hidden.map(|hidden| format!("{hidden}; the deletion may have begun there"));
+    Ok((Beginning { first, warnings: doubt.into_iter().chain(hidden).collect() }, keys))
+}
+
+/// The shortest and the longest time that may have passed between two changes.
+fn pause_ms(earlier: &KeyChange, later: &KeyChange) -> Option<(i64, i64)> {
+    Some((later.earliest_ms()? - earlier.time_ms?, later.time_ms? - earlier.earliest_ms()?))
+}
+
+fn lacks(range: &Unknown) -> String {
+    format!("the vault lacks the revisions {} to {}", range.first, range.last)
 }

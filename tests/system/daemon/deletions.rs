@@ -5,8 +5,10 @@ use super::recorded::*;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest};
 use holdfast_core::wire::put_bytes;
+use holdfast_peers::any_etcd;
+use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
-use holdfast_tests::site::Site;
+use holdfast_tests::site::{Login, Site};
 
 /// How the API server stores an object.
 #[derive(Debug, Clone, Copy)]
@@ -171,6 +173,61 @@ async fn a_deletion_whose_beginning_cannot_be_seen_gets_a_warning() {
         assert_eq!(planned_revision(&plan), 4);
         assert!(warnings(&plan).contains("has encrypted the value"), "{}", messages(&plan));
     }
+}
+
+/// The planned revision and the warnings.
+async fn warned(site: &Site, options: &str) -> (i64, String) {
+    let plan = on_vault(site, &plan(site, options)).await;
+    (planned_revision(&plan), warnings(&plan))
+}
+
+#[tokio::test]
+async fn a_series_is_not_divided_by_the_times_at_which_a_late_agent_received_it() {
+    let (mut log, start_ms) = (Recorded::start().await, between_ms().await);
+    let (before, _) = log.write(["p/a", "p/b", "p/c"].map(|key| put(key, "", 0))).await;
+    log.recorder.record_at(write(&log.client, [delete("p/a")]).await, start_ms + 1000).await;
+    let late = write(&log.client, [delete("p/b")]).await;
+    log.recorder.late(late, start_ms + 2000);
+    log.recorder.record_at(late, start_ms + 600_000).await;
+    let (revision, warning) = warned(&log.site, "--before-delete-prefix p/").await;
+    assert!(revision == before && warning.contains("is unknown"), "{revision}: {warning}");
+
+    // However late the others were, this one is more than a minute after them.
+    let last = write(&log.client, [delete("p/c")]).await;
+    log.recorder.late(last, start_ms + 700_000);
+    log.recorder.record_at(last, start_ms + 900_000).await;
+    assert_eq!(chosen(&log.site, "--before-delete-prefix p/").await, late);
+}
+
+#[tokio::test]
+async fn deletions_that_a_compaction_may_hide_get_a_warning() {
+    let (etcd, site) = super::running::cluster(0).await;
+    let client = etcd.client();
+    write(&client, ["p/a", "p/b", "p/c", "key", "stays"].map(|key| put(key, "", 0))).await;
+    site.init().await;
+    site.back_up().await;
+    write(&client, [delete("p/a")]).await;
+    let compacted = write(&client, [put("other", "", 0)]).await;
+    contents::compact(&client, compacted).await.unwrap();
+    write(&client, [delete("p/b")]).await;
+    let before_key = write(&client, [delete("p/c")]).await;
+    write(&client, [delete("key")]).await;
+    site.back_up().await;
+    let (revision, warning) = warned(&site, "--before-delete-prefix p/").await;
+    assert!(revision == compacted && warning.contains("may have begun there"), "{warning}");
+    assert_eq!(chosen(&site, "--before-delete key").await, before_key);
+
+    let data_dir = site.restore("restored", "3.6", &["--bump=none", "--before-delete=key"]).await;
+    drop(etcd);
+    let etcd = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data_dir)).await;
+    for step in [put("key", "again", 0), delete("key"), put("other", "", 0)] {
+        write(&etcd.client(), [step]).await;
+    }
+    contents::compact(&etcd.client(), before_key + 3).await.unwrap();
+    site.configure_agent(&etcd, Login::default());
+    site.back_up().await;
+    let (_, warning) = warned(&site, "--before-delete key").await;
+    assert!(warning.contains("a later deletion may be among them"), "{warning}");
 }
 
 /// Deletes `count` keys by a range, and as many by the end of their lease.

@@ -93,6 +93,18 @@ impl ClockStep {
     }
 }
 
+impl OpenedLog {
+    /// Its revisions up to this one were received an unknown time after etcd served them.
+    pub fn late_through(&self) -> i64 {
+        match self.message.compact_revision {
+            // This writer did not record what it received late. That was at least what it found
+            // when it took over.
+            0 if self.message.previous.is_none() => self.through(),
+            _ => self.message.late_through,
+        }
+    }
+}
+
 /// Follows the times of consecutive revisions up to a moment.
 pub(super) struct Timeline {
     moment_ms: i64,
@@ -137,14 +149,8 @@ impl Timeline {
         if time_ms <= self.moment_ms {
             return false;
         }
-        let message = &object.message;
-        let through = match message.compact_revision {
-            // This writer did not record what it received late. That was at least what it found
-            // when it took over.
-            0 if message.previous.is_none() => object.through(),
-            _ => message.late_through,
-        };
-        let since_ms = self.complete_ms.max(message.late_since_ms);
+        let through = object.late_through();
+        let since_ms = self.complete_ms.max(object.message.late_since_ms);
         if revision <= through && since_ms < self.moment_ms {
             self.doubt = Some(TimeDoubt::Unfollowed { since_ms, until_ms: time_ms, through });
         }
