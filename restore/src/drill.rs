@@ -63,6 +63,8 @@ pub struct DrillRequest {
     pub read: ReadOptions,
     /// Whether to write the report and the verified level into the vault.
     pub record: bool,
+    /// Whether the vault has a newer state. Then a failed drill of that one still counts.
+    pub is_of_older_state: bool,
 }
 
 impl DrillRequest {
@@ -78,6 +80,7 @@ impl DrillRequest {
             boot_deadline: Duration::from_secs(300),
             read: ReadOptions::default(),
             record: true,
+            is_of_older_state: false,
         }
     }
 }
@@ -152,7 +155,8 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     report.opened_by = vault.access().opened_by();
     report.finished_ms = vault.access().clock().now_ms();
     if request.record {
-        report.recorded = match vault.report(&report.to_proto(id)).await {
+        let message = report.to_proto(id, request.is_of_older_state);
+        report.recorded = match vault.report(&message).await {
             Ok(number) => Recorded::InCommit(number),
             Err(error) => Recorded::Failed(error.to_string()),
         };

@@ -152,6 +152,16 @@ impl<'a> Points<'a> {
         Ok(selected)
     }
 
+    /// Whether `selected` is the newest state, and nothing hides a newer one.
+    pub fn is_newest(&self, selected: &Selected) -> bool {
+        let Restorable { newest: Some(span), problem: None, .. } = &self.restorable else {
+            return false;
+        };
+        let through = selected.log.as_ref().map(|tail| tail.through).or(selected.trim_to);
+        span.base.number == selected.number
+            && span.route.through <= through.unwrap_or(span.base.revision)
+    }
+
     /// The state at a revision, in the newest lineage that has it or in the `only` one.
     ///
     /// # Errors
@@ -272,6 +282,9 @@ impl<'a> Points<'a> {
             }
         }
         if through == after {
+            let is_later = tail.continues || tail.complete_ms > base.moment_ms();
+            let note = "users and roles are those of the snapshot's time; the log has only keys";
+            selected.notes.extend(is_later.then(|| note.to_owned()));
             return selected;
         }
         if self.chain.head().has_failed_audit(&base.lineage_id, after, through) {

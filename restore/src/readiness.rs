@@ -14,6 +14,7 @@ use holdfast_policies::duration;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
+use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
@@ -45,8 +46,10 @@ pub struct Findings {
     pub newest_is_locked: bool,
     /// The newest drill that passed.
     pub proven: Option<Report>,
-    /// The newest drill, if it failed.
+    /// The newest drill that failed, unless a later one supersedes it.
     pub failed: Option<Report>,
+    /// When a drill of the newest state last passed; 0: never.
+    pub newest_passed_ms: i64,
     /// The agent's status; `None` if it cannot be read.
     pub status: Option<Status>,
     /// Why the agent's status is unknown.
@@ -80,12 +83,13 @@ pub struct Holdings {
 }
 
 impl Holdings {
-    /// Looks into a store.
+    /// Looks into a store. `suspects`: log objects that were found damaged before.
     ///
     /// # Errors
     /// It cannot be read, or the keys do not open its newest state.
-    pub async fn find(chain: &Chain) -> Result<Holdings, SnapshotError> {
-        let found = Restorable::find(chain).await?;
+    pub async fn find(chain: &Chain, suspects: &[Place]) -> Result<Holdings, SnapshotError> {
+        let log = async { Log::list(chain).await?.rereading(suspects).await };
+        let found = Restorable::with_log(chain, log).await?;
         found.check_keys(chain).await?;
         let (point, intervals, log_bytes) =
             (found.recovery_point(), found.intervals(), found.log.bytes());
@@ -148,8 +152,8 @@ impl Readiness {
 }
 
 impl Findings {
-    /// Reads the state of a vault.
-    pub async fn gather(vault: &Vault, now_ms: i64) -> Findings {
+    /// Reads the state of a vault. For `suspects` see [`Holdings::find`].
+    pub async fn gather(vault: &Vault, suspects: &[Place], now_ms: i64) -> Findings {
         let chain = vault.chain();
         let not_future = |entry: &&CatalogueEntry| !candidate(entry).is_future(now_ms);
         let newest = chain.catalogue().entries().rev().find(not_future).cloned();
@@ -162,7 +166,7 @@ impl Findings {
         };
         let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };
         let (holdings, unreadable, reports, status, ()) = futures::join!(
-            Holdings::find(chain),
+            Holdings::find(chain, suspects),
             view,
             last_reports(vault),
             vault.read_status(),
@@ -174,7 +178,7 @@ impl Findings {
         findings.stores.push(StorePoint { address, holdings });
         findings.unreadable = unreadable.map(|error| error.to_string());
         findings.newest = newest;
-        (findings.proven, findings.failed) = reports;
+        findings.judge_drills(&reports);
         match status {
             AgentStatus::Known(status) => findings.status = Some(*status),
             AgentStatus::Unknown { reason } => findings.status_unknown = reason,
@@ -301,10 +305,24 @@ impl Findings {
         now_ms.saturating_sub(taken_ms).max(0)
     }
 
+    /// Takes reports, newest first. A drill of an older state does not speak for the newest.
+    fn judge_drills(&mut self, reports: &[Report]) {
+        let passed = || reports.iter().filter(|report| report.passed);
+        let of_newest = passed().find(|report| !report.is_of_older_state);
+        self.newest_passed_ms = of_newest.map_or(0, |report| report.finished_ms);
+        self.proven = passed().next().cloned();
+        let any_passed_ms = passed().next().map_or(0, |report| report.finished_ms);
+        let stands = |report: &&Report| {
+            let passed_ms =
+                if report.is_of_older_state { any_passed_ms } else { self.newest_passed_ms };
+            !report.passed && report.finished_ms > passed_ms
+        };
+        self.failed = reports.iter().find(stands).cloned();
+    }
+
     /// The last failed drill, unless a later one passed.
     fn failed_drill(&self) -> Option<(String, i64)> {
-        let passed_ms = self.proven.as_ref().map_or(0, |report| report.finished_ms);
-        if let Some(failed) = self.failed.as_ref().filter(|one| one.finished_ms > passed_ms) {
+        if let Some(failed) = &self.failed {
             let text = format!("the last drill failed: {}", failed.failure);
             return Some((text, failed.finished_ms));
         }
@@ -313,25 +331,27 @@ impl Findings {
             "" => format!("the last drill could not run: {}", failed.reason),
             level => format!("the last drill failed at {level}: {}", failed.reason),
         };
-        (failed.ended_ms > passed_ms).then_some((text, failed.ended_ms))
+        (failed.ended_ms > self.newest_passed_ms).then_some((text, failed.ended_ms))
     }
 }
 
-/// The report of the newest drill that passed, and that of the newest drill if it failed.
-async fn last_reports(vault: &Vault) -> (Option<Report>, Option<Report>) {
+/// The drills' reports, newest first, back to the last one that passed on the newest state.
+pub async fn last_reports(vault: &Vault) -> Vec<Report> {
     let live = vault.chain().state().live().map(|(_, extant)| extant);
     let mut reports: Vec<_> =
         live.filter(|extant| extant.object.kind() == ObjectKind::Report).collect();
     reports.sort_by_key(|extant| std::cmp::Reverse(extant.added));
-    let mut failed = None;
+    let mut read = Vec::<Report>::new();
     for extant in reports {
         match vault.access().read_message::<Report>(&extant.object).await {
-            Ok((report, _)) if report.passed => return (Some(report), failed),
-            Ok((report, _)) => drop(failed.get_or_insert(report)),
+            Ok((report, _)) => read.push(report),
             Err(error) => tracing::warn!(%error, "cannot read a drill's report"),
         }
+        if read.last().is_some_and(|report| report.passed && !report.is_of_older_state) {
+            break;
+        }
     }
-    (None, failed)
+    read
 }
 
 #[cfg(test)]
@@ -409,7 +429,11 @@ mod tests {
             |finished_ms| Report { finished_ms, failure: "L5".into(), ..Report::default() };
         findings.failed = Some(failed(NOW - HOUR));
         assert!(texts(&findings, NOW).1.contains("the last drill failed: L5"));
-        findings.proven = Some(Report { finished_ms: NOW - 1, passed: true, ..Report::default() });
+        findings.judge_drills(&[Report {
+            finished_ms: NOW - 1,
+            passed: true,
+            ..Report::default()
+        }]);
         assert!(findings.evaluate(NOW, None).is_ok());
         let drill =
             FailedDrill { ended_ms: NOW, reason: "no room".into(), ..FailedDrill::default() };

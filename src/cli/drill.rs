@@ -8,7 +8,7 @@ use super::store::Output;
 use clap::Args;
 use holdfast_agent::daemon::socket::notify_of_drill;
 use holdfast_restore::drill::{DrillRequest, Recorded, drill};
-use holdfast_restore::point;
+use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -50,6 +50,8 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let mut vault = place.open().await?;
         let is_replica = place.is_replica(&vault).await?;
         let selected = arguments.which.select(vault.chain()).await?;
+        let is_newest = arguments.which.is_default()
+            || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(&selected));
         let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
         let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
         let number = selected.number;
@@ -58,6 +60,7 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
             sample: arguments.sample,
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
             record: !arguments.no_record && !is_replica,
+            is_of_older_state: !is_newest,
             ..DrillRequest::new(number, server, &parent)
         };
         let total = point::open(&mut vault, &request.selected)

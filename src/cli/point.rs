@@ -60,12 +60,18 @@ impl PointArguments {
         exact.or_else(|| self.before_delete_prefix.as_ref().map(bytes).map(Keys::Prefix))
     }
 
-    /// Whether a newer state than the vault's would be chosen.
+    /// Whether nothing is chosen, which means the newest state.
+    pub(crate) fn is_default(&self) -> bool {
+        (self.snapshot.is_none() && self.revision.is_none())
+            && (self.time.is_none() && self.deleted_keys().is_none())
+    }
+
+    /// Whether another store's newer revisions could change the choice.
     pub(crate) fn reaches_beyond(&self, newest: RecoveryPoint) -> bool {
         match (self.revision, &self.time) {
             (Some(revision), _) => revision > newest.revision,
             (_, Some(time)) => time.timestamp().as_millisecond() > newest.time_ms,
-            _ => self.snapshot.is_none() && self.deleted_keys().is_none(),
+            _ => self.snapshot.is_none(),
         }
     }
 

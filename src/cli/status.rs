@@ -6,6 +6,8 @@ use super::store::Output;
 use super::{intervals, now_ms, replicas, runtime};
 use clap::Args;
 use futures::future::join_all;
+use holdfast_agent::config::Config;
+use holdfast_agent::report::notes;
 use holdfast_restore::readiness::{Findings, Holdings, Readiness, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -40,15 +42,18 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         let place = arguments.vault.resolve()?;
         let replicas = replicas::of(&place)?;
         let vault = place.open().await?;
-        let now = now_ms();
+        let noted = |config: &Config| notes::suspects(&config.state_directory, vault.chain());
+        let (suspects, now) = (place.config.as_ref().map(noted).unwrap_or_default(), now_ms());
         let progress = Progress::reading("Checking", vault.store(), 0);
         let in_replica = async |replica| {
-            let look = async |copy: &Vault| Ok(Holdings::find(copy.chain()).await?);
+            let look = async |copy: &Vault| Ok(Holdings::find(copy.chain(), &suspects).await?);
             let holdings = replicas::read(&vault, replica, look).await;
             StorePoint { address: replica.address.to_string(), holdings }
         };
-        let (mut findings, others) =
-            tokio::join!(Findings::gather(&vault, now), join_all(replicas.iter().map(in_replica)));
+        let (mut findings, others) = tokio::join!(
+            Findings::gather(&vault, &suspects, now),
+            join_all(replicas.iter().map(in_replica))
+        );
         findings.stores.extend(others);
         drop(progress);
         let readiness = findings.evaluate(now, arguments.max_age);

@@ -125,6 +125,9 @@ impl Worker {
         }
         self.update_damage();
         self.read_catalogue();
+        if job != Job::DrillCheck {
+            self.supersede_failed_drill().await;
+        }
         if let Some(vault) = &self.vault {
             self.link.saw_commit(vault.head().number);
             let witness = vault.witness();

@@ -3,6 +3,8 @@
 
 use super::state::{AgentState, StateError};
 use crate::vaults::damage::{DamagedObject, add};
+use holdfast_vault::chain::Chain;
+use holdfast_vault::log::Place;
 use holdfast_vault::ownership::replace_file;
 use std::fs::File;
 use std::io::{self, Read};
@@ -58,6 +60,12 @@ pub fn noted(directory: &Path) -> Result<Vec<DamagedObject>, StateError> {
         add(&mut known, read_note(&directory.join(name)).unwrap_or_default());
     }
     Ok(known)
+}
+
+/// The log objects among those that are [`noted`]; none if the state cannot be read.
+pub fn suspects(directory: &Path, chain: &Chain) -> Vec<Place> {
+    let known = noted(directory).unwrap_or_default();
+    known.iter().filter_map(|one| chain.access().names().parse_log(&one.id)).collect()
 }
 
 /// Reads a note. One that cannot be parsed counts as empty.

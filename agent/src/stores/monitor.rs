@@ -3,6 +3,7 @@
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
+use crate::report::notes;
 use crate::vaults::{self, OpenError, damage};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
@@ -105,6 +106,7 @@ impl<'a> Monitor<'a> {
         if let Some(earlier) = &self.log {
             log = log.knowing(earlier);
         }
+        let log = log.rereading(&notes::suspects(&config.state_directory, vault.chain())).await?;
         self.log = Some(log.clone());
         let found = Restorable::with_log(vault.chain(), async { Ok(log) }).await?;
         found.check_keys(vault.chain()).await?;

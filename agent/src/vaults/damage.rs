@@ -8,12 +8,14 @@
 //! - The next round stores their content again.
 //! - A snapshot that needs one of them does not take the place of a good one in a retention rule;
 //!   it is kept as long as a good one would be. The object is checked again before that.
+//! - A log object is read again by each check of a store, which raises the alarm.
 
 use crate::vaults::verify;
 
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
 use holdfast_vault::format::ObjectId;
+use holdfast_vault::log::Log;
 
 use holdfast_vault::proto::ObjectKind;
 use holdfast_vault::vault::Vault;
@@ -23,11 +25,14 @@ use std::collections::BTreeSet;
 /// The number of objects that are remembered at most.
 const MOST: usize = 1000;
 
+/// The newest log objects that one search adds.
+const MOST_OF_LOG: usize = 16;
+
 /// A missing or damaged object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DamagedObject {
-    /// Its id, 32 hex digits.
+    /// Its id, 32 hex digits; for a log object, its name.
     pub id: String,
     /// What is wrong with it.
     pub detail: String,
@@ -51,6 +56,16 @@ pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObjec
         kinds.contains(&kind).then(|| DamagedObject::new(id, &finding.detail))
     };
     findings.iter().filter_map(object).collect()
+}
+
+/// The damaged objects that reading `log` has met.
+pub fn of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
+    let object = |((epoch, number), detail)| DamagedObject {
+        id: chain.access().names().log(epoch, number),
+        detail,
+        repaired: true,
+    };
+    log.damaged().into_iter().rev().take(MOST_OF_LOG).map(object).collect()
 }
 
 /// Checks every byte that snapshot `number` needs.
@@ -83,6 +98,9 @@ pub fn update(known: &mut Vec<DamagedObject>, chain: &Chain) {
     let newest = chain.catalogue().latest().map_or(0, |newest| newest.number);
     let objects = chain.state().objects();
     known.retain_mut(|one| {
+        if let Some(place) = chain.access().names().parse_log(&one.id) {
+            return !chain.head().has_expired(place);
+        }
         let id: Option<ObjectId> = one.id.parse().ok();
         let extant = id.and_then(|id| objects.get(&id));
         one.repaired = extant.is_none_or(|extant| !extant.is_needed_by(newest));

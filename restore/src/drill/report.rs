@@ -127,12 +127,13 @@ impl DrillReport {
     }
 
     /// The message that is stored in the vault.
-    pub fn to_proto(&self, id: ReportId) -> proto::Report {
+    pub fn to_proto(&self, id: ReportId, is_of_older_state: bool) -> proto::Report {
         let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         proto::Report {
             report_id: ObjectId::from(id).to_bytes(),
             snapshot: self.snapshot,
             revision: self.revision,
+            is_of_older_state,
             started_ms: self.started_ms,
             finished_ms: self.finished_ms,
             level: self.level.map_or(0, Level::number),

@@ -81,7 +81,9 @@ fn note_damage_for_agent(
     report: &CheckReport,
     directory: &Path,
 ) -> anyhow::Result<()> {
-    let damaged = damage::of_findings(vault.chain(), &report.findings);
+    let mut damaged = damage::of_findings(vault.chain(), &report.findings);
+    let of_snapshots = damaged.len();
+    damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
     if !damaged.is_empty() {
         holdfast_agent::report::notes::leave_note(directory, &damaged).with_context(|| {
             format!(
@@ -89,9 +91,11 @@ fn note_damage_for_agent(
                 directory.display()
             )
         })?;
+    }
+    if of_snapshots > 0 {
         println!(
             "The agent's next round stores the data of {} again.",
-            text::count(damaged.len(), "damaged object")
+            text::count(of_snapshots, "damaged object")
         );
     }
     Ok(())

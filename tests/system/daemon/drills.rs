@@ -52,10 +52,31 @@ async fn a_drill_fails_at_l4_if_the_log_has_lost_a_part_of_the_state() {
     let damaged = Damage::Flipped.to(&objects[8]);
     assert_passed_with_log(&json(&log.site, "drill --revision 10").await, 10);
     assert!(!on_vault(&log.site, "drill").await.succeeded);
+    for older in ["drill --revision 10", "drill --snapshot latest"] {
+        assert!(on_vault(&log.site, older).await.succeeded);
+    }
     let status = on_vault(&log.site, "status").await;
     assert!(!status.succeeded && status.out.contains("the last drill failed"), "{}", status.out);
     drop(damaged);
-    assert_passed_with_log(&json(&log.site, "drill").await, 14);
+    assert_passed_with_log(&json(&log.site, "drill --revision 14").await, 14);
+    assert!(!on_vault(&log.site, "status").await.out.contains("the last drill failed"));
+}
+
+#[tokio::test]
+async fn only_a_drill_with_the_log_supersedes_the_agents_failed_one() {
+    let mut log = Recorded::start().await;
+    log.write([put("key", "in the log", 0)]).await;
+    let (site, path) = (&log.site, log.site.path("state/agent.json"));
+    configure(site, "drill: {schedule: '@yearly', directory: drills}\n", "");
+let state = || serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap()).unwrap();
+    let mut failed = state();
+    failed["drillFailure"] = serde_json::json!({"reason": "", "atMs": between_ms().await});
+    std::fs::write(&path, failed.to_string()).unwrap();
+    for (drill, stands) in [("drill --snapshot latest", true), ("drill", false)] {
+        assert!(on_vault(site, drill).await.succeeded);
+        configured(site, "agent --once").await;
+        assert_eq!(state()["drillFailure"].is_object(), stands, "{drill}");
+    }
 }
 
 /// Runs a drill and commands that commit on a replica, with the configuration or only with keys.

@@ -1,6 +1,7 @@
 //! The running agent notices what its stores lose, hands the log over, and drills all of it.
 
 use super::logged::*;
+use super::recorded::{Damage, configured, files};
 use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
@@ -32,6 +33,29 @@ async fn a_lost_log_object_is_an_alarm_and_a_snapshot() {
     State::of(&etcd).await.assert_restored(&site, &[]).await;
     site.back_up().await;
     agent.says(200, "ok").await;
+}
+
+#[tokio::test]
+async fn a_damaged_log_object_that_a_check_has_found_is_an_alarm_and_a_snapshot() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (mut agent, mut revision, mut middle) = (active(&site).await, 0, None);
+    for number in 0..5 {
+        revision = write(&etcd.client(), [put("key", &number.to_string(), 0)]).await;
+        agent.stored(revision).await;
+        // No search for the ends of the log reads this one. An upload has a `#` until it is done.
+        if number == 1 {
+            let mut objects = files(&site.path("vault"), "/log/").into_keys();
+            middle = objects.rfind(|path| !path.to_string_lossy().contains('#'));
+        }
+    }
+    let _damaged = Damage::Flipped.to(&middle.unwrap());
+    assert!(!configured(&site, "vault check").await.succeeded);
+    assert!(!configured(&site, "status").await.succeeded);
+    site.succeed(&site.on_vault(&["vault", "pin", "2", "--reason", "a commit"])).await;
+    agent.until("holdfast_snapshot_revision", |newest| newest == revision as f64).await;
+    assert!(agent.log().contains("the vault cannot restore its newest state"));
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
 
 #[tokio::test]

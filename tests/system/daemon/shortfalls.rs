@@ -137,7 +137,9 @@ async fn a_newer_state_in_another_store_is_named() {
     let (lost, site) = (Damage::Lost.to(&newest), &log.site);
     let export = format!("vault export --to {}", site.path("export.db").display());
     let advice = format!("the replica {} has a newer state, revision 4", replica.url());
-    for line in [plan(site, ""), plan(site, "--revision 4"), export] {
+    for line in
+        [plan(site, ""), plan(site, "--revision 4"), plan(site, "--before-delete key"), export]
+    {
         assert!(warned(site, &line).await.contains(&advice), "{line}");
     }
     assert_eq!(warned(site, &plan(site, "--revision 3")).await, "");

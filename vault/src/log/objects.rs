@@ -115,6 +115,22 @@ impl Log {
         self
     }
 
+    /// Reads these objects, so that routes avoid those that are damaged. No listing shows that.
+    #[crate::boxed]
+    pub async fn rereading(self, places: &[Place]) -> Result<Log, ChainError> {
+        let listed = places.iter().copied().filter(|place| self.size(*place).is_some());
+        let mut reads = self.read_ahead(Vec::from_iter(listed).into_iter());
+        while let Some((_, read)) = reads.next().await {
+            read.err().filter(|error| !error.is_loss()).map_or(Ok(()), Err)?;
+        }
+        Ok(self)
+    }
+
+    /// The objects that reading has shown to be lost or damaged, oldest first, with the reason.
+    pub fn damaged(&self) -> BTreeMap<Place, String> {
+        self.learned().damaged.clone()
+    }
+
     /// All epochs, oldest first.
     pub fn runs(&self) -> &[Run] {
         &self.runs

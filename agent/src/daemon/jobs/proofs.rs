@@ -1,13 +1,14 @@
 //! Drills that ran elsewhere: `holdfast drill` records in the vault what it has proven.
 //!
-//! A failed drill of the newest state is superseded by a drill that passed later on any machine, if
-//! its snapshot is not older than the newest one at the time of the failure.
+//! A failed drill of the newest state is superseded by a drill of the newest state that passed later
+//! on any machine.
 
 use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{gauge, seconds};
 use crate::report::state::{DrillFailure, DrillTarget};
-use holdfast_vault::proto::CatalogueEntry;
+use holdfast_restore::readiness::last_reports;
+use holdfast_vault::proto::{CatalogueEntry, Report};
 use std::time::Duration;
 
 /// The time limit for reading the chain, so that a due round does not wait for a slow store.
@@ -32,7 +33,7 @@ impl Worker {
             // The next round reports what is wrong with the vault.
             tracing::debug!(error, "Cannot check whether a later drill has passed.");
         }
-        self.read_catalogue();
+        self.supersede_failed_drill().await;
         let stands = self.context.shared.lock().state.drill_failure.is_some();
         let ending = if stands { Ending::Failed } else { Ending::Done };
         JobResult { job: Job::DrillCheck, ending, report: None, error: None }
@@ -61,17 +62,24 @@ impl Worker {
             metrics.records.set(gauge(latest.record_count));
             metrics.live_bytes.set(gauge(latest.live_bytes));
         }
-        let mut current = self.context.shared.lock();
-        let failure = current.state.drill_failure.as_ref();
-        let Some(failure) = failure.filter(|one| one.target == DrillTarget::Newest) else { return };
-        let entries: Vec<&CatalogueEntry> = catalogue.entries().collect();
-        if let Some(passed) = superseded_by(failure, &entries) {
-            tracing::info!(
-                snapshot = passed,
-                "A later drill has passed; the failed one no longer counts."
-            );
-            current.state.drill_failure = None;
-            metrics.drill_passed.set(1);
+    }
+
+    /// Forgets a failed drill of the newest state if a later one has passed.
+    pub(super) async fn supersede_failed_drill(&self) {
+        let failure = self.context.shared.lock().state.drill_failure.clone();
+        let failure = failure.filter(|one| one.target == DrillTarget::Newest);
+        let (Some(vault), Some(failure)) = (&self.vault, failure) else { return };
+        let entries: Vec<&CatalogueEntry> = vault.chain().catalogue().entries().collect();
+        let Some(snapshot) = superseded_by(&failure, &entries) else { return };
+        // The catalogue does not say how much of the log was drilled.
+        let reports = tokio::time::timeout(READ_TIMEOUT, last_reports(vault)).await;
+        let is_proof = |report: &Report| {
+            report.passed && !report.is_of_older_state && report.finished_ms > failure.at_ms
+        };
+        if reports.unwrap_or_default().iter().any(is_proof) {
+            tracing::info!(snapshot, "A later drill has passed; the failed one no longer counts.");
+            self.context.shared.lock().state.drill_failure = None;
+            self.context.metrics.drill_passed.set(1);
         }
     }
 }
