@@ -12,7 +12,7 @@ use holdfast_core::record::KeyValue;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::format::{OpenedLog, OwnedRecord, Record};
 use holdfast_vault::proto::{CatalogueEntry, LogLease};
-use holdfast_vault::restorable::{Restorable, Span};
+use holdfast_vault::restorable::{RecoveryPoint, Restorable, Span};
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 
@@ -40,8 +40,8 @@ pub struct KeyChange {
     pub lifecycle: Lifecycle,
     /// When the agent received it; `None`: it is known from a snapshot.
     pub time_ms: Option<i64>,
-    /// If the agent received it late: a time before etcd served it.
-    pub late_since_ms: Option<i64>,
+    /// The earliest and the latest time at which etcd may have served it.
+    pub served_ms: (i64, i64),
     /// The key's lease, as the log knows it.
     pub lease: Option<LogLease>,
     /// The history that it belongs to.
@@ -75,8 +75,8 @@ pub struct KeyHistory<'a> {
 type Objects = BoxStream<'static, Result<(OpenedLog, Vec<OwnedRecord>), ChainError>>;
 
 enum Part<'a> {
-    /// A snapshot's records above a revision.
-    Snapshot(&'a CatalogueEntry, i64),
+    /// A snapshot's records after a point.
+    Snapshot(&'a CatalogueEntry, RecoveryPoint),
     /// The log of a span up to a revision.
     Log(&'a Span, i64, Option<Objects>),
 }
@@ -89,7 +89,12 @@ impl Keys {
         }
     }
 
-    fn change(&self, record: &Record<'_>, lineage: &[u8]) -> Option<KeyChange> {
+    fn change(
+        &self,
+        record: &Record<'_>,
+        lineage: &[u8],
+        served_ms: (i64, i64),
+    ) -> Option<KeyChange> {
         let content = KeyValue::decode(record.value).ok().filter(|one| self.matches(one.key))?;
         let start = &content.value[..content.value.len().min(START_BYTES)];
         let entry = KeyEntry {
@@ -102,7 +107,7 @@ impl Keys {
             deleted: record.tombstone,
             lifecycle: Lifecycle::of(content.value),
             time_ms: None,
-            late_since_ms: None,
+            served_ms,
             lease: None,
             lineage: lineage.to_vec(),
         })
@@ -110,11 +115,6 @@ impl Keys {
 }
 
 impl KeyChange {
-    /// The earliest time at which etcd may have served it; `None`: it is known from a snapshot.
-    pub fn earliest_ms(&self) -> Option<i64> {
-        self.late_since_ms.or(self.time_ms)
-    }
-
     /// Whether it deletes the key, or belongs to its deletion.
     pub fn is_of_deletion(&self) -> bool {
         self.deleted || self.lifecycle == Lifecycle::Terminating
@@ -126,14 +126,14 @@ impl<'a> KeyHistory<'a> {
     pub fn new(chain: &'a Chain, restorable: &'a Restorable, keys: Keys) -> KeyHistory<'a> {
         let mut parts = Vec::new();
         for spans in restorable.spans.chunk_by(|a, b| a.base.lineage_id == b.base.lineage_id) {
-            let mut reached = 1;
+            let mut reached = RecoveryPoint { revision: 1, time_ms: 0 };
             for (at, span) in spans.iter().enumerate() {
-                if reached < span.base.revision {
+                if reached.revision < span.base.revision {
                     parts.push(Part::Snapshot(&span.base, reached));
                 }
                 let next = spans.get(at + 1).map_or(i64::MAX, |next| next.base.revision);
                 parts.push(Part::Log(span, next, None));
-                reached = span.route.through;
+                reached = span.end();
             }
         }
         let obstacles = restorable.problem.iter().cloned().collect();
@@ -202,17 +202,15 @@ impl<'a> KeyHistory<'a> {
     fn take(&mut self, span: &Span, through: i64, log: &OpenedLog, records: &[OwnedRecord]) {
         let mut times = log.times().peekable();
         for record in records.iter().filter(|record| record.revision.0 <= through) {
-            let Some(change) = self.keys.change(&record.as_record(), &span.base.lineage_id) else {
-                continue;
-            };
             while times.next_if(|(revision, _)| *revision < record.revision.0).is_some() {}
-            let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
-            let time_ms = times.peek().map(|(_, time_ms)| *time_ms);
+            let time_ms = times.peek().map_or(0, |(_, time_ms)| *time_ms);
             let is_late = record.revision.0 <= log.late_through();
-            let late_since_ms = is_late.then_some(log.message.late_since_ms);
+            let served_ms = (if is_late { log.message.late_since_ms } else { time_ms }, time_ms);
+            let change = self.keys.change(&record.as_record(), &span.base.lineage_id, served_ms);
+            let Some(change) = change else { continue };
+            let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
             self.changes.push(KeyChange {
-                time_ms,
-                late_since_ms,
+                time_ms: Some(time_ms),
                 lease: lease.copied(),
                 ..change
             });
@@ -222,8 +220,9 @@ impl<'a> KeyHistory<'a> {
     async fn read_snapshot(
         &mut self,
         entry: &CatalogueEntry,
-        after: i64,
+        RecoveryPoint { revision: after, time_ms }: RecoveryPoint,
     ) -> Result<(), BrowseError> {
+        let served_ms = (time_ms, entry.time_ms);
         if after + 1 < entry.compact_revision {
             let (first, last) = (after + 1, entry.compact_revision - 1);
             self.unknown.push(Unknown { first, last, lineage: entry.lineage_id.to_vec() });
@@ -231,7 +230,9 @@ impl<'a> KeyHistory<'a> {
         let (keys, lineage, mut found) = (self.keys.clone(), entry.lineage_id.clone(), Vec::new());
         if let Keys::Exact(key) = &self.keys {
             let is_known = |record: &Record<'_>| {
-                found.extend(keys.change(record, &lineage).filter(|_| record.main > after));
+                found.extend(
+                    keys.change(record, &lineage, served_ms).filter(|_| record.main > after),
+                );
                 record.main <= after
             };
             let view = SnapshotView::open(self.chain, entry.number).await?;
@@ -244,7 +245,8 @@ impl<'a> KeyHistory<'a> {
         let mut stream = reader.records_after(after, ReadOptions::default());
         self.changes = blocking(move || {
             while let Some(record) = stream.next()? {
-                let change = keys.change(&record, &lineage).filter(|_| record.main > after);
+                let change =
+                    keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
                 found.extend(change.filter(KeyChange::is_of_deletion));
             }
             Ok::<_, BrowseError>(found)

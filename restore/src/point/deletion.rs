@@ -15,12 +15,14 @@ use crate::browse::{
 use crate::select::Selected;
 use crate::text;
 
-/// Deletions below a prefix belong together if they are at most this far apart: in time or, if the
-/// log does not have them, in revisions.
+/// Deletions below a prefix belong together if they are at most this far apart: in time or, if
+/// the times do not tell, in revisions.
 const SERIES_MS: i64 = 60_000;
 const SERIES_REVISIONS: i64 = 100;
 /// For so many objects that were terminating before a series, the beginning is looked up.
 const FOLLOWED: usize = 32;
+/// So often a series goes on from such a beginning.
+const RESUMED: usize = 8;
 
 /// The first write of a deletion.
 struct Beginning {
@@ -85,17 +87,47 @@ impl Points<'_> {
         prefix: Vec<u8>,
     ) -> Result<(Beginning, String), PointError> {
         let revision = last.entry.mod_revision;
-        let (mut found, keys) = walk_series(&mut history, last).await?;
-        let what = format!(
-            "{} with the prefix deleted up to revision {revision}",
-            text::count(keys.len(), "key")
-        );
-        let Ok(before) =
-            self.at_revision(found.first.entry.mod_revision - 1, Some(&found.first.lineage)).await
-        else {
-            return Ok((found, what));
-        };
-        let (terminating, encrypted) = self.terminating(&before, prefix, keys).await?;
+        let mut keys = BTreeSet::from([last.entry.key.clone()]);
+        let mut found = Beginning { first: last, warnings: Vec::new() };
+        for resumed in 0..=RESUMED {
+            walk_series(&mut history, &mut found, &mut keys).await?;
+            let reached = found.first.entry.mod_revision;
+            self.follow_terminating(&mut found, &prefix, &keys).await?;
+            let (began, lineage) = (found.first.entry.mod_revision, &found.first.lineage);
+            if began == reached {
+                break;
+            }
+            if resumed == RESUMED {
+                found.warnings.push(format!("the deletion may have begun before revision {began}"));
+                break;
+            }
+            history = KeyHistory::new(self.chain, &self.restorable, Keys::Prefix(prefix.clone()));
+            while let Some(change) = history.next().await? {
+                let (at, is_own) = (change.entry.mod_revision, change.lineage == *lineage);
+                keys.extend((is_own && change.is_of_deletion()).then_some(change.entry.key));
+                if is_own && at <= began {
+                    break;
+                }
+            }
+        }
+        found.warnings.sort();
+        found.warnings.dedup();
+        let count = text::count(keys.len(), "key");
+        Ok((found, format!("{count} with the prefix deleted up to revision {revision}")))
+    }
+
+    /// Moves the beginning back to where those of `keys` began to terminate that do so before it.
+    async fn follow_terminating(
+        &self,
+        found: &mut Beginning,
+        prefix: &[u8],
+        keys: &BTreeSet<Vec<u8>>,
+    ) -> Result<(), PointError> {
+        let lineage = found.first.lineage.clone();
+        let before = self.at_revision(found.first.entry.mod_revision - 1, Some(&lineage)).await;
+        let Ok(before) = before else { return Ok(()) };
+        let (terminating, encrypted) =
+            self.terminating(&before, prefix.to_vec(), keys.clone()).await?;
         found.warnings.extend(encrypted.then(|| ENCRYPTED.to_owned()));
         if terminating.len() > FOLLOWED {
             let count = terminating.len();
@@ -103,22 +135,20 @@ impl Points<'_> {
                 "{count} of the keys were terminating before, and some may still be"
             ));
         }
-        let lineage = found.first.lineage.clone();
         for (revision, key) in terminating.into_iter().take(FOLLOWED) {
             let mut history = KeyHistory::new(self.chain, &self.restorable, Keys::Exact(key));
             while let Some(change) = history.next().await? {
                 if change.entry.mod_revision == revision && change.lineage == lineage {
                     let earlier = beginning(history, change).await?;
                     found.warnings.extend(earlier.warnings);
-                    found.first = std::cmp::min_by_key(found.first, earlier.first, |one| {
-                        one.entry.mod_revision
-                    });
+                    if earlier.first.entry.mod_revision < found.first.entry.mod_revision {
+                        found.first = earlier.first;
+                    }
                     break;
                 }
             }
         }
-        found.warnings.dedup();
-        Ok((found, what))
+        Ok(())
     }
 
     /// Those of `keys` that are terminating in a state, each after its revision, and whether any of
@@ -186,59 +216,49 @@ async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Begin
     Ok(Beginning { first, warnings })
 }
 
-/// Walks back from `last` through the deletions that belong to it. Also gives their keys.
+/// Moves the beginning back through the deletions that belong to it, and adds their keys.
 async fn walk_series(
     history: &mut KeyHistory<'_>,
-    last: KeyChange,
-) -> Result<(Beginning, BTreeSet<Vec<u8>>), BrowseError> {
-    let (revision, obstacles) = (last.entry.mod_revision, history.obstacles().len());
-    let mut keys = BTreeSet::from([last.entry.key.clone()]);
-    let (mut first, mut doubt) = (last, None);
+    Beginning { first, warnings }: &mut Beginning,
+    keys: &mut BTreeSet<Vec<u8>>,
+) -> Result<(), BrowseError> {
+    let (revision, obstacles) = (first.entry.mod_revision, history.obstacles().len());
+    let mut doubt = None;
     loop {
-        history.skip_before(first.earliest_ms().map_or(0, |time_ms| time_ms - SERIES_MS));
+        history.skip_before(first.served_ms.0 - SERIES_MS);
         let change = history.next().await?.filter(|change| change.lineage == first.lineage);
         let Some(change) = change else { break };
         let (earlier, later) = (change.entry.mod_revision, first.entry.mod_revision);
-        let by_revisions = later - earlier <= SERIES_REVISIONS;
-        let is_near = match pause_ms(&change, &first) {
-            None => by_revisions,
-            Some((shortest, longest)) if longest <= SERIES_MS || SERIES_MS < shortest => {
-                longest <= SERIES_MS
-            }
-            Some(_) if !change.is_of_deletion() => true,
-            Some(_) => {
-                let count = if by_revisions { "one deletion" } else { "two deletions" };
-                doubt = Some(format!(
-                    "no agent followed etcd, so the time between the revisions {earlier} and \
-                     {later} is unknown; they count as {count}. Check the result, or choose by \
-                     `--revision`"
-                ));
-                by_revisions
-            }
-        };
-        if !is_near {
+        let shortest_ms = first.served_ms.0 - change.served_ms.1;
+        let longest_ms = first.served_ms.1 - change.served_ms.0;
+        if earlier < later && shortest_ms > SERIES_MS {
             break;
         }
-        if change.is_of_deletion() {
-            keys.insert(change.entry.key.clone());
-            first = change;
+        if !change.is_of_deletion() {
+            continue;
         }
+        let is_same = earlier == later || !change.deleted && change.entry.key == first.entry.key;
+        if longest_ms > SERIES_MS && !is_same {
+            let is_near = later - earlier <= SERIES_REVISIONS;
+            let count = if is_near { "one deletion" } else { "two deletions" };
+            doubt = Some(format!(
+                "no agent followed etcd, so the time between the revisions {earlier} and {later} \
+                 is unknown; they count as {count}. Check the result, or choose by `--revision`"
+            ));
+            if !is_near {
+                break;
+            }
+        }
+        keys.insert(change.entry.key.clone());
+        *first = change;
     }
-    // With a time, what is too old was not read.
-    let is_near = |range: &&Unknown| {
-        let distance = first.entry.mod_revision - range.last;
-        (range.lineage == first.lineage && range.first <= revision)
-            && (first.time_ms.is_some() || distance <= SERIES_REVISIONS)
-    };
+    // What is too old was not read.
+    let is_near = |range: &&Unknown| range.lineage == first.lineage && range.first <= revision;
     let missing = history.unknown().iter().filter(is_near).map(lacks);
     let hidden = history.obstacles()[obstacles..].iter().cloned().chain(missing).next();
-    let hidden = hidden.map(|hidden| format!("{hidden}; the deletion may have begun there"));
-    Ok((Beginning { first, warnings: doubt.into_iter().chain(hidden).collect() }, keys))
-}
-
-/// The shortest and the longest time that may have passed between two changes.
-fn pause_ms(earlier: &KeyChange, later: &KeyChange) -> Option<(i64, i64)> {
-    Some((later.earliest_ms()? - earlier.time_ms?, later.time_ms? - earlier.earliest_ms()?))
+    warnings.extend(doubt);
+    warnings.extend(hidden.map(|hidden| format!("{hidden}; the deletion may have begun there")));
+    Ok(())
 }
 
 fn lacks(range: &Unknown) -> String {

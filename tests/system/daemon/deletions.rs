@@ -200,6 +200,38 @@ async fn a_series_is_not_divided_by_the_times_at_which_a_late_agent_received_it(
 }
 
 #[tokio::test]
+async fn a_series_goes_on_from_where_a_slow_object_began_to_terminate() {
+    let (mut log, start_ms) = (Recorded::start().await, between_ms().await);
+    let json = Encoding::Json;
+    let (before, _) = log.write(["p/a", "p/b", "p/c", "p/d"].map(|key| json.put(key, false))).await;
+    let steps = [
+        (100, delete("p/a")),
+        (101, json.put("p/b", true)),
+        (200, json.put("p/c", true)),
+        (201, delete("p/b")),
+        (202, delete("p/d")),
+        (900, delete("p/c")),
+    ];
+    for (second, step) in steps {
+        log.recorder.record_at(write(&log.client, [step]).await, start_ms + second * 1000).await;
+    }
+    assert_eq!(chosen(&log.site, "--before-delete-prefix p/").await, before);
+}
+
+#[tokio::test]
+async fn a_series_that_only_a_snapshot_knows_gets_a_warning() {
+    let (etcd, site) = super::running::cluster(0).await;
+    let before = write(&etcd.client(), ["p/a", "p/b"].map(|key| put(key, "", 0))).await;
+    for key in ["p/a", "p/b"] {
+        write(&etcd.client(), [delete(key)]).await;
+    }
+    site.init().await;
+    site.back_up().await;
+    let (revision, warning) = warned(&site, "--before-delete-prefix p/").await;
+    assert!(revision == before && warning.contains("count as one"), "{revision}: {warning}");
+}
+
+#[tokio::test]
 async fn deletions_that_a_compaction_may_hide_get_a_warning() {
     let (etcd, site) = super::running::cluster(0).await;
     let client = etcd.client();
