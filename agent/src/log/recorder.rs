@@ -11,7 +11,7 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::log::LogWriter;
 use holdfast_vault::proto::{LeaseList, LogGap, LogLease, LogObject};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 /// An object with this many bytes of records is sealed early.
@@ -29,6 +29,8 @@ pub(super) struct Recorder<'a> {
     pub(super) leases: KnownLeases,
     /// The leases that the object's records name, each with its first revision.
     pub(super) used_leases: BTreeMap<i64, i64>,
+    /// Those that it names after its last deletion.
+    pub(super) current_leases: BTreeSet<i64>,
     /// When the object got its first revision.
     pub(super) unsealed_since: Option<Instant>,
     pub(super) sealed_at: Instant,
@@ -71,6 +73,7 @@ impl<'a> Recorder<'a> {
             end,
             leases: KnownLeases::new(),
             used_leases: BTreeMap::new(),
+            current_leases: BTreeSet::new(),
             unsealed_since: None,
             sealed_at: Instant::now(),
             records: LogRecords::default(),
@@ -116,6 +119,9 @@ impl<'a> Recorder<'a> {
             }
             if content.lease != 0 {
                 self.used_leases.entry(content.lease).or_insert(revision.main);
+                self.current_leases.insert(content.lease);
+            } else if event.is_delete() {
+                self.current_leases.clear();
             }
         }
 
@@ -184,6 +190,7 @@ impl<'a> Recorder<'a> {
         (self.object, self.records) = (following(&self.object, &self.end), LogRecords::default());
         (self.last_time_ms, self.unsealed_since, self.sealed_at) = (0, None, Instant::now());
         self.used_leases.clear();
+        self.current_leases.clear();
         if self.leases.len() > KNOWN_LEASES {
             self.leases.clear();
         }

@@ -304,9 +304,10 @@ impl Recorder<'_> {
         }
         let events = revisions.iter().flat_map(|revision| &revision.events);
         let earlier = session.lacks_leases.then(|| self.used_leases.keys().copied());
-        // Once for each object.
+        // Once for each object, and again after a deletion, which may have been a revocation.
+        let has_deletion = events.clone().any(|event| event.is_delete());
         let new = events.map(|event| stored(event).lease);
-        let new = new.filter(|id| !self.used_leases.contains_key(id));
+        let new = new.filter(|id| has_deletion || !self.current_leases.contains(id));
         let ids = new.chain(earlier.into_iter().flatten());
         // At once, because a lease may end soon. Without an answer a restore creates the lease.
         let learned = timeout(PATIENCE, leases::learn(member, &mut self.leases, ids)).await;

@@ -78,6 +78,10 @@ async fn a_lease_whose_id_was_granted_again_has_its_new_time() {
     prepare(&site, &etcd).await;
     let (mut agent, client) = (active(&site).await, etcd.client());
     for ttl in [900, 86_400] {
+        // Most likely within one log object.
+        client.lease().lease_grant(LeaseGrantRequest { ttl: 500, id: 7 }).await.unwrap();
+        write(&client, [put("key", "", 7)]).await;
+        client.lease().lease_revoke(LeaseRevokeRequest { id: 7 }).await.unwrap();
         client.lease().lease_grant(LeaseGrantRequest { ttl, id: 7 }).await.unwrap();
         agent.stored(write(&client, [put("key", "", 7)]).await).await;
         let state = State::of(&etcd).await;
