@@ -6,7 +6,7 @@ use crate::chain::{Chain, ChainError, CommitOutcome, Round, Witness};
 use crate::format::{HoldId, ObjectId};
 use crate::proto::action::Kind;
 use crate::proto::{
-    CatalogueEntry, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, VaultIdentity,
+    CatalogueEntry, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, Seed, VaultIdentity,
 };
 use crate::root::fingerprint;
 use crate::snapshot::{Outcome, SnapshotError, SnapshotOptions, SnapshotReader, Source, take};
@@ -104,20 +104,30 @@ impl Vault {
         let began_ms = self.access().clock().boot_ms();
         self.chain.refresh().await?;
         self.prepare_to_write().await?;
-        if !std::mem::replace(&mut self.wraps_repaired, true) {
-            let gone = self.access().repair_wraps(&self.head().seeds).await;
-            // After a round's time limit, a rewrap by another process may be the reason why they
-            // are missing.
-            let in_time = Round::begin(began_ms).may_attempt(self.access().clock().boot_ms());
-            self.wraps_repaired = in_time;
-            options.damaged.extend(objects_without_seed(&self.chain, &gone).filter(|_| in_time));
-        }
-        let usable = self.keys.as_ref().is_some_and(|keys| keys.is_usable(&self.chain));
-        if !usable {
+        let gone = self.access().repair_wraps(&self.seeds_to_check()).await;
+        // After a round's time limit, a rewrap by another process may be the reason why they are
+        // missing.
+        let in_time = Round::begin(began_ms).may_attempt(self.access().clock().boot_ms());
+        self.wraps_repaired |= in_time;
+        options.damaged.extend(objects_without_seed(&self.chain, &gone).filter(|_| in_time));
+        let is_usable =
+            |keys: &WriterKeys| keys.is_usable(&self.chain) && !gone.contains(&keys.seed().seed_id);
+        if !self.keys.as_ref().is_some_and(is_usable) {
             self.keys = Some(WriterKeys::create(self.access()).await?);
         }
         let Some(keys) = &self.keys else { return Err(ChainError::ReadOnly.into()) };
         take(&mut self.chain, keys, source, &options).await
+    }
+
+    /// All seeds the first time. Later those that the next snapshot may need: this process has them
+    /// in memory, and would not notice the loss of their wraps.
+    fn seeds_to_check(&self) -> Vec<Seed> {
+        let (listed, own) = (&self.head().seeds, self.keys.as_ref().map(WriterKeys::seed));
+        let live = self.chain.state().live().map(|(_, one)| &one.object.data_seed_id);
+        let needed: BTreeSet<&Bytes> = live.chain(own.map(|own| &own.seed_id)).collect();
+        let unlisted = own.filter(|own| listed.iter().all(|seed| seed.seed_id != own.seed_id));
+        let is_due = |seed: &&Seed| !self.wraps_repaired || needed.contains(&seed.seed_id);
+        listed.iter().filter(is_due).chain(unlisted).cloned().collect()
     }
 
     /// Opens snapshot `number` for reading. Call `refresh` first to see the newest.
