@@ -9,7 +9,7 @@ use holdfast_agent::daemon::cycle::Job;
 use holdfast_agent::daemon::drill::Drill;
 use holdfast_agent::daemon::jobs::Worker;
 use holdfast_agent::daemon::run::{AgentError, Outcome, Parts, daemon, once};
-use holdfast_agent::daemon::socket::notify_of_drill;
+use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::report::metrics::Metrics;
 use holdfast_agent::report::shared::Shared;
 use holdfast_agent::report::state::{AgentState, DrillFailure};
@@ -201,7 +201,7 @@ async fn a_passed_manual_drill_clears_the_failure_of_a_running_agent() {
     let finished_ms = Timestamp::now().as_millisecond();
     let report = Report { snapshot, finished_ms, level: 6, passed: true, ..Report::default() };
     vault.report(&report).await.unwrap();
-    notify_of_drill(&site.path("state")).await;
+    notify_of_findings(&site.path("state")).await;
     agent.until_proven().await;
     let metrics = served(agent.address, "/metrics").await;
     assert!(metrics.contains("holdfast_proven_level 6\n"), "{metrics}");

@@ -155,7 +155,10 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     report.opened_by = vault.access().opened_by();
     report.finished_ms = vault.access().clock().now_ms();
     if request.record {
-        let message = report.to_proto(id, request.is_of_older_state);
+        // The newest state needs all that an earlier one on the same snapshot does.
+        let newest = vault.chain().catalogue().latest().map(|entry| entry.number);
+        let concerns_newest = !report.passed() && newest == Some(report.snapshot);
+        let message = report.to_proto(id, request.is_of_older_state && !concerns_newest);
         report.recorded = match vault.report(&message).await {
             Ok(number) => Recorded::InCommit(number),
             Err(error) => Recorded::Failed(error.to_string()),

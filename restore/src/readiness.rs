@@ -14,7 +14,7 @@ use holdfast_policies::duration;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
-use holdfast_vault::log::{Log, Place};
+use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
@@ -83,13 +83,12 @@ pub struct Holdings {
 }
 
 impl Holdings {
-    /// Looks into a store. `suspects`: log objects that were found damaged before.
+    /// Looks into a store. `suspects`: objects that were found damaged before.
     ///
     /// # Errors
     /// It cannot be read, or the keys do not open its newest state.
-    pub async fn find(chain: &Chain, suspects: &[Place]) -> Result<Holdings, SnapshotError> {
-        let log = async { Log::list(chain).await?.rereading(suspects).await };
-        let found = Restorable::with_log(chain, log).await?;
+    pub async fn find(chain: &Chain, suspects: &[String]) -> Result<Holdings, SnapshotError> {
+        let found = Restorable::suspecting(chain, Log::list(chain), suspects).await?;
         found.check_keys(chain).await?;
         let (point, intervals, log_bytes) =
             (found.recovery_point(), found.intervals(), found.log.bytes());
@@ -153,7 +152,7 @@ impl Readiness {
 
 impl Findings {
     /// Reads the state of a vault. For `suspects` see [`Holdings::find`].
-    pub async fn gather(vault: &Vault, suspects: &[Place], now_ms: i64) -> Findings {
+    pub async fn gather(vault: &Vault, suspects: &[String], now_ms: i64) -> Findings {
         let chain = vault.chain();
         let not_future = |entry: &&CatalogueEntry| !candidate(entry).is_future(now_ms);
         let newest = chain.catalogue().entries().rev().find(not_future).cloned();

@@ -5,12 +5,15 @@ use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
 use super::store::Output;
+use super::vault::check::tell_agent;
 use clap::Args;
-use holdfast_agent::daemon::socket::notify_of_drill;
+use holdfast_agent::daemon::socket::notify_of_findings;
+use holdfast_agent::vaults::damage;
 use holdfast_restore::drill::{DrillRequest, Recorded, drill};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
-use std::path::PathBuf;
+use holdfast_vault::Vault;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -49,7 +52,11 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let agent = place.config.as_ref().map(|config| config.state_directory.clone());
         let mut vault = place.open().await?;
         let is_replica = place.is_replica(&vault).await?;
-        let selected = arguments.which.select(vault.chain()).await?;
+        let selected = arguments.which.select(vault.chain()).await;
+        if selected.is_err() {
+            report_damage(&mut vault, None, agent.as_deref()).await;
+        }
+        let selected = selected?;
         let is_newest = arguments.which.is_default()
             || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(&selected));
         let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
@@ -72,9 +79,12 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
             is_replica.then(|| "this store is a replica, to which nothing is written".to_owned()),
         );
         drop(progress);
+        if !report.passed() {
+            report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref()).await;
+        }
         if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
             // Without this, the agent notices the report a little later.
-            notify_of_drill(&directory).await;
+            notify_of_findings(&directory).await;
         }
         match arguments.output {
             Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
@@ -82,4 +92,24 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         }
         Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
+}
+
+/// Tells this node's agent of damage in `snapshot` and in the log of the newest state. The drill's
+/// own failure is the result, whatever happens here.
+async fn report_damage(vault: &mut Vault, snapshot: Option<u64>, state: Option<&Path>) {
+    if state.is_none() {
+        return;
+    }
+    let mut damaged = Vec::new();
+    if let Some(number) = snapshot {
+        damaged.extend(damage::search(vault, number).await.unwrap_or_default());
+    }
+    if let Ok(points) = Points::find(vault.chain()).await {
+        // Selecting it reads its log.
+        drop(points.newest().await);
+        damaged.extend(damage::of_log(vault.chain(), &points.restorable.log));
+    }
+    if let Err(error) = tell_agent(state, &damaged).await {
+        eprintln!("Warning: {error:#}");
+    }
 }

@@ -1,6 +1,6 @@
 //! `holdfast vault …`: creates, checks, prunes and inspects a vault.
 
-mod check;
+pub(super) mod check;
 mod copy;
 mod export;
 mod keys;

@@ -16,6 +16,7 @@ use crate::vault::Vault;
 use bytes::Bytes;
 use futures::StreamExt;
 use std::collections::BTreeMap;
+pub(crate) use transfer::has_digest;
 use transfer::{Item, Proof, Transferred};
 
 const MAX_NAMES: usize = 8_000_000;
@@ -71,11 +72,21 @@ pub enum CopyError {
 
 impl Vault {
     /// Copies this cluster to `target`. A copy that was interrupted continues with the next call.
-    #[crate::boxed(?Send)]
     pub async fn copy_to(
         &mut self,
         target: &Store,
         mode: CopyMode,
+    ) -> Result<CopyReport, CopyError> {
+        self.copy_suspecting(target, mode, &[]).await
+    }
+
+    /// Like [`Vault::copy_to`], but reads the named objects in the target in any mode.
+    #[crate::boxed(?Send)]
+    pub async fn copy_suspecting(
+        &mut self,
+        target: &Store,
+        mode: CopyMode,
+        suspects: &[String],
     ) -> Result<CopyReport, CopyError> {
         // Listed first, so that the head knows all that another copy has put there.
         let listed = target.list_all(&self.access().names().folder(), MAX_NAMES).await?;
@@ -94,8 +105,9 @@ impl Vault {
         for (items, at_once) in
             [(objects(chain, &sizes), 1), (log(chain).await?, 4), (commits(chain, &sizes), 1)]
         {
-            let wanted =
-                items.iter().filter(|item| mode == CopyMode::Heal || !item.is_in(&present));
+            let wanted = items.iter().filter(|item| {
+                mode == CopyMode::Heal || !item.is_in(&present) || suspects.contains(&item.name)
+            });
             let transfer = |item| transfer::transfer(item, source, target, &present);
             let mut transfers = futures::stream::iter(wanted).map(transfer).buffered(at_once);
             while let Some(transferred) = transfers.next().await {
@@ -114,7 +126,10 @@ impl Vault {
         }
         if mode == CopyMode::Mirror && report.unavailable.is_empty() {
             report.deleted = delete_pruned(chain, target, &listed).await?;
-            if let Ok(bytes) = status {
+            // A replica's status is older than that of the vault, where an agent may be writing.
+            let keeps_own = present.contains_key(status_name.as_str())
+                && source.exists(&chain.access().names().replica()).await?;
+            if let (Ok(bytes), false) = (status, keeps_own) {
                 target.put(&status_name, bytes).await?;
             }
         }

@@ -7,10 +7,12 @@
 
 use crate::chain::state::StoredObject;
 use crate::chain::{Chain, ChainError};
+use crate::copy::has_digest;
 use crate::format::SeedId;
 use crate::log::{Log, Obstacle, Route};
 use crate::proto::{CatalogueEntry, LogEpoch, ObjectKind};
 use crate::snapshot::SnapshotError;
+use crate::store::StoreError;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
@@ -107,7 +109,18 @@ impl Restorable {
         chain: &Chain,
         log: impl Future<Output = Result<Log, ChainError>>,
     ) -> Result<Restorable, SnapshotError> {
-        let (log, broken) = futures::try_join!(log, broken_snapshots(chain))?;
+        Restorable::suspecting(chain, log, &[]).await
+    }
+
+    /// Like [`Restorable::with_log`], but reads the named objects, which were found damaged before.
+    pub async fn suspecting(
+        chain: &Chain,
+        log: impl Future<Output = Result<Log, ChainError>>,
+        suspects: &[String],
+    ) -> Result<Restorable, SnapshotError> {
+        let (log, mut broken) = futures::try_join!(log, broken_snapshots(chain))?;
+        log.reread(suspects).await?;
+        reread_newest(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
         Restorable::of(chain, log, broken).await
     }
 
@@ -220,6 +233,28 @@ impl Restorable {
         }
         intervals
     }
+}
+
+/// Reads those of `suspects` that the newest snapshot needs, until one is damaged.
+async fn reread_newest(
+    chain: &Chain,
+    suspects: &[String],
+    broken: &mut BTreeMap<u64, String>,
+) -> Result<(), StoreError> {
+    let (access, numbers) = (chain.access(), chain.catalogue().numbers());
+    let Some(newest) = numbers.last() else { return Ok(()) };
+    for name in suspects {
+        let id = access.names().parse_object(name).map(|(_, id)| id);
+        if let Some(stored) = id.and_then(|id| chain.state().objects().get(&id))
+            && stored.is_needed_by(*newest)
+            && !broken.contains_key(newest)
+            && !has_digest(access.store(), name, &stored.object.sha256).await?
+        {
+            let needing = numbers.range(stored.added..);
+            broken.extend(needing.map(|number| (*number, format!("{name} is damaged"))));
+        }
+    }
+    Ok(())
 }
 
 /// Opens the seeds of a snapshot and of some epochs.

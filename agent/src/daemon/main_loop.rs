@@ -251,7 +251,10 @@ impl Daemon {
                 );
                 (Answer::Refused(reason), Event::Wake)
             }
-            Request::Drilled => (Answer::Noted, Event::DrillReported),
+            Request::Drilled => {
+                self.link.check_wanted.notify_one();
+                (Answer::Noted, Event::DrillReported)
+            }
         };
         // The client may have disconnected.
         let _ = answer.send(reply);

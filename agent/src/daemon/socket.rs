@@ -16,7 +16,7 @@
 mod client;
 mod server;
 
-pub use client::{AskError, ask, notify_of_drill};
+pub use client::{AskError, ask, notify_of_findings};
 pub use server::{Listener, PendingRequest, SocketError, serve};
 
 use crate::daemon::summary::RoundSummary;
@@ -48,7 +48,7 @@ pub enum Request {
         #[serde(default, rename = "takeOver", skip_serializing_if = "std::ops::Not::not")]
         take_over: bool,
     },
-    /// A drill has run elsewhere; read its result from the vault.
+    /// A drill or a check has run; read its result from the vault and from its note.
     Drilled,
 }
 

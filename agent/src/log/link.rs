@@ -34,6 +34,8 @@ pub struct LogLink {
     pub(crate) head: Sender<u64>,
     pub(crate) sealed: Sender<Option<Sealed>>,
     pub(crate) round_wanted: Notify,
+    /// A command on this machine may have found damage.
+    pub(crate) check_wanted: Notify,
     pub(crate) is_in_round: Sender<bool>,
 }
 

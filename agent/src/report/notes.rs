@@ -1,10 +1,10 @@
-//! Notes about damaged objects, which `holdfast vault check` leaves in the state directory. A note
+//! Notes about damaged objects, which `vault check` and `drill` leave in the state directory. A note
 //! is deleted only when its content is in the state file.
 
 use super::state::{AgentState, StateError};
 use crate::vaults::damage::{DamagedObject, add};
 use holdfast_vault::chain::Chain;
-use holdfast_vault::log::Place;
+
 use holdfast_vault::ownership::replace_file;
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,12 +16,14 @@ const NOTE: &str = "damaged.json";
 /// The note's name while its content is taken over.
 const TAKEN: &str = "damaged.json.taken";
 
-/// Leaves a note for the agent of this state directory.
+/// Adds to the note for the agent of this state directory.
 ///
 /// # Errors
 /// The file cannot be written.
 pub fn leave_note(directory: &Path, damaged: &[DamagedObject]) -> io::Result<()> {
-    replace_file(&directory.join(NOTE), &serde_json::to_vec_pretty(damaged)?)
+    let mut all = read_note(&directory.join(NOTE)).unwrap_or_default();
+    add(&mut all, damaged.iter().cloned());
+    replace_file(&directory.join(NOTE), &serde_json::to_vec_pretty(&all)?)
 }
 
 /// Takes over each note. A note is deleted only when `remember` has written its content to the
@@ -62,10 +64,16 @@ pub fn noted(directory: &Path) -> Result<Vec<DamagedObject>, StateError> {
     Ok(known)
 }
 
-/// The log objects among those that are [`noted`]; none if the state cannot be read.
-pub fn suspects(directory: &Path, chain: &Chain) -> Vec<Place> {
-    let known = noted(directory).unwrap_or_default();
-    known.iter().filter_map(|one| chain.access().names().parse_log(&one.id)).collect()
+/// The names of the objects that are [`noted`]; none if the state cannot be read.
+pub fn suspects(directory: &Path, chain: &Chain) -> Vec<String> {
+    let name = |one: DamagedObject| match one.id.parse() {
+        Ok(id) => {
+            let kind = chain.state().objects().get(&id)?.object.kind();
+            Some(chain.access().names().object(kind, id))
+        }
+        Err(_) => Some(one.id),
+    };
+    noted(directory).unwrap_or_default().into_iter().filter_map(name).collect()
 }
 
 /// Reads a note. One that cannot be parsed counts as empty.

@@ -106,9 +106,10 @@ impl<'a> Monitor<'a> {
         if let Some(earlier) = &self.log {
             log = log.knowing(earlier);
         }
-        let log = log.rereading(&notes::suspects(&config.state_directory, vault.chain())).await?;
+
         self.log = Some(log.clone());
-        let found = Restorable::with_log(vault.chain(), async { Ok(log) }).await?;
+        let suspects = notes::suspects(&config.state_directory, vault.chain());
+        let found = Restorable::suspecting(vault.chain(), async { Ok(log) }, &suspects).await?;
         found.check_keys(vault.chain()).await?;
         let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
         // The upload knows a newer time for the vault itself.
@@ -152,15 +153,19 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let mut outage = context.outage("the vault cannot restore its newest state");
     let (mut was_problem, mut next_round) = (false, Instant::now());
     loop {
+        let mut is_asked = false;
         let is_eager = was_problem || context.config.revision_log.is_some();
         tokio::select! {
-            _ = commits.changed(), if is_eager => {}
-            () = tokio::time::sleep_until(monitor.due) => {}
+                    _ = commits.changed(), if is_eager => {}
+                    () = link.check_wanted.notified() => is_asked = true,
+        () = tokio::time::sleep_until(monitor.due) => {}
         }
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
         commits.mark_unchanged();
+        // Only this node knows what a command on it has found.
+        let is_left_to_others = link.role() == Role::Standby && !is_asked && !was_problem;
         // An incident has its own alarm and its own rounds.
-        let verdict = if link.role() == Role::Standby || link.incident().is_some() {
+        let verdict = if is_left_to_others || link.incident().is_some() {
             monitor.due = Instant::now() + FIRST_PAUSE;
             Verdict::Sound
         } else {

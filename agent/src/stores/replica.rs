@@ -7,6 +7,7 @@
 use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
+use crate::report::notes;
 use crate::report::outage::OUTAGE_AFTER;
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
@@ -154,7 +155,8 @@ impl Replica<'_> {
             None => vault.insert(self.context.open_vault().await?),
         };
 
-        let mut report = vault.copy_to(&store, CopyMode::Mirror).await?;
+        let suspects = notes::suspects(&self.context.config.state_directory, vault.chain());
+        let mut report = vault.copy_suspecting(&store, CopyMode::Mirror, &suspects).await?;
         let marker = vault.access().names().replica();
         if !store.exists(&marker).await? {
             store.put(&marker, MARKER.into()).await?;

@@ -1,17 +1,18 @@
 //! Missing and damaged objects, remembered until no snapshot depends on them.
 //!
 //! They are found when a round verifies what it stored, by a drill that fails, when a round
-//! compares records, and by `holdfast vault check --config`, which leaves a note in the state
+//! compares records, and by `vault check` and `drill` on the node, which leave a note in the state
 //! directory.
 //!
 //! - While the newest snapshot needs one of them, the agent's health is not "ok".
 //! - The next round stores their content again.
 //! - A snapshot that needs one of them does not take the place of a good one in a retention rule;
 //!   it is kept as long as a good one would be. The object is checked again before that.
-//! - A log object is read again by each check of a store, which raises the alarm.
+//! - Each check of a store reads those again that its newest state needs, and raises the alarm.
 
 use crate::vaults::verify;
 
+use holdfast_restore::drill::{self, DrillReport};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
 use holdfast_vault::format::ObjectId;
@@ -66,6 +67,12 @@ pub fn of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
         repaired: true,
     };
     log.damaged().into_iter().rev().take(MOST_OF_LOG).map(object).collect()
+}
+
+/// The snapshot's number, if the drill failed at a level at which its objects can be the cause.
+pub fn suspected_by(report: &DrillReport) -> Option<u64> {
+    let failure = report.failure.as_ref()?;
+    (failure.level <= drill::Level::L3).then_some(report.snapshot)
 }
 
 /// Checks every byte that snapshot `number` needs.

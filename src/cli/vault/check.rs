@@ -5,7 +5,8 @@ use crate::cli::intervals;
 use crate::cli::progress::Progress;
 use anyhow::Context;
 use clap::Args;
-use holdfast_agent::vaults::damage;
+use holdfast_agent::daemon::socket::notify_of_findings;
+use holdfast_agent::vaults::damage::{self, DamagedObject};
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
@@ -53,7 +54,8 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     drop(progress);
     print(&report, level);
     if let Some(log) = report.log.clone().filter(|log| log.objects() > 0) {
-        match Restorable::with_log(vault.chain(), async { Ok(log) }).await {
+        let damaged: Vec<String> = report.findings.iter().map(|one| one.object.clone()).collect();
+        match Restorable::suspecting(vault.chain(), async { Ok(log) }, &damaged).await {
             Ok(found) => intervals::lines(&found.intervals())
                 .iter()
                 .for_each(|line| println!("Restorable: {line}")),
@@ -62,8 +64,13 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
             }
         }
     }
-    if let Some(directory) = state.filter(|directory| directory.is_dir()) {
-        note_damage_for_agent(&vault, &report, &directory)?;
+    let mut damaged = damage::of_findings(vault.chain(), &report.findings);
+    damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
+    if tell_agent(state.as_deref(), &damaged).await? {
+        println!(
+            "This node's agent is told of {}. It stores again what the newest state needs.",
+            text::count(damaged.len(), "damaged object")
+        );
     }
     let mut sound = report.findings.is_empty();
     if arguments.level == 3 {
@@ -75,30 +82,22 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Leaves a note about damaged objects. The agent's next round stores their data again.
-fn note_damage_for_agent(
-    vault: &Vault,
-    report: &CheckReport,
-    directory: &Path,
-) -> anyhow::Result<()> {
-    let mut damaged = damage::of_findings(vault.chain(), &report.findings);
-    let of_snapshots = damaged.len();
-    damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
-    if !damaged.is_empty() {
-        holdfast_agent::report::notes::leave_note(directory, &damaged).with_context(|| {
-            format!(
-                "{}: cannot write the note about damaged objects for the agent",
-                directory.display()
-            )
-        })?;
-    }
-    if of_snapshots > 0 {
-        println!(
-            "The agent's next round stores the data of {} again.",
-            text::count(of_snapshots, "damaged object")
-        );
-    }
-    Ok(())
+/// Leaves a note about damaged objects for this node's agent; `false`: there is none to leave.
+pub(crate) async fn tell_agent(
+    state: Option<&Path>,
+    damaged: &[DamagedObject],
+) -> anyhow::Result<bool> {
+    let Some(directory) = state.filter(|one| one.is_dir() && !damaged.is_empty()) else {
+        return Ok(false);
+    };
+    holdfast_agent::report::notes::leave_note(directory, damaged).with_context(|| {
+        format!(
+            "{}: cannot write the note about damaged objects for the agent",
+            directory.display()
+        )
+    })?;
+    notify_of_findings(directory).await;
+    Ok(true)
 }
 
 fn print(report: &CheckReport, level: Level) {

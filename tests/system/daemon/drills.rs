@@ -68,7 +68,7 @@ async fn only_a_drill_with_the_log_supersedes_the_agents_failed_one() {
     log.write([put("key", "in the log", 0)]).await;
     let (site, path) = (&log.site, log.site.path("state/agent.json"));
     configure(site, "drill: {schedule: '@yearly', directory: drills}\n", "");
-let state = || serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap()).unwrap();
+    let state = || serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap()).unwrap();
     let mut failed = state();
     failed["drillFailure"] = serde_json::json!({"reason": "", "atMs": between_ms().await});
     std::fs::write(&path, failed.to_string()).unwrap();

@@ -1,13 +1,14 @@
 //! The running agent notices what its stores lose, hands the log over, and drills all of it.
 
 use super::logged::*;
-use super::recorded::{Damage, configured, files};
-use super::running::{Agent, configure};
+use super::recorded::{Damage, Recorded, configured, files};
+use super::running::{Agent, QUICK, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::Google;
 use holdfast_tests::site::{Provider, Site};
 use holdfast_tests::workload::until;
+use std::path::Path;
 
 async fn in_bucket(etcd: &Etcd) -> (Google, Site) {
     let google = Google::start(1).await;
@@ -51,10 +52,52 @@ async fn a_damaged_log_object_that_a_check_has_found_is_an_alarm_and_a_snapshot(
     }
     let _damaged = Damage::Flipped.to(&middle.unwrap());
     assert!(!configured(&site, "vault check").await.succeeded);
-    assert!(!configured(&site, "status").await.succeeded);
-    site.succeed(&site.on_vault(&["vault", "pin", "2", "--reason", "a commit"])).await;
+
     agent.until("holdfast_snapshot_revision", |newest| newest == revision as f64).await;
     assert!(agent.log().contains("the vault cannot restore its newest state"));
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn status_knows_what_each_check_and_drill_on_the_node_has_found() {
+    let mut log = Recorded::start().await;
+    let large =
+        (0..200_000u32).map(|at| at.wrapping_mul(2_654_435_761).to_string()).collect::<String>();
+    log.write([put("large", &large[..1_000_000], 0)]).await;
+    log.site.back_up().await;
+    let mut objects = Vec::new();
+    for number in 0..12 {
+        objects.push(log.write([put("key", &number.to_string(), 0)]).await.1);
+    }
+    let site = &log.site;
+    let segment =
+        files(&site.path("vault"), "/seg/").into_iter().max_by_key(|one| one.1).unwrap().0;
+    let name = |file: &Path| file.file_name().unwrap().to_string_lossy().into_owned();
+    let status = async || configured(site, "status").await.out;
+    let cases = [(&objects[8], "drill --revision 14"), (&segment, "vault check")];
+    for (file, command) in cases {
+        let _damaged = Damage::Flipped.to(file);
+        assert!(!configured(site, command).await.succeeded, "{command}");
+    }
+    for (file, command) in cases {
+        assert!(!status().await.contains(&name(file)), "it is sound again");
+        let _damaged = Damage::Flipped.to(file);
+        assert!(status().await.contains(&name(file)), "{command}: {}", status().await);
+    }
+}
+
+#[tokio::test]
+async fn a_running_agent_stops_using_a_seed_whose_wraps_are_lost() {
+    let (etcd, site) = super::running::cluster(3).await;
+    configure(&site, QUICK, "");
+    site.init().await;
+    let before = files(&site.path("vault"), "/keys");
+    let mut agent = Agent::start(&site, &[]);
+    agent.until("holdfast_snapshot_revision", |revision| revision > 0.0).await;
+    let wraps = files(&site.path("vault"), "/keys").into_keys();
+    wraps.filter(|wrap| !before.contains_key(wrap)).try_for_each(std::fs::remove_file).unwrap();
+    write(&etcd.client(), [put("key", "", 0)]).await;
+    site.back_up().await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
 

@@ -99,6 +99,15 @@ pub(super) async fn transfer(
     Ok(if item.needed { Transferred::Unavailable(item.name.clone()) } else { Transferred::Nothing })
 }
 
+/// Whether an object exists and has this SHA-256.
+pub(crate) async fn has_digest(
+    store: &Store,
+    name: &str,
+    digest: &[u8],
+) -> Result<bool, StoreError> {
+    read(store, name, digest, None).await
+}
+
 /// Reads an object piece by piece; whether it exists and has this digest.
 async fn read(
     store: &Store,

@@ -116,14 +116,16 @@ impl Log {
     }
 
     /// Reads these objects, so that routes avoid those that are damaged. No listing shows that.
-    #[crate::boxed]
-    pub async fn rereading(self, places: &[Place]) -> Result<Log, ChainError> {
-        let listed = places.iter().copied().filter(|place| self.size(*place).is_some());
+    pub(crate) async fn reread(&self, names: &[String]) -> Result<(), ChainError> {
+        let listed = names
+            .iter()
+            .filter_map(|name| self.access.names().parse_log(name))
+            .filter(|place| self.size(*place).is_some());
         let mut reads = self.read_ahead(Vec::from_iter(listed).into_iter());
         while let Some((_, read)) = reads.next().await {
             read.err().filter(|error| !error.is_loss()).map_or(Ok(()), Err)?;
         }
-        Ok(self)
+        Ok(())
     }
 
     /// The objects that reading has shown to be lost or damaged, oldest first, with the reason.

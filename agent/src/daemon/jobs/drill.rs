@@ -10,7 +10,7 @@ use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{StepLabel, seconds};
 use crate::report::state::{DrillFailure, DrillTarget};
 use crate::vaults::{self, damage};
-use holdfast_restore::drill::{DrillReport, Level};
+use holdfast_restore::drill::DrillReport;
 use holdfast_restore::point;
 use holdfast_restore::select::Selector;
 use holdfast_vault::clock::{Clock, SystemClock};
@@ -93,7 +93,8 @@ impl Worker {
         let log = selected.log.as_ref().map(|tail| tail.log().clone());
         let report = self.drill.prove(vault, selected, selector.is_none(), config).await?;
         self.add_damage(log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
-        if let Some(number) = possibly_damaged(&report) {
+        self.link.check_wanted.notify_one();
+        if let Some(number) = damage::suspected_by(&report) {
             self.record_search(number, damage::search(vault, number).await);
         }
         Ok(report)
@@ -193,10 +194,4 @@ fn failure(report: &Proof, at_ms: i64) -> Option<DrillFailure> {
             Some(DrillFailure { reason: error.to_string(), at_ms, ..DrillFailure::default() })
         }
     }
-}
-
-/// The snapshot's number, if the drill failed at a level at which damaged objects can be the cause.
-fn possibly_damaged(report: &DrillReport) -> Option<u64> {
-    let failure = report.failure.as_ref()?;
-    (failure.level <= Level::L3).then_some(report.snapshot)
 }

@@ -82,7 +82,9 @@ impl Worker {
     async fn left_to_active_agent(&mut self) -> Result<Option<RoundReport>, RoundError> {
         let has_problems = {
             let current = self.context.shared.lock();
-            !current.damaged.is_empty() || !current.state.alarms.is_empty()
+            !current.damaged.is_empty()
+                || !current.state.alarms.is_empty()
+                || *self.link.has_loss.borrow()
         };
         if has_problems || self.request.is_some() || self.link.role() != Role::Standby {
             return Ok(None);

@@ -43,12 +43,12 @@ async fn connect(directory: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(address(&directory.join(SOCKET), &open)).await
 }
 
-/// Notifies the agent of this state directory, if one runs, that a drill has run.
-pub async fn notify_of_drill(directory: &Path) {
+/// Notifies the agent of this state directory, if one runs, that a drill or a check has run.
+pub async fn notify_of_findings(directory: &Path) {
     let notifying = tokio::time::timeout(REQUEST_TIMEOUT, ask(directory, &Request::Drilled));
     match notifying.await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "No running agent was notified of the drill."),
+        Ok(Err(error)) => tracing::debug!(%error, "No running agent was notified."),
         Err(_) => tracing::debug!("The running agent did not answer in time."),
     }
 }

@@ -208,7 +208,7 @@ fn changed(asked: Option<HashKv>, computed: HashKv) -> (Arc<Changed>, Vec<(ReadR
     let trailer = Trailer { live_sha256: vec![5; 32], records: 7, ..Trailer::default() };
     list.push((Kind::Trailer, trailer.encode_to_vec()));
     let answer = assemble(sealed(list)).unwrap();
-    let answered = ReceivedChanges { answer, named: Arc::default(), names: 3 };
+    let answered = ReceivedChanges { answer, named: Arc::default(), names: 3, answered_ms: 0 };
     let differences = answered.differences(4).unwrap();
     assert_eq!((differences.number, differences.totals.record_count), (4, 7));
     let encryption_key_ids = vec!["aescbc:v1:old".to_owned()];
