@@ -1,5 +1,5 @@
-//! Notes about damaged objects, which `vault check` and `drill` leave in the state directory. A note
-//! is deleted only when its content is in the state file.
+//! Notes about damaged objects, which `vault check` and `drill` leave in the state directory. A
+//! note is deleted only when its content is in the state file.
 
 use super::state::{AgentState, StateError};
 use crate::vaults::damage::{DamagedObject, add};

@@ -1,7 +1,7 @@
 //! Drills that ran elsewhere: `holdfast drill` records in the vault what it has proven.
 //!
-//! A failed drill of the newest state is superseded by a drill of the newest state that passed later
-//! on any machine.
+//! A failed drill of the newest state is superseded by one of that state that passed later, on any
+//! machine.
 
 use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
