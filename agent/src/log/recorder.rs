@@ -31,6 +31,8 @@ pub(super) struct Recorder<'a> {
     pub(super) used_leases: BTreeMap<i64, i64>,
     /// Those that it names after its last deletion.
     pub(super) current_leases: BTreeSet<i64>,
+    /// When each was last named again after a deletion. An older list may know another grant.
+    reused_leases: BTreeMap<i64, i64>,
     /// When the object got its first revision.
     pub(super) unsealed_since: Option<Instant>,
     pub(super) sealed_at: Instant,
@@ -74,6 +76,7 @@ impl<'a> Recorder<'a> {
             leases: KnownLeases::new(),
             used_leases: BTreeMap::new(),
             current_leases: BTreeSet::new(),
+            reused_leases: BTreeMap::new(),
             unsealed_since: None,
             sealed_at: Instant::now(),
             records: LogRecords::default(),
@@ -118,8 +121,10 @@ impl<'a> Recorder<'a> {
                 self.end.add(&record);
             }
             if content.lease != 0 {
-                self.used_leases.entry(content.lease).or_insert(revision.main);
-                self.current_leases.insert(content.lease);
+                let first = *self.used_leases.entry(content.lease).or_insert(revision.main);
+                if self.current_leases.insert(content.lease) && first < revision.main {
+                    self.reused_leases.insert(content.lease, revision.main);
+                }
             } else if event.is_delete() {
                 self.current_leases.clear();
             }
@@ -176,7 +181,8 @@ impl<'a> Recorder<'a> {
                 ..*self.leases.get(id).filter(|lease| lease.ttl_seconds > 0)?
             })
         };
-        let used_leases = self.used_leases.iter().filter_map(known).collect();
+        let used_leases =
+            self.used_leases.iter().chain(&self.reused_leases).filter_map(known).collect();
         let lease_list = self.lease_list.take_if(|list| list.to_revision <= through);
         let message = LogObject {
             used_leases,
@@ -190,6 +196,7 @@ impl<'a> Recorder<'a> {
         (self.object, self.records) = (following(&self.object, &self.end), LogRecords::default());
         (self.last_time_ms, self.unsealed_since, self.sealed_at) = (0, None, Instant::now());
         self.used_leases.clear();
+        self.reused_leases.clear();
         self.current_leases.clear();
         if self.leases.len() > KNOWN_LEASES {
             self.leases.clear();

@@ -61,7 +61,7 @@ pub(crate) struct History {
     /// The values of the log's records, one after the other.
     values: Spool,
     pub(crate) revision: i64,
-    /// The leases that the log's records name, each with its first revision in its last object.
+    /// The leases that the log's records name, each with a revision of its last object.
     pub(crate) leases: KnownLeases,
 }
 

@@ -93,7 +93,8 @@ pub(crate) fn files(folder: &Path, part: &str) -> BTreeMap<PathBuf, u64> {
         if entry.path().is_dir() {
             found.extend(files(&entry.path(), part));
         } else if entry.path().to_string_lossy().contains(part) {
-            found.insert(entry.path(), entry.metadata().unwrap().len());
+            // An agent may rename an upload meanwhile.
+            found.extend(entry.metadata().map(|facts| (entry.path(), facts.len())));
         }
     }
     found

@@ -159,7 +159,9 @@ impl LogTail {
             && list.to_revision <= self.through
         {
             self.leases.retain(|_, lease| lease.revision > list.from_revision);
-            self.leases.extend(list.leases.iter().map(|lease| (lease.id, *lease)));
+            for lease in &list.leases {
+                self.leases.entry(lease.id).or_insert(*lease);
+            }
             self.has_all_leases = true;
         }
     }
