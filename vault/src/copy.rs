@@ -16,7 +16,7 @@ use crate::vault::Vault;
 use bytes::Bytes;
 use futures::StreamExt;
 use std::collections::BTreeMap;
-pub(crate) use transfer::has_digest;
+pub use transfer::has_digest;
 use transfer::{Item, Proof, Transferred};
 
 const MAX_NAMES: usize = 8_000_000;
@@ -125,10 +125,13 @@ impl Vault {
             target.put(ROOT_NAME, root).await?;
         }
         if mode == CopyMode::Mirror && report.unavailable.is_empty() {
-            report.deleted = delete_pruned(chain, target, &listed).await?;
-            // A replica's status is older than that of the vault, where an agent may be writing.
-            let keeps_own = present.contains_key(status_name.as_str())
-                && source.exists(&chain.access().names().replica()).await?;
+            // In the vault an agent may be writing. A replica knows neither its uploads nor its
+            // newest status.
+            let marker = chain.access().names().replica();
+            let is_copy_back =
+                !present.contains_key(marker.as_str()) && source.exists(&marker).await?;
+            report.deleted = delete_pruned(chain, target, &listed, is_copy_back).await?;
+            let keeps_own = is_copy_back && present.contains_key(status_name.as_str());
             if let (Ok(bytes), false) = (status, keeps_own) {
                 target.put(&status_name, bytes).await?;
             }
@@ -239,12 +242,13 @@ async fn delete_pruned(
     chain: &Chain,
     target: &Store,
     listed: &[ObjectInfo],
+    keeps_unnamed: bool,
 ) -> Result<usize, StoreError> {
     let (head, names, is_unnamed) = (chain.head(), chain.access().names(), unnamed(chain));
     target.put(&names.hint(), head.number.to_string().into()).await?;
     let mut deleted = 0;
     for item in listed {
-        let is_pruned = is_unnamed(item)
+        let is_pruned = !keeps_unnamed && is_unnamed(item)
             || names.parse_log(&item.name).is_some_and(|place| head.has_expired(place))
             || names.parse_commit(&item.name).is_some_and(|(_, number)| number < head.floor);
         // The target may be the source under another address, with uploads of a running round.

@@ -120,7 +120,7 @@ impl Restorable {
     ) -> Result<Restorable, SnapshotError> {
         let (log, mut broken) = futures::try_join!(log, broken_snapshots(chain))?;
         log.reread(suspects).await?;
-        reread_newest(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
+        reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
         Restorable::of(chain, log, broken).await
     }
 
@@ -235,22 +235,20 @@ impl Restorable {
     }
 }
 
-/// Reads those of `suspects` that the newest snapshot needs, until one is damaged.
-async fn reread_newest(
+/// Reads those of `suspects` that a snapshot needs which is not known to be broken yet.
+async fn reread(
     chain: &Chain,
     suspects: &[String],
     broken: &mut BTreeMap<u64, String>,
 ) -> Result<(), StoreError> {
     let (access, numbers) = (chain.access(), chain.catalogue().numbers());
-    let Some(newest) = numbers.last() else { return Ok(()) };
     for name in suspects {
         let id = access.names().parse_object(name).map(|(_, id)| id);
-        if let Some(stored) = id.and_then(|id| chain.state().objects().get(&id))
-            && stored.is_needed_by(*newest)
-            && !broken.contains_key(newest)
+        let Some(stored) = id.and_then(|id| chain.state().objects().get(&id)) else { continue };
+        let needing = numbers.range(stored.added..stored.removed.unwrap_or(u64::MAX));
+        if needing.clone().any(|number| !broken.contains_key(number))
             && !has_digest(access.store(), name, &stored.object.sha256).await?
         {
-            let needing = numbers.range(stored.added..);
             broken.extend(needing.map(|number| (*number, format!("{name} is damaged"))));
         }
     }

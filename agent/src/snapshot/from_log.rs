@@ -10,12 +10,12 @@ use super::take::{Content, MemberSnapshot, Target};
 use super::{Round, RoundError, RoundReport};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::hash;
-use crate::etcd::stream::answer_time;
 use crate::log::{Incident, Role};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
 use buckets::OtherBuckets;
+use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, Facts, HashKv};
@@ -113,7 +113,7 @@ impl Round<'_> {
         let member = target.client.member(&target.choice.endpoint)?;
         let other = OtherBuckets::ask(member, &target.choice.status, &reader).await?;
         let mut asked = hash::of_member(member, 0).await?;
-        let taken_ms = *answer_time();
+        let taken_ms = SystemClock.now_ms();
         if asked.revision < base.revision {
             return Err(AuditError::Unfit("the member is behind the newest snapshot"));
         }

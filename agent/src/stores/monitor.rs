@@ -6,7 +6,7 @@ use crate::log::{LogLink, Role};
 use crate::report::notes;
 use crate::vaults::{self, OpenError, damage};
 use holdfast_vault::access::AccessError;
-use holdfast_vault::chain::ChainError;
+use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::init::VaultError;
 use holdfast_vault::log::Log;
 use holdfast_vault::restorable::Restorable;
@@ -108,7 +108,8 @@ impl<'a> Monitor<'a> {
         }
 
         self.log = Some(log.clone());
-        let suspects = notes::suspects(&config.state_directory, vault.chain());
+        let mut suspects = notes::suspects(&config.state_directory, vault.chain());
+        suspects.retain(|name| !is_only_of_older_snapshots(vault.chain(), name));
         let found = Restorable::suspecting(vault.chain(), async { Ok(log) }, &suspects).await?;
         found.check_keys(vault.chain()).await?;
         let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
@@ -138,6 +139,13 @@ impl<'a> Monitor<'a> {
     }
 }
 
+/// Such an object would be read at each check for as long as its snapshots are kept.
+fn is_only_of_older_snapshots(chain: &Chain, name: &str) -> bool {
+    let id = chain.access().names().parse_object(name).map(|(_, id)| id);
+    let newest = chain.catalogue().latest().map_or(0, |newest| newest.number);
+    id.and_then(|id| chain.state().objects().get(&id)).is_some_and(|one| !one.is_needed_by(newest))
+}
+
 /// No listing shows that the last objects of the log are missing.
 fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Option<String> {
     let (span, epoch) = (found.newest.as_ref()?, vault.head().log_epochs().last()?);
@@ -151,14 +159,13 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), link.head.subscribe());
     let mut outage = context.outage("the vault cannot restore its newest state");
-    let (mut was_problem, mut next_round) = (false, Instant::now());
+    let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
     loop {
-        let mut is_asked = false;
         let is_eager = was_problem || context.config.revision_log.is_some();
         tokio::select! {
-                    _ = commits.changed(), if is_eager => {}
-                    () = link.check_wanted.notified() => is_asked = true,
-        () = tokio::time::sleep_until(monitor.due) => {}
+            _ = commits.changed(), if is_eager => {}
+            () = link.check_wanted.notified() => is_asked = true,
+            () = tokio::time::sleep_until(monitor.due) => {}
         }
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
         commits.mark_unchanged();
@@ -187,7 +194,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
                 }
             }
         }
-        was_problem = verdict != Verdict::Sound;
+        (was_problem, is_asked) = (verdict != Verdict::Sound, false);
         link.has_loss.send_replace(was_problem);
     }
 }

@@ -10,14 +10,12 @@
 //!   it is kept as long as a good one would be. The object is checked again before that.
 //! - Each check of a store reads those again that its newest state needs, and raises the alarm.
 
-use crate::vaults::verify;
-
 use holdfast_restore::drill::{self, DrillReport};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
+use holdfast_vault::copy::has_digest;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
-
 use holdfast_vault::proto::ObjectKind;
 use holdfast_vault::vault::Vault;
 use serde::{Deserialize, Serialize};
@@ -129,15 +127,16 @@ pub async fn confirm(vault: &Vault, known: &[DamagedObject]) -> (Vec<DamagedObje
     let (mut confirmed, mut intact) = (Vec::new(), Vec::new());
     for one in known {
         let id: Option<ObjectId> = one.id.parse().ok();
-        let extant = id.and_then(|id| vault.chain().state().objects().get(&id));
-        let Some(extant) = extant else { continue };
+        let extant = id.and_then(|id| vault.chain().state().objects().get_key_value(&id));
+        let Some((id, extant)) = extant else { continue };
         if broken(std::slice::from_ref(one), vault.chain()).is_empty() {
             continue;
         }
-        match verify::is_intact(vault, &extant.object).await {
-            Some(true) => intact.push(one.id.clone()),
-            Some(false) => confirmed.push(one.clone()),
-            None => {}
+        let name = vault.access().names().object(extant.object.kind(), *id);
+        match has_digest(vault.store(), &name, &extant.object.sha256).await {
+            Ok(true) => intact.push(one.id.clone()),
+            Ok(false) => confirmed.push(one.clone()),
+            Err(_) => {}
         }
     }
     (confirmed, intact)

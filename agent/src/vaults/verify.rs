@@ -89,16 +89,6 @@ pub async fn verify(vault: &mut Vault, from: u64, stop: &Stop) -> Result<u64, Ve
     Ok(read_bytes)
 }
 
-/// Whether an object now has the recorded bytes; `None`: the store gives no answer.
-pub async fn is_intact(vault: &Vault, object: &ObjectRef) -> Option<bool> {
-    let id = ObjectId::from_bytes(&object.object_id).ok()?;
-    let name = vault.access().names().object(object.kind(), id);
-    match object_digest(vault, 0, &name, object, &Stop::default()).await {
-        Ok(_) => Some(true),
-        Err(error) => error.damaged_snapshot().map(|_| false),
-    }
-}
-
 async fn object_digest(
     vault: &Vault,
     number: u64,

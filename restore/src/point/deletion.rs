@@ -21,7 +21,7 @@ const SERIES_MS: i64 = 60_000;
 const SERIES_REVISIONS: i64 = 100;
 /// For so many objects that were terminating before a series, the beginning is looked up.
 const FOLLOWED: usize = 32;
-/// So often a series goes on from such a beginning.
+/// Such a beginning may be the end of earlier deletions. The walk resumes at most so often.
 const RESUMED: usize = 8;
 
 /// The first write of a deletion.
@@ -116,7 +116,8 @@ impl Points<'_> {
         Ok((found, format!("{count} with the prefix deleted up to revision {revision}")))
     }
 
-    /// Moves the beginning back to where those of `keys` began to terminate that do so before it.
+    /// Some of `keys` may be terminating already before the beginning. Moves it back to the first
+    /// write that gave one of them its `deletionTimestamp`.
     async fn follow_terminating(
         &self,
         found: &mut Beginning,

@@ -68,7 +68,8 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
     if tell_agent(state.as_deref(), &damaged).await? {
         println!(
-            "This node's agent is told of {}. It stores again what the newest state needs.",
+            "Left a note of {} for this node's agent. While it runs, it stores again what the \
+             newest state needs.",
             text::count(damaged.len(), "damaged object")
         );
     }

@@ -8,7 +8,7 @@ use holdfast_tests::etcd::Etcd;
 use holdfast_tests::google::Google;
 use holdfast_tests::site::{Provider, Site};
 use holdfast_tests::workload::until;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 async fn in_bucket(etcd: &Etcd) -> (Google, Site) {
     let google = Google::start(1).await;
@@ -36,26 +36,97 @@ async fn a_lost_log_object_is_an_alarm_and_a_snapshot() {
     agent.says(200, "ok").await;
 }
 
-#[tokio::test]
-async fn a_damaged_log_object_that_a_check_has_found_is_an_alarm_and_a_snapshot() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
-    prepare(&site, &etcd).await;
-    let (mut agent, mut revision, mut middle) = (active(&site).await, 0, None);
+/// Logs five revisions. Gives the last one, and an object that no search for the ends of the log
+/// reads.
+async fn logged_object(etcd: &Etcd, site: &Site, agent: &mut Agent<'_>) -> (i64, PathBuf) {
+    let (mut revision, mut middle) = (0, None);
     for number in 0..5 {
         revision = write(&etcd.client(), [put("key", &number.to_string(), 0)]).await;
         agent.stored(revision).await;
-        // No search for the ends of the log reads this one. An upload has a `#` until it is done.
         if number == 1 {
+            // An upload has a `#` until it is done.
             let mut objects = files(&site.path("vault"), "/log/").into_keys();
             middle = objects.rfind(|path| !path.to_string_lossy().contains('#'));
         }
     }
-    let _damaged = Damage::Flipped.to(&middle.unwrap());
-    assert!(!configured(&site, "vault check").await.succeeded);
+    (revision, middle.unwrap())
+}
 
-    agent.until("holdfast_snapshot_revision", |newest| newest == revision as f64).await;
-    assert!(agent.log().contains("the vault cannot restore its newest state"));
-    State::of(&etcd).await.assert_restored(&site, &[]).await;
+#[tokio::test]
+async fn a_damaged_log_object_that_a_check_has_found_is_an_alarm_and_a_snapshot() {
+    for is_on_standby in [false, true] {
+        let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+        prepare(&site, &etcd).await;
+        let (neighbour, mut agent) = (site.neighbour(), active(&site).await);
+        let (mut standby, mut node) = (None, &site);
+        if is_on_standby {
+            neighbour.back_up().await;
+            node = &neighbour;
+            standby.insert(Agent::start(node, &[])).logged("Standby").await;
+        }
+        let (revision, object) = logged_object(&etcd, &site, &mut agent).await;
+        let _damaged = Damage::Flipped.to(&object);
+        assert!(!configured(node, "vault check").await.succeeded);
+
+        let told = standby.as_mut().unwrap_or(&mut agent);
+        told.until("holdfast_snapshot_revision", |newest| newest == revision as f64).await;
+        assert!(told.log().contains("the vault cannot restore its newest state"));
+        State::of(&etcd).await.assert_restored(&site, &[]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replica_gets_an_object_again_that_a_check_has_found_damaged() {
+    let (etcd, site, replica) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
+    prepare(&site, &etcd).await;
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    let mut agent = active(&site).await;
+    let (_, object) = logged_object(&etcd, &site, &mut agent).await;
+    let copy = replica.path("vault").join(object.strip_prefix(site.path("vault")).unwrap());
+    let is_sound = || std::fs::read(&copy).ok() == std::fs::read(&object).ok();
+    until("the replica has it", is_sound).await;
+    let _damaged = Damage::Flipped.to(&copy);
+    configured(&site, &format!("vault check --from {}", replica.url())).await;
+    site.back_up().await;
+    until("it is copied again", is_sound).await;
+}
+
+#[tokio::test]
+async fn a_copy_from_a_replica_leaves_the_status_and_the_uploads_of_a_round_alone() {
+    let (etcd, site, replica) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
+    prepare(&site, &etcd).await;
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    let cluster = |site: &Site| site.path("vault/c").read_dir().unwrap().next().unwrap().unwrap();
+    let (own, copied) = (cluster(&site).path(), cluster(&replica).path());
+    std::fs::write(copied.join("replica"), "").unwrap();
+    let segment = files(&own, "/seg/").pop_first().unwrap().0;
+    let upload = segment.with_file_name("5".repeat(32));
+    for file in [&upload, &own.join("status")] {
+        std::fs::write(file, "newer").unwrap();
+    }
+    std::fs::remove_file(&segment).unwrap();
+    replica.succeed(&replica.on_vault(&["vault", "copy", "--to", site.url()])).await;
+    assert!(segment.exists());
+    for file in [&upload, &own.join("status")] {
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "newer");
+    }
+}
+
+#[tokio::test]
+async fn status_does_not_offer_an_older_snapshot_that_a_check_has_found_damaged() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let body = files(&site.path("vault"), "/body/").pop_first().unwrap().0;
+    write(&etcd.client(), [put("first", "2", 0)]).await;
+    let revision = write(&etcd.client(), [put("first", "3", 0)]).await;
+    holdfast_tests::contents::compact(&etcd.client(), revision).await.unwrap();
+    site.back_up().await;
+    let offers_it = async || configured(&site, "status").await.out.contains("revisions 1 to");
+    assert!(offers_it().await);
+    let _damaged = Damage::Flipped.to(&body);
+    assert!(!configured(&site, "vault check").await.succeeded);
+    assert!(!offers_it().await);
 }
 
 #[tokio::test]

@@ -100,11 +100,7 @@ pub(super) async fn transfer(
 }
 
 /// Whether an object exists and has this SHA-256.
-pub(crate) async fn has_digest(
-    store: &Store,
-    name: &str,
-    digest: &[u8],
-) -> Result<bool, StoreError> {
+pub async fn has_digest(store: &Store, name: &str, digest: &[u8]) -> Result<bool, StoreError> {
     read(store, name, digest, None).await
 }
 

@@ -148,17 +148,18 @@ impl OpenedLog {
         (self.message.after_revision + 1..=self.through()).zip(times)
     }
 
-    /// Its records in order of revision; needs the data seed.
+    /// Its records in order of revision; needs the data seed. Those of a frame share its memory.
     pub fn records(&self, keyring: &Keyring) -> Result<Vec<OwnedRecord>, FormatError> {
         let (mut records, mut buffer) = (Vec::new(), FrameBuffer::new());
         for frame in &self.object.frames {
             let sealed = frame.slice(&self.bytes).unwrap_or_default();
             let opener = self.object.frames_opener(keyring)?;
-            for record in
-                FrameRecords::new(opener.open(sealed, frame, Bound::ByObject, &mut buffer)?)
-            {
+            opener.open(sealed, frame, Bound::ByObject, &mut buffer)?;
+            let plain = Bytes::from(buffer.take());
+            for record in FrameRecords::new(&plain) {
                 let record = record.map_err(|error| self.object.index_error(error.to_string()))?;
-                records.push(OwnedRecord::of(&record));
+                let (revision, value) = (record.revision(), plain.slice_ref(record.value));
+                records.push(OwnedRecord { revision, tombstone: record.tombstone, value });
             }
         }
         records.sort_by_key(|record| record.revision);

@@ -13,6 +13,7 @@ use super::seal::{DigestKey, digest_bytes};
 use super::varint::{Cursor, put_varint, varint_bytes};
 use crate::proto::Rev;
 use aws_lc_rs::digest::{Context, SHA256};
+use bytes::Bytes;
 use zeroize::Zeroizing;
 
 /// One record of etcd's `key` bucket.
@@ -70,7 +71,7 @@ pub struct OwnedRecord {
     /// Whether it marks a deletion.
     pub tombstone: bool,
     /// Its value, as etcd wrote it.
-    pub value: Vec<u8>,
+    pub value: Bytes,
 }
 
 impl OwnedRecord {
@@ -83,7 +84,7 @@ impl OwnedRecord {
     /// A copy of a record.
     pub fn of(record: &Record<'_>) -> OwnedRecord {
         let (revision, tombstone) = (record.revision(), record.tombstone);
-        OwnedRecord { revision, tombstone, value: record.value.to_vec() }
+        OwnedRecord { revision, tombstone, value: Bytes::copy_from_slice(record.value) }
     }
 }
 

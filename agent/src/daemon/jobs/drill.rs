@@ -93,9 +93,11 @@ impl Worker {
         let log = selected.log.as_ref().map(|tail| tail.log().clone());
         let report = self.drill.prove(vault, selected, selector.is_none(), config).await?;
         self.add_damage(log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
-        self.link.check_wanted.notify_one();
-        if let Some(number) = damage::suspected_by(&report) {
-            self.record_search(number, damage::search(vault, number).await);
+        if !report.passed() {
+            if let Some(number) = damage::suspected_by(&report) {
+                self.record_search(number, damage::search(vault, number).await);
+            }
+            self.link.check_wanted.notify_one();
         }
         Ok(report)
     }

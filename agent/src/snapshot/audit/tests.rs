@@ -49,7 +49,7 @@ fn records(changes: &[(u8, Option<usize>)]) -> Vec<OwnedRecord> {
         let value =
             KeyValue { key: &[*key], value: &vec![7; size.unwrap_or(0)], ..KeyValue::default() }
                 .to_bytes();
-        OwnedRecord { revision: (at / 2, at % 2), tombstone: size.is_none(), value }
+        OwnedRecord { revision: (at / 2, at % 2), tombstone: size.is_none(), value: value.into() }
     };
     (4..).zip([(255, Some(1))].iter().chain(changes)).map(record).collect()
 }

@@ -122,6 +122,12 @@ impl RecordStream {
                     }
                 }
                 Pull::End => {
+                    if self.tail.is_some() && !self.threads.is_empty() {
+                        // The log needs the memory of the frames.
+                        self.stop();
+                        self.shared.lock().spent = Vec::new();
+                        self.merge = Merge::new(Arc::new([]));
+                    }
                     let record = self.tail.as_mut().map_or(Ok(None), TailRecords::next)?;
                     self.ended = record.is_none();
                     return Ok(record);
