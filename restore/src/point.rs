@@ -142,7 +142,9 @@ impl<'a> Points<'a> {
     #[holdfast_vault::boxed]
     pub async fn newest(&self) -> Result<Selected, PointError> {
         let latest = select_in(self.chain, Selector::Latest)?;
-        let Some(span) = &self.restorable.newest else { return Ok(latest) };
+        let Some(span) = &self.restorable.newest else {
+            return Ok(self.with_broken(latest, Until::End).await);
+        };
         let (base, tail) = (&span.base, self.tail(&span.base, Until::End).await?);
         let Some(reason) = self.restorable.broken.get(&latest.number) else {
             return Ok(self.with_tail(latest, base, tail));
@@ -207,7 +209,18 @@ impl<'a> Points<'a> {
             }
         }
         // Opening a broken snapshot says best what is wrong with it.
-        let contained = || among(&sound).or_else(|error| among(&broken).map_err(|_| error));
+        let contained = || match among(&sound) {
+            Err(SelectError::Empty) => among(&broken),
+            found => found.or_else(|error| among(&broken).map_err(|_| error)),
+        };
+        if selected.is_none()
+            && contained().is_err()
+            && let Some(base) = broken.iter().find(|entry| entry.revision < revision)
+        {
+            let base = select_in(chain, Selector::Number(base.number))?;
+            selected = Some(self.with_broken(base, Until::Revision(revision)).await)
+                .filter(|found| found.log.as_ref().is_some_and(|tail| tail.through == revision));
+        }
         let mut selected =
             selected.map_or_else(contained, Ok).map_err(|snapshots| match short {
                 Some(tail) => PointError::Unreached {
@@ -255,13 +268,37 @@ impl<'a> Points<'a> {
                 return Ok(self.with_earlier(before, earlier)?.with_warnings(doubts));
             }
         }
-        let Some(tail) = tail else { return Ok(selected) };
+        let Some(tail) = tail else {
+            return Ok(self.with_broken(selected, Until::Time(time_ms)).await);
+        };
         let doubts = time_doubts(base, &tail, time_ms);
         Ok(self.with_tail(selected, base, tail).with_warnings(doubts))
     }
 
     async fn tail(&self, base: &CatalogueEntry, until: Until) -> Result<LogTail, SnapshotError> {
         LogTail::find(&self.restorable.log, self.chain, base, until).await
+    }
+
+    /// Adds the log to a broken snapshot. That restores nothing, but single keys can still be read.
+    #[holdfast_vault::boxed]
+    async fn with_broken(&self, mut selected: Selected, until: Until) -> Selected {
+        let number = selected.number;
+        let (Some(base), Some(reason)) =
+            (self.chain.catalogue().get(number), self.restorable.broken.get(&number))
+        else {
+            return selected;
+        };
+        selected.warn_of_loss(format!("snapshot {number} is broken: {reason}"));
+        match self.tail(base, until).await {
+            Ok(tail) => {
+                let doubts = match until {
+                    Until::Time(time_ms) => time_doubts(base, &tail, time_ms),
+                    _ => Vec::new(),
+                };
+                self.with_tail(selected, base, tail).with_warnings(doubts)
+            }
+            Err(_) => selected.with_warnings(vec!["the log after it is left out".to_owned()]),
+        }
     }
 
     fn with_earlier(&self, base: &CatalogueEntry, tail: LogTail) -> Result<Selected, PointError> {

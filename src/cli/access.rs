@@ -7,6 +7,7 @@
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_agent::config::{Config, ConfigError, VaultConfig};
+use holdfast_agent::report::notes;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::Sealing;
@@ -180,6 +181,12 @@ impl VaultPlace {
             );
         }
         Ok(vault)
+    }
+
+    /// The objects that this node has found damaged.
+    pub(crate) fn suspects(&self, vault: &Vault) -> Vec<String> {
+        let noted = |config: &Config| notes::suspects(&config.state_directory, vault.chain());
+        self.config.as_ref().map(noted).unwrap_or_default()
     }
 
     /// Whether the configuration names it as a replica or, if it does not name it, an agent has

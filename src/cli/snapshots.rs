@@ -7,6 +7,7 @@ use clap::Args;
 use comfy_table::{Cell, CellAlignment};
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
+use holdfast_vault::log::Log;
 use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
@@ -25,13 +26,15 @@ pub(crate) struct SnapshotsArguments {
 
 pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let vault = arguments.vault.resolve()?.open().await?;
+        let place = arguments.vault.resolve()?;
+        let vault = place.open().await?;
         match arguments.output {
             Output::Json => println!("{}", serde_json::to_string_pretty(&as_json(&vault))?),
             Output::Table => {
                 print(&vault);
                 if !vault.head().log_epochs().is_empty() {
-                    let found = Restorable::find(vault.chain()).await;
+                    let (chain, suspects) = (vault.chain(), place.suspects(&vault));
+                    let found = Restorable::suspecting(chain, Log::list(chain), &suspects).await;
                     let lines = found.map_or_else(
                         |error| vec![format!("unknown: {error}")],
                         |found| intervals::lines(&found.intervals()),

@@ -6,8 +6,6 @@ use super::store::Output;
 use super::{intervals, now_ms, replicas, runtime};
 use clap::Args;
 use futures::future::join_all;
-use holdfast_agent::config::Config;
-use holdfast_agent::report::notes;
 use holdfast_restore::readiness::{Findings, Holdings, Readiness, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -42,8 +40,7 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         let place = arguments.vault.resolve()?;
         let replicas = replicas::of(&place)?;
         let vault = place.open().await?;
-        let noted = |config: &Config| notes::suspects(&config.state_directory, vault.chain());
-        let (suspects, now) = (place.config.as_ref().map(noted).unwrap_or_default(), now_ms());
+        let (suspects, now) = (place.suspects(&vault), now_ms());
         let progress = Progress::reading("Checking", vault.store(), 0);
         let in_replica = async |replica| {
             let look = async |copy: &Vault| Ok(Holdings::find(copy.chain(), &suspects).await?);

@@ -271,3 +271,46 @@ async fn the_window_stays_restorable_and_the_rest_expires() {
     assert!(names(&inner, "/log/").await.is_empty() && vault.head().revision_log.is_none());
     assert_eq!(vault.snapshots().len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_epoch_whose_commit_is_lost_is_reported_and_its_number_is_not_used_again() {
+    let inner = memory();
+    let (mut vault, etcd) = started(&inner, 20).await;
+    let mut first = begin(&mut vault, 5).await.unwrap();
+    append(&vault, &mut first, &etcd, 8).await.unwrap();
+    let stale = Vault::open(over(inner.clone()), options(2)).await.unwrap();
+    let mut lost = begin(&mut vault, 8).await.unwrap();
+    append(&vault, &mut lost, &etcd, 12).await.unwrap();
+    assert_eq!(follow(&stale, Until::End).await.0.obstacle, None, "the commit is there");
+    let commit = names(&inner, "/commit/").await.pop().unwrap();
+    delete(&inner, &commit).await;
+
+    let mut vault = Vault::open(over(inner.clone()), options(3)).await.unwrap();
+    let (tail, _) = follow(&vault, Until::End).await;
+    assert_eq!(tail.through, 8);
+    assert!(tail.obstacle.unwrap().to_string().contains("goes on to revision 12"));
+    let findings = vault.check(&check_all()).await.unwrap().findings;
+    assert!(findings.iter().any(|finding| finding.object == commit), "{findings:?}");
+
+    let mut next = begin(&mut vault, 8).await.unwrap();
+    append(&vault, &mut next, &etcd, 20).await.unwrap();
+    let (tail, records) = follow(&vault, Until::End).await;
+    assert_eq!((tail.obstacle, records), (None, between(&etcd, 5, 20)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_epoch_without_its_wraps_counts_as_lost_and_breaks_no_snapshot() {
+    let inner = memory();
+    let (mut vault, etcd) = started(&inner, 20).await;
+    let before = names(&inner, "/keys").await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    append(&vault, &mut writer, &etcd, 12).await.unwrap();
+    for wrap in names(&inner, "/keys").await.iter().filter(|wrap| !before.contains(wrap)) {
+        delete(&inner, wrap).await;
+    }
+    let (tail, _) = follow(&vault, Until::End).await;
+    assert_eq!(tail.through, 5, "although this process has the seed");
+    assert!(tail.obstacle.unwrap().to_string().contains("wrapped keys"));
+    let report = vault.check(&check_all()).await.unwrap();
+    assert_eq!((report.sound.len(), report.findings.is_empty()), (1, false));
+}

@@ -252,7 +252,7 @@ impl Daemon {
                 (Answer::Refused(reason), Event::Wake)
             }
             Request::Drilled => {
-                self.link.check_wanted.notify_one();
+                self.link.check_wanted.send_replace(());
                 (Answer::Noted, Event::DrillReported)
             }
         };

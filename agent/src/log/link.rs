@@ -35,7 +35,7 @@ pub struct LogLink {
     pub(crate) sealed: Sender<Option<Sealed>>,
     pub(crate) round_wanted: Notify,
     /// A command on this machine may have found damage.
-    pub(crate) check_wanted: Notify,
+    pub(crate) check_wanted: Sender<()>,
     pub(crate) is_in_round: Sender<bool>,
 }
 

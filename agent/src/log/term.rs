@@ -92,9 +92,9 @@ impl Log<'_> {
                 };
                 // Any agent of this cluster may begin the new lineage.
                 tokio::select! {
-                () = leaving => {}
-                                () = until_replaced(vault, &latest.lineage_id) => {}
-                            }
+                    () = leaving => {}
+                    () = until_replaced(vault, &latest.lineage_id) => {}
+                }
                 return Ok(None);
             }
         };
@@ -183,6 +183,13 @@ impl Log<'_> {
                 || index_seed(&open.vault) != first_seed
                 || began.elapsed() > LONGEST_TERM
             {
+                break;
+            }
+            if open.vault.chain().lacks_log_seed(own.epoch).await {
+                tracing::error!(
+                    epoch = own.epoch,
+                    "The wrapped keys of the revision log are lost."
+                );
                 break;
             }
             let (cluster_id, raft_term) = *self.link.source.borrow();

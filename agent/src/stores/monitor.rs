@@ -158,13 +158,14 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 /// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), link.head.subscribe());
+    let mut requests = link.check_wanted.subscribe();
     let mut outage = context.outage("the vault cannot restore its newest state");
     let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
     loop {
         let is_eager = was_problem || context.config.revision_log.is_some();
         tokio::select! {
             _ = commits.changed(), if is_eager => {}
-            () = link.check_wanted.notified() => is_asked = true,
+            _ = requests.changed() => is_asked = true,
             () = tokio::time::sleep_until(monitor.due) => {}
         }
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);

@@ -117,18 +117,20 @@ impl Replica<'_> {
             commits.mark_changed();
         }
 
+        let mut requests = link.check_wanted.subscribe();
+        // `true`: a command on this node may have found damage, which no other agent knows.
         let mut until_due = async |longest| {
             tokio::select! {
-                _ = commits.changed() => {}
-                () = self.lacks_objects.notified() => {}
-                () = tokio::time::sleep(longest) => {}
+                _ = requests.changed() => true,
+                _ = commits.changed() => false,
+                () = self.lacks_objects.notified() => false,
+                () = tokio::time::sleep(longest) => false,
             }
         };
         let mut outage = self.context.outage(self.part("the vault"));
         loop {
-            until_due(COPY_EVERY).await;
-
-            while link.role() != Role::Standby
+            let is_asked = until_due(COPY_EVERY).await;
+            while (is_asked || link.role() != Role::Standby)
                 && let Err(error) = self.copy(&mut vault).await
             {
                 outage.failed(&error).await;

@@ -1,7 +1,7 @@
 //! The running agent notices what its stores lose, hands the log over, and drills all of it.
 
 use super::logged::*;
-use super::recorded::{Damage, Recorded, configured, files};
+use super::recorded::*;
 use super::running::{Agent, QUICK, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
@@ -81,15 +81,18 @@ async fn a_replica_gets_an_object_again_that_a_check_has_found_damaged() {
     prepare(&site, &etcd).await;
     site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
     configure(&site, "", &format!("  replicas: {}\n", replica.url()));
-    let mut agent = active(&site).await;
+    let (neighbour, mut agent) = (site.neighbour(), active(&site).await);
+    let mut standby = Agent::start(&neighbour, &[]);
+    standby.logged("Standby").await;
     let (_, object) = logged_object(&etcd, &site, &mut agent).await;
     let copy = replica.path("vault").join(object.strip_prefix(site.path("vault")).unwrap());
     let is_sound = || std::fs::read(&copy).ok() == std::fs::read(&object).ok();
     until("the replica has it", is_sound).await;
-    let _damaged = Damage::Flipped.to(&copy);
-    configured(&site, &format!("vault check --from {}", replica.url())).await;
-    site.back_up().await;
-    until("it is copied again", is_sound).await;
+    for node in [&neighbour, &site] {
+        let _damaged = Damage::Flipped.to(&copy);
+        configured(node, &format!("vault check --from {}", replica.url())).await;
+        until("it is copied again", is_sound).await;
+    }
 }
 
 #[tokio::test]
@@ -114,7 +117,7 @@ async fn a_copy_from_a_replica_leaves_the_status_and_the_uploads_of_a_round_alon
 }
 
 #[tokio::test]
-async fn status_does_not_offer_an_older_snapshot_that_a_check_has_found_damaged() {
+async fn no_command_offers_an_older_snapshot_that_a_check_has_found_damaged() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     let body = files(&site.path("vault"), "/body/").pop_first().unwrap().0;
@@ -122,11 +125,12 @@ async fn status_does_not_offer_an_older_snapshot_that_a_check_has_found_damaged(
     let revision = write(&etcd.client(), [put("first", "3", 0)]).await;
     holdfast_tests::contents::compact(&etcd.client(), revision).await.unwrap();
     site.back_up().await;
-    let offers_it = async || configured(&site, "status").await.out.contains("revisions 1 to");
-    assert!(offers_it().await);
+    let _agent = active(&site).await;
+    let offers_it = async |command| configured(&site, command).await.out.contains("revisions 1 to");
+    assert!(offers_it("status").await && offers_it("snapshots").await);
     let _damaged = Damage::Flipped.to(&body);
     assert!(!configured(&site, "vault check").await.succeeded);
-    assert!(!offers_it().await);
+    assert!(!offers_it("status").await && !offers_it("snapshots").await);
 }
 
 #[tokio::test]
@@ -170,6 +174,40 @@ async fn a_running_agent_stops_using_a_seed_whose_wraps_are_lost() {
     write(&etcd.client(), [put("key", "", 0)]).await;
     site.back_up().await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn the_log_is_recorded_again_if_the_wraps_of_its_seed_are_lost() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let before = files(&site.path("vault"), "/keys");
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("lost seed", "", 0)]).await).await;
+    let wraps = files(&site.path("vault"), "/keys").into_keys();
+    wraps.filter(|wrap| !before.contains_key(wrap)).try_for_each(std::fs::remove_file).unwrap();
+    agent.wait("a new epoch", |agent| agent.log().matches("Took over").count() > 1).await;
+    agent.stored(write(&etcd.client(), [put("new seed", "", 0)]).await).await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn keys_are_read_from_the_log_after_a_broken_snapshot() {
+    let mut log = Recorded::start().await;
+    let first = files(&log.site.path("vault"), "/seg/").pop_first().unwrap().0;
+    log.write([put("key", "in the snapshot", 0)]).await;
+    log.site.back_up().await;
+    let (revision, _) = log.write([put("key", "earlier", 0)]).await;
+    let time = moment(between_ms().await);
+    log.write([put("key", "newest", 0)]).await;
+    let _lost = Damage::Lost.to(&first);
+    let by_revision = format!("--revision {revision}");
+    for (point, value) in
+        [("", "newest"), (&by_revision, "earlier"), (&format!("--time {time}"), "earlier")]
+    {
+        let got = on_vault(&log.site, format!("get key {point}").trim()).await;
+        assert_eq!(got.out.trim(), value, "{point}: {}", messages(&got));
+        assert!(warnings(&got).contains("is broken"), "{point}");
+    }
 }
 
 #[tokio::test]

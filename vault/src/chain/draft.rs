@@ -51,8 +51,8 @@ pub struct Draft {
     pub revision_log: Option<RevisionLog>,
     /// The new floor; 0: as in the head.
     pub floor: u64,
-    /// Whether the epoch grows by one, because this writer takes over.
-    pub new_epoch: bool,
+    /// The epoch with which this writer takes over.
+    pub new_epoch: Option<u64>,
 }
 
 /// The writer and time of one attempt to commit.
@@ -96,7 +96,7 @@ impl Draft {
             era_parent: None,
             writer_id: attempt.writer.to_bytes(),
             attempt_id: attempt.id.to_bytes(),
-            epoch: head.epoch + u64::from(self.new_epoch),
+            epoch: self.new_epoch.unwrap_or(head.epoch),
             lineage: lineage.or_else(|| head.lineage.clone()),
             earlier_lineages,
             time_ms: rules::commit_time_ms(attempt.now_ms, attempt.store_ms, Some(head)),

@@ -4,7 +4,7 @@ use super::Checker;
 use crate::access::{AccessError, WRAP_LIMIT, sha256};
 use crate::chain::ChainError;
 use crate::format::{MAX_COMMIT_BYTES, ROOT_NAME, decode_root};
-use crate::proto::{Seed, WrapRef};
+use crate::proto::{Seed, SeedKind, WrapRef};
 use crate::root::ROOT_LIMIT;
 use crate::store::StoreError;
 
@@ -28,11 +28,16 @@ impl Checker<'_> {
 
     /// Wraps are few and everything depends on them, so their bytes are read at every level.
     pub(super) async fn wraps(&mut self) -> Result<(), ChainError> {
-        let all = self.all();
         for seed in self.vault.head().seeds.clone() {
-            let mut sound = false;
+            let (mut sound, mut needing) = (false, self.all());
+            if seed.kind() == SeedKind::Data {
+                let objects = self.vault.chain().state().objects().values();
+                let sealed: Vec<_> =
+                    objects.filter(|one| one.object.data_seed_id == seed.seed_id).collect();
+                needing.retain(|number| sealed.iter().any(|one| one.is_needed_by(*number)));
+            }
             for wrap in &seed.wraps {
-                sound |= self.wrap(&seed, wrap, &all).await?;
+                sound |= self.wrap(&seed, wrap, &needing).await?;
             }
             let access = self.vault.access().clone();
             if !sound && access.is_seed_lost(&seed).await {
@@ -44,7 +49,12 @@ impl Checker<'_> {
 
     /// Checks both copies of a wrap and returns whether one is sound. In that case the loss of the
     /// other affects no snapshot.
-    async fn wrap(&mut self, seed: &Seed, wrap: &WrapRef, all: &[u64]) -> Result<bool, ChainError> {
+    async fn wrap(
+        &mut self,
+        seed: &Seed,
+        wrap: &WrapRef,
+        needing: &[u64],
+    ) -> Result<bool, ChainError> {
         let mut bad = Vec::new();
         let mut sound = None;
         for (name, copy) in self.vault.access().wrap_names(seed, wrap).into_iter().zip(1..) {
@@ -74,7 +84,7 @@ impl Checker<'_> {
                         "is sound, and the next prune or rewrap restores this copy from it";
                     self.add_finding(&name, format!("{detail}; {other} {mended}"), Vec::new());
                 }
-                None => self.add_finding(&name, detail, all.to_vec()),
+                None => self.add_finding(&name, detail, needing.to_vec()),
             }
         }
         Ok(sound.is_some())

@@ -23,6 +23,13 @@ impl Checker<'_> {
         for (place, fault) in ends.or_else(|error| self.without_seeds(error))? {
             self.add_log_finding(place, &fault);
         }
+        let (latest, head) = (self.vault.chain().catalogue().latest(), self.vault.head());
+        if let Some(fault) =
+            latest.and_then(|one| log.unlisted_after(&one.lineage_id, one.revision))
+        {
+            let name = self.vault.access().names().commit(head.era, head.number + 1);
+            self.add_finding(&name, fault, Vec::new());
+        }
         Ok(())
     }
 

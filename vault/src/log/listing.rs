@@ -3,9 +3,10 @@
 //! A listing may be out of date, so the names after its end and in its holes are asked for one by
 //! one. The agent's status names the last object that it stored, which shows a lost end.
 
+use super::Place;
 use crate::access::Access;
 use crate::chain::{Chain, ChainError};
-use crate::proto::LogEpoch;
+use crate::proto::{LogEpoch, LogPosition};
 use crate::status;
 use crate::store::{ObjectInfo, PAGE_OBJECTS, StoreError};
 use futures::future::try_join_all;
@@ -29,6 +30,17 @@ pub struct Run {
     pub numbers: Range<u64>,
     /// The sizes of those that do, by number.
     pub sizes: BTreeMap<u64, u64>,
+    /// The store has no wrap of its data seed, so its records cannot be opened.
+    pub(super) lacks_seed: bool,
+}
+
+/// What a store has of the log.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Listing {
+    /// All epochs that the head lists, oldest first.
+    pub(super) runs: Vec<Run>,
+    /// The end of a later epoch, whose commit is lost.
+    pub(super) unlisted_end: Option<LogPosition>,
 }
 
 impl Run {
@@ -71,7 +83,9 @@ async fn list(access: &Access, epochs: &[LogEpoch]) -> Result<Vec<ObjectInfo>, S
         Some(_) => {}
         None => return store.list_all(&folder, MAX_OBJECTS).await,
     }
-    let listings: Vec<_> = epochs.iter().map(|listed| list_epoch(access, listed)).collect();
+    let next = epochs.last().map(|last| LogEpoch { epoch: last.epoch + 1, ..LogEpoch::default() });
+    let listings: Vec<_> =
+        epochs.iter().chain(&next).map(|listed| list_epoch(access, listed)).collect();
     let mut listings = futures::stream::iter(listings).buffer_unordered(16);
     let mut all = Vec::new();
     while let Some(listed) = listings.try_next().await? {
@@ -107,35 +121,73 @@ async fn list_epoch(access: &Access, listed: &LogEpoch) -> Result<Vec<ObjectInfo
     Ok(found)
 }
 
-/// All epochs that the head lists, oldest first.
-pub(super) async fn runs(chain: &Chain) -> Result<Vec<Run>, ChainError> {
-    let (access, epochs) = (chain.access(), chain.head().log_epochs());
-    if epochs.is_empty() {
-        return Ok(Vec::new());
+impl Chain {
+    /// Whether the store has lost every wrap of an epoch's data seed.
+    pub async fn lacks_log_seed(&self, epoch: u64) -> bool {
+        let head = self.head();
+        let Some(listed) = head.log_epochs().iter().find(|listed| listed.epoch == epoch) else {
+            return false;
+        };
+        let Some(seed) = head.seeds.iter().find(|seed| seed.seed_id == listed.data_seed_id) else {
+            return false;
+        };
+        self.access().is_seed_lost(seed).await
     }
+}
 
-    let (objects, status) = futures::join!(list(access, epochs), status::read(access));
-    let empty = |listed: &LogEpoch| {
-        let first = listed.first_number.clamp(1, MAX_NUMBER);
-        (
-            listed.epoch,
-            Run { listed: listed.clone(), numbers: first..first, sizes: BTreeMap::new() },
-        )
-    };
-    let mut runs: BTreeMap<u64, Run> = epochs.iter().map(empty).collect();
-    for object in objects? {
-        if let Some((epoch, number)) = access.names().parse_log(&object.name)
-            && let Some(run) = runs.get_mut(&epoch)
-            && (run.numbers.start..MAX_NUMBER).contains(&number)
-        {
-            run.sizes.insert(number, object.size_bytes);
+impl Listing {
+    pub(super) async fn of(chain: &Chain) -> Result<Listing, ChainError> {
+        let (access, head) = (chain.access(), chain.head());
+        let epochs = head.log_epochs();
+        if epochs.is_empty() {
+            return Ok(Listing::default());
+        }
+        let empty = async |listed: &LogEpoch| {
+            let first = listed.first_number.clamp(1, MAX_NUMBER);
+            let lacks_seed = chain.lacks_log_seed(listed.epoch).await;
+            let (numbers, sizes) = (first..first, BTreeMap::new());
+            (listed.epoch, Run { listed: listed.clone(), numbers, sizes, lacks_seed })
+        };
+        let empties: Vec<_> = epochs.iter().map(empty).collect();
+        let empties = futures::stream::iter(empties).buffered(32).collect::<BTreeMap<u64, Run>>();
+        let (objects, status, mut runs) =
+            futures::join!(list(access, epochs), status::read(access), empties);
+        let mut unlisted = None;
+        for object in objects? {
+            let Some(place @ (epoch, number)) = access.names().parse_log(&object.name) else {
+                continue;
+            };
+            match runs.get_mut(&epoch) {
+                Some(run) if (run.numbers.start..MAX_NUMBER).contains(&number) => {
+                    run.sizes.insert(number, object.size_bytes);
+                }
+                None if epoch > head.epoch => unlisted = unlisted.max(Some(place)),
+                _ => {}
+            }
+        }
+        let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
+        let complete = |run: Run| {
+            let stored = if run.epoch() == end.epoch { end.number.min(MAX_NUMBER - 1) } else { 0 };
+            run.complete(access, stored)
+        };
+        let completed: Vec<_> = runs.into_values().map(complete).collect();
+        let runs = futures::stream::iter(completed).buffered(32).try_collect().await?;
+        Ok(Listing { runs, unlisted_end: unlisted_end(chain, unlisted).await? })
+    }
+}
+
+/// Opens an object of an epoch above the head's, unless its commit is only on the way: the chain
+/// was read before it, or a replica is being updated.
+async fn unlisted_end(
+    chain: &Chain,
+    last: Option<Place>,
+) -> Result<Option<LogPosition>, StoreError> {
+    let Some((epoch, number)) = last else { return Ok(None) };
+    let (access, head) = (chain.access(), chain.head());
+    for name in [access.names().commit(head.era, head.number + 1), access.names().replica()] {
+        if access.store().exists(&name).await? {
+            return Ok(None);
         }
     }
-    let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
-    let complete = |run: Run| {
-        let stored = if run.epoch() == end.epoch { end.number.min(MAX_NUMBER - 1) } else { 0 };
-        run.complete(access, stored)
-    };
-    let completed: Vec<_> = runs.into_values().map(complete).collect();
-    Ok(futures::stream::iter(completed).buffered(32).try_collect().await?)
+    Ok(access.read_log(epoch, number).await.ok().map(|object| object.position))
 }

@@ -2,7 +2,7 @@
 
 use super::Place;
 use super::cache::Cache;
-use super::listing::{self, Run};
+use super::listing::{Listing, Run};
 use crate::access::{Access, AccessError};
 use crate::chain::{Chain, ChainError};
 use crate::format::{
@@ -33,7 +33,7 @@ const SUMMARIES: usize = 8192;
 #[derive(Clone)]
 pub struct Log {
     pub(super) access: Arc<Access>,
-    runs: Arc<[Run]>,
+    listing: Arc<Listing>,
     learned: Arc<Mutex<Learned>>,
     cache: Option<Arc<Mutex<Cache>>>,
 }
@@ -93,8 +93,8 @@ impl Log {
     /// Lists the log. Without one, the store is not asked.
     #[crate::boxed]
     pub async fn list(chain: &Chain) -> Result<Log, ChainError> {
-        let (access, runs) = (chain.access().clone(), listing::runs(chain).await?.into());
-        Ok(Log { access, runs, learned: Arc::default(), cache: None })
+        let (access, listing) = (chain.access().clone(), Listing::of(chain).await?.into());
+        Ok(Log { access, listing, learned: Arc::default(), cache: None })
     }
 
     /// Makes it keep what it fetches from a remote store.
@@ -135,23 +135,23 @@ impl Log {
 
     /// All epochs, oldest first.
     pub fn runs(&self) -> &[Run] {
-        &self.runs
+        &self.listing.runs
     }
 
     /// The number of its objects.
     pub fn objects(&self) -> usize {
-        self.runs.iter().map(|run| run.sizes.len()).sum()
+        self.runs().iter().map(|run| run.sizes.len()).sum()
     }
 
     /// Their bytes.
     pub fn bytes(&self) -> u64 {
-        self.runs.iter().map(Run::bytes).sum()
+        self.runs().iter().map(Run::bytes).sum()
     }
 
     /// The last readable object of the newest epoch that has one.
     #[crate::boxed]
     pub async fn newest(&self) -> Result<Option<Arc<LogSummary>>, ChainError> {
-        for run in self.runs.iter().rev() {
+        for run in self.runs().iter().rev() {
             if let Some(last) = self.last_readable(run, run.numbers.clone()).await? {
                 return Ok(Some(last));
             }
@@ -161,7 +161,7 @@ impl Log {
 
     /// The epochs of a lineage, newest first.
     pub(super) fn runs_of<'a>(&'a self, lineage: &'a [u8]) -> impl Iterator<Item = &'a Run> {
-        self.runs.iter().rev().filter(move |run| run.listed.lineage_id == lineage)
+        self.runs().iter().rev().filter(move |run| run.listed.lineage_id == lineage)
     }
 
     pub(super) fn learned(&self) -> MutexGuard<'_, Learned> {
@@ -174,8 +174,22 @@ impl Log {
 
     /// The length of an object; `None`: the store lacks it.
     pub fn size(&self, (epoch, number): Place) -> Option<u64> {
-        let at = self.runs.binary_search_by_key(&epoch, Run::epoch).ok()?;
-        self.runs[at].sizes.get(&number).copied()
+        self.run(epoch)?.sizes.get(&number).copied()
+    }
+
+    fn run(&self, epoch: u64) -> Option<&Run> {
+        self.runs().binary_search_by_key(&epoch, Run::epoch).ok().map(|at| &self.runs()[at])
+    }
+
+    /// Says so if an epoch whose commit is lost has revisions of `lineage` above `revision`.
+    pub(crate) fn unlisted_after(&self, lineage: &[u8], revision: i64) -> Option<String> {
+        let end = self.listing.unlisted_end.as_ref()?;
+        (end.lineage_id == lineage && end.through_revision > revision).then(|| {
+        format!(
+            "epoch {} of the log goes on to revision {}, but the commit that began it is missing",
+            end.epoch, end.through_revision
+        )
+    })
     }
 
     /// Why an object cannot be read, as far as that is known.
@@ -184,6 +198,9 @@ impl Log {
         match self.size(place) {
             None => Some(format!("{} is missing", name())),
             Some(0) => Some(format!("{} is empty", name())),
+            Some(_) if self.run(place.0).is_some_and(|run| run.lacks_seed) => {
+                Some(format!("the wrapped keys of {} are missing", name()))
+            }
             Some(_) => self.learned().damaged.get(&place).cloned(),
         }
     }
@@ -342,13 +359,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl PartialEq for Log {
     fn eq(&self, other: &Log) -> bool {
-        self.runs == other.runs
+        self.listing == other.listing
     }
 }
 
 impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Log({} epochs, {} objects)", self.runs.len(), self.objects())
+        write!(f, "Log({} epochs, {} objects)", self.runs().len(), self.objects())
     }
 }
 

@@ -175,6 +175,8 @@ impl Log {
             route.obstacle =
                 self.fault((run.epoch(), next)).filter(|_| is_needed).map(Obstacle::Lost);
         }
+        let unlisted = || self.unlisted_after(&start.lineage, at.revision).map(Obstacle::Lost);
+        route.obstacle = route.obstacle.or_else(unlisted);
         Ok(Route { start, through: at.revision, ..route })
     }
 

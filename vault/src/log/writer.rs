@@ -64,11 +64,14 @@ impl Vault {
         self.prepare_to_write().await?;
         let (round, access) = (self.round(), self.access().clone());
         let keys = WriterKeys::create(&access).await?;
+        // A store that was rolled back may have objects of epochs that its chain does not know.
+        let folders = access.store().folders(&access.names().logs()).await?;
+        let used = folders.iter().filter_map(|name| name.parse::<u32>().ok()).max().unwrap_or(0);
         let mut epoch = 0;
         let draft = |chain: &Chain| {
             has_room(chain)?;
             let (head, time_ms) = (chain.head(), access.clock().now_ms());
-            epoch = head.epoch + 1;
+            epoch = head.epoch.max(used.into()) + 1;
             let mut log = head.revision_log.clone().unwrap_or_default();
             log.window_ms = new.window_ms;
             log.epochs.push(LogEpoch {
@@ -82,7 +85,7 @@ impl Vault {
                 after_revision: new.after_revision,
             });
             Ok(Some(Draft {
-                new_epoch: true,
+                new_epoch: Some(epoch),
                 revision_log: Some(log),
                 seeds: vec![keys.seed().clone()],
                 high_water: Some(HighWater {

@@ -97,7 +97,7 @@ impl Worker {
             if let Some(number) = damage::suspected_by(&report) {
                 self.record_search(number, damage::search(vault, number).await);
             }
-            self.link.check_wanted.notify_one();
+            self.link.check_wanted.send_replace(());
         }
         Ok(report)
     }

@@ -88,7 +88,7 @@ proptest! {
 fn differences_are_named_but_not_compacted_records() {
     let mut read = records(&[(1, Some(1)); 13]);
     let mut logged = read[..12].to_vec();
-    logged[6].value.extend([0x30, 1]);
+    logged[6].value = [&logged[6].value[..], &[0x30, 1]].concat().into();
     logged.remove(3);
     read.remove(11);
     read.remove(1);
