@@ -74,6 +74,19 @@ pub struct Points<'a> {
 /// # Errors
 /// See [`PointError`].
 pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selected, PointError> {
+    if let Some(Selector::Number(_) | Selector::Revision(_)) = selector {
+        return select_known(chain, selector).await;
+    }
+    let (selected, lost) = futures::join!(select_known(chain, selector), chain.lost_head());
+    let mut selected = selected?;
+    if let Some(lost) = lost {
+        selected.warn_of_loss(format!("{}: {}", lost.name, lost.detail));
+    }
+    Ok(selected)
+}
+
+#[holdfast_vault::boxed]
+async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selected, PointError> {
     match selector {
         Some(time @ Selector::Time(time_ms)) if chain.head().log_epochs().is_empty() => {
             let selected = select_in(chain, time)?;

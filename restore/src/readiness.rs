@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use holdfast_policies::duration;
 use holdfast_vault::Vault;
+use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::log::Log;
@@ -54,7 +55,7 @@ pub struct Findings {
     pub status: Option<Status>,
     /// Why the agent's status is unknown.
     pub status_unknown: String,
-    /// Missing parts of the chain.
+    /// Missing parts of the chain, and seeds without a wrap.
     pub gaps: Vec<String>,
     /// The vault's store, and the replicas that the caller adds.
     pub stores: Vec<StorePoint>,
@@ -164,13 +165,15 @@ impl Findings {
             ..Findings::default()
         };
         let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };
-        let (holdings, unreadable, reports, status, ()) = futures::join!(
+        let (lost, holdings, unreadable, reports, status, ()) = futures::join!(
+            chain.lost_head(),
             Holdings::find(chain, suspects),
             view,
             last_reports(vault),
             vault.read_status(),
             findings.try_keys(vault)
         );
+        findings.gaps.extend(lost.map(|gap| format!("{}: {}", gap.name, gap.detail)));
         findings.space_bytes += holdings.as_ref().map_or(0, |holdings| holdings.log_bytes);
         let (address, holdings) =
             (vault.store().address().to_owned(), holdings.map_err(|error| error.to_string()));
@@ -208,7 +211,9 @@ impl Findings {
             self.seeds += 1;
             if let Err(error) = opened {
                 tracing::info!(seed = %id, %error, "the available keys do not open this seed");
-                let wraps = seed.wraps.iter();
+                let is_gone = matches!(error, AccessError::WrapsGone { .. });
+                self.gaps.extend(is_gone.then(|| error.to_string()));
+                let wraps = seed.wraps.iter().filter(|_| !is_gone);
                 self.locked.extend(wraps.map(|wrap| match wrap.provider_name.as_str() {
                     "" => format!("{} {}", wrap.provider_kind, wrap.key_id),
                     name => format!("{} {name} {}", wrap.provider_kind, wrap.key_id),

@@ -40,7 +40,7 @@ pub(crate) struct AgentArguments {
 
 pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
     if !arguments.once {
-        super::server::restart_with_purge_delay();
+        super::server::restart_with_purge_delay(0);
     }
     let config = Config::load(&arguments.config)?;
     logging::start(log, Some(&config.log));

@@ -56,7 +56,7 @@ pub(crate) struct JoinArguments {
 }
 
 pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
-    server::restart_with_purge_delay();
+    server::restart_with_purge_delay(0);
     let JoinArguments { name, peer_urls, client_urls, data_dir, server_flags, .. } = arguments;
     let member = NewMember {
         name: name.clone(),

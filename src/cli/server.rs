@@ -15,7 +15,7 @@ const COMMAND: &str = "server";
 /// Milliseconds that the allocator keeps free pages. With its default of one second, a server that
 /// becomes idle keeps the memory that the load needed. The allocator reads the variable before
 /// `main` begins.
-const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "0");
+const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
 /// The program's name and the server's arguments, if the command line starts the server.
 fn server_arguments(arguments: &[String]) -> Option<Vec<String>> {
@@ -36,17 +36,20 @@ pub(crate) fn run_if_requested() -> Option<ExitCode> {
 
 /// Executes this program again in the same process with the same arguments and [`PURGE_DELAY`] set.
 /// Returns if the variable is set already or the program cannot be executed. See docs/adr/0006.
-pub(super) fn restart_with_purge_delay() {
-    let (name, value) = PURGE_DELAY;
+pub(super) fn restart_with_purge_delay(ms: u32) {
     let mut arguments = std::env::args_os();
     let (None, Some(own_name), Ok(program)) =
-        (std::env::var_os(name), arguments.next(), std::env::current_exe())
+        (std::env::var_os(PURGE_DELAY), arguments.next(), std::env::current_exe())
     else {
         return;
     };
     let arguments: Vec<OsString> = arguments.collect();
     // `exec` returns only if it fails. Then the program runs without the setting.
-    let _ = Command::new(program).arg0(own_name).args(arguments).env(name, value).exec();
+    let _ = Command::new(program)
+        .arg0(own_name)
+        .args(arguments)
+        .env(PURGE_DELAY, ms.to_string())
+        .exec();
 }
 
 /// Names the process after the first argument, also if that is a link to this program.
@@ -66,7 +69,7 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 }
 
 fn start(own: &[String]) -> ExitCode {
-    restart_with_purge_delay();
+    restart_with_purge_delay(0);
     set_process_name();
     holdfast_server::run::run(own, &environment(), Box::new(EngineBoot))
 }

@@ -87,6 +87,9 @@ impl Vault {
             checker.root().await?;
             checker.wraps().await?;
             checker.commits().await?;
+            if let Some(lost) = checker.vault.chain().lost_head().await {
+                checker.add_finding(&lost.name, lost.detail, Vec::new());
+            }
             let log = Log::list(checker.vault.chain()).await?;
             checker.log(&log).await?;
             checker.report.log = Some(log);

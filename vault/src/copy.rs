@@ -90,6 +90,9 @@ impl Vault {
     ) -> Result<CopyReport, CopyError> {
         // Listed first, so that the head knows all that another copy has put there.
         let listed = target.list_all(&self.access().names().folder(), MAX_NAMES).await?;
+        // Read before the chain and the log, so that it names nothing that the target lacks.
+        let status_name = self.access().names().status();
+        let status = self.store().get(&status_name, STATUS_LIMIT_BYTES).await;
         self.refresh().await?;
         let (chain, source) = (self.chain(), self.store());
         chain.check_writable()?;
@@ -97,9 +100,6 @@ impl Vault {
         check_same_chain(chain, target, &listed, mode).await?;
         let present: BTreeMap<&str, u64> =
             listed.iter().map(|item| (item.name.as_str(), item.size_bytes)).collect();
-        // Read before the log is listed, so that it names no log object that the target lacks.
-        let status_name = chain.access().names().status();
-        let status = source.get(&status_name, STATUS_LIMIT_BYTES).await;
         let sizes = small_sizes(chain).await?;
         let mut report = CopyReport::default();
         for (items, at_once) in

@@ -20,6 +20,7 @@ pub(crate) use sweep::unnamed;
 use crate::chain::{Chain, ChainError};
 use crate::log::Log;
 use crate::log::expiry::Expiry;
+use crate::restorable::broken_snapshots;
 use crate::store::{ABANDONED_MS, ObjectInfo, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
@@ -133,6 +134,7 @@ impl Vault {
             Err(error) => return Err(error.into()),
         };
         self.refresh().await?;
+        let options = &self.knowing_losses(options).await?;
         let commits = self.list_commits().await?;
         let verdicts = verdicts(self.chain(), options, clocks);
         let kept: Vec<u64> =
@@ -173,6 +175,7 @@ impl Vault {
             report.stopped = Some(skew.to_string());
             return Ok(report);
         }
+        let options = &self.knowing_losses(options).await?;
         let log = Log::list(self.chain()).await?;
         let expiry = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?;
         // Before anything is deleted: a newer version may forbid this one to write.
@@ -229,6 +232,13 @@ impl Vault {
         report.orphans = sweeper.orphans;
         (report.freed_bytes, report.hidden_bytes) = (sweeper.freed_bytes, sweeper.hidden_bytes);
         Ok(report)
+    }
+
+    /// Adds the snapshots that a listing shows to be broken.
+    async fn knowing_losses(&self, options: &PruneOptions) -> Result<PruneOptions, ChainError> {
+        let mut options = options.clone();
+        options.broken.extend(broken_snapshots(self.chain()).await?.into_keys());
+        Ok(options)
     }
 
     /// Both clocks. The store's is the time stamp of the hint, which is written for this.

@@ -304,7 +304,7 @@ const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKin
 
 /// The snapshots that need an object which is missing or has the wrong length.
 #[crate::boxed]
-async fn broken_snapshots(chain: &Chain) -> Result<BTreeMap<u64, String>, ChainError> {
+pub(crate) async fn broken_snapshots(chain: &Chain) -> Result<BTreeMap<u64, String>, ChainError> {
     let (store, names) = (chain.access().store(), chain.access().names());
     let objects = chain.state().objects();
     let has = |kind: &ObjectKind| objects.values().any(|stored| stored.object.kind() == *kind);

@@ -6,7 +6,7 @@
 //! bounded, however many problems there are.
 
 use crate::access::{Access, AccessError};
-use crate::chain::ChainError;
+use crate::chain::{Chain, ChainError, Gap};
 use crate::format::{Header, NewObject, ObjectName, open_message, seal_message};
 use crate::proto::{ObjectKind, Status};
 use crate::store::StoreError;
@@ -38,6 +38,25 @@ impl AgentStatus {
             AgentStatus::Known(status) => Some(status),
             AgentStatus::Unknown { .. } => None,
         }
+    }
+}
+
+impl Chain {
+    /// The newest commit, if the store has lost it. Only the agent's status shows that.
+    #[crate::boxed]
+    pub async fn lost_head(&self) -> Option<Gap> {
+        let (access, head) = (self.access(), self.head());
+        let status = read(access).await.ok()?;
+        let name = access.names().commit(head.era, head.number + 1);
+        let is_ahead = status.head_era == head.era && status.head_number > head.number;
+        // It may have been stored since the chain was read.
+        (is_ahead && !access.store().exists(&name).await.ok()?).then(|| Gap {
+            name,
+            detail: format!(
+                "it is missing, but the agent had seen commit {}; a newer backup may be lost",
+                status.head_number
+            ),
+        })
     }
 }
 

@@ -4,8 +4,10 @@ use crate::support::*;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};
+use holdfast_vault::init::VaultOptions;
 use holdfast_vault::log::{Log, LogTail, LogWriter, NewEpoch, Until, store_verified};
-use holdfast_vault::proto::{LeaseList, LogLease, LogObject};
+use holdfast_vault::proto::{LeaseList, LogLease, LogObject, Status};
+use holdfast_vault::restorable::Restorable;
 use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
 use std::sync::Arc;
 use std::time::Duration;
@@ -260,7 +262,7 @@ async fn the_window_stays_restorable_and_the_rest_expires() {
         let reader = Vault::open(over(inner.clone()), open(2)).await.unwrap();
         let expected = between(&etcd, 5 + 2 * (day - 10).max(0), 55);
         assert_eq!(follow(&reader, Until::End).await.1, expected, "day {day}");
-        assert!(names(&inner, "/log/").await.len() <= 11, "day {day}");
+        assert!(names(&inner, "/log/").await.len() <= 12, "day {day}");
         let head = get(&inner, names(&inner, "/commit/").await.last().unwrap()).await;
         assert_eq!(
             head[28] == 1,
@@ -313,4 +315,101 @@ async fn an_epoch_without_its_wraps_counts_as_lost_and_breaks_no_snapshot() {
     assert!(tail.obstacle.unwrap().to_string().contains("wrapped keys"));
     let report = vault.check(&check_all()).await.unwrap();
     assert_eq!((report.sound.len(), report.findings.is_empty()), (1, false));
+}
+
+/// A vault whose log began before its newest snapshot (revision 8), and goes on to revision 12.
+async fn logged_across_a_snapshot(inner: &Inner, options: VaultOptions) -> (Vault, Vec<String>) {
+    let (mut vault, mut etcd) =
+        (Vault::init(over(inner.clone()), options).await.unwrap(), Etcd::filled(5, 40));
+    small_snapshot(&mut vault, &etcd).await;
+    let before = names(inner, "/keys").await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    let mut wraps = names(inner, "/keys").await;
+    wraps.retain(|wrap| !before.contains(wrap));
+    etcd.put_keys(3, 40);
+    append(&vault, &mut writer, &etcd, 8).await.unwrap();
+    small_snapshot(&mut vault, &etcd).await;
+    etcd.put_keys(4, 40);
+    append(&vault, &mut writer, &etcd, 12).await.unwrap();
+    let log_end = Some(writer.last().clone());
+    vault.write_status(&Status { log_end, ..Status::default() }).await.unwrap();
+    (vault, wraps)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_end_that_began_before_the_newest_snapshot_is_a_problem() {
+    for loses_wraps in [false, true] {
+        let inner = memory();
+        let (vault, wraps) = logged_across_a_snapshot(&inner, options(1)).await;
+        let lost = match loses_wraps {
+            true => [wraps, names(&inner, "/status").await].concat(),
+            false => names(&inner, "/log/").await,
+        };
+        for name in lost {
+            delete(&inner, &name).await;
+        }
+        let problem = Restorable::find(vault.chain()).await.unwrap().problem.unwrap();
+        assert!(problem.contains("leads only to revision 8"), "{problem}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_object_counts_although_an_earlier_listing_has_read_it() {
+    let inner = memory();
+    let (mut vault, _) = logged_across_a_snapshot(&inner, options(1)).await;
+    let mut etcd = Etcd::filled(5, 40);
+    etcd.put_keys(10, 40);
+    let mut next = begin(&mut vault, 12).await.unwrap();
+    append(&vault, &mut next, &etcd, 13).await.unwrap();
+    append(&vault, &mut next, &etcd, 14).await.unwrap();
+    let earlier = Restorable::find(vault.chain()).await.unwrap();
+    assert_eq!(earlier.problem, None);
+    let name = vault.access().names().log(next.last().epoch, 1);
+    let mut bytes = get(&inner, &name).await;
+    bytes[300] ^= 1;
+    put(&inner, &name, bytes).await;
+    let log = async { Ok(Log::list(vault.chain()).await?.knowing(&earlier.log)) };
+    let found = Restorable::suspecting(vault.chain(), log, &[name]).await.unwrap();
+    assert_eq!(found.recovery_point().unwrap().revision, 12);
+}
+
+#[tokio::test]
+async fn a_prune_does_not_expire_what_a_loss_hides() {
+    for lost in ["wraps", "/log/", "/body/"] {
+        let clock = ManualClock::new(1_800_000_000_000);
+        let inner: Inner = Arc::new(Clocked::new(memory(), clock.clone()));
+        let (mut vault, wraps) =
+            logged_across_a_snapshot(&inner, options_with(1, clock.clone())).await;
+        // The newest snapshot is the anchor, and the epoch is older than the window.
+        clock.forward(241 * HOUR_MS);
+        let body =
+            holdfast_vault::format::ObjectId::from_bytes(&vault.snapshots()[1].body_id).unwrap();
+        let names = match lost {
+            "wraps" => wraps,
+            "/body/" => names(&inner, &format!("/body/{body}")).await,
+            _ => names(&inner, lost).await,
+        };
+        begin(&mut vault, 12).await.unwrap();
+        for name in names {
+            delete(&inner, &name).await;
+        }
+        vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+        let epoch = vault.head().log_epochs()[0].clone();
+        assert_eq!((epoch.after_revision, epoch.first_number), (5, 1), "{lost}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_shows_a_lost_newest_commit() {
+    let inner = memory();
+    let (mut vault, etcd) = started(&inner, 3).await;
+    let stale = Vault::open(over(inner.clone()), options(2)).await.unwrap();
+    small_snapshot(&mut vault, &etcd).await;
+    let status = Status { head_number: vault.head().number, ..Status::default() };
+    vault.write_status(&status).await.unwrap();
+    assert_eq!(stale.chain().lost_head().await, None);
+    let commit = names(&inner, "/commit/").await.pop().unwrap();
+    delete(&inner, &commit).await;
+    let mut vault = Vault::open(over(inner.clone()), options(3)).await.unwrap();
+    assert_eq!(vault.check(&check_all()).await.unwrap().findings[0].object, commit);
 }

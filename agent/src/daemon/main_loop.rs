@@ -63,7 +63,7 @@ pub struct Daemon {
     /// Requests that the running round answers.
     in_round: Vec<(RoundRequest, oneshot::Sender<Answer>)>,
     /// The log object that the status names, and since when.
-    log_end: Option<(Place, Instant)>,
+    log_end: Option<((Place, i64), Instant)>,
 }
 
 /// A job on a thread of its own.
@@ -337,7 +337,7 @@ impl Daemon {
 
     fn plan(&mut self, now: Timestamp) -> Plan {
         if self.log_end.is_none_or(|(_, since)| since.elapsed() > LOG_END_EVERY) {
-            self.log_end = self.link.stored_place.borrow().map(|place| (place, Instant::now()));
+            self.log_end = self.link.stored_place.borrow().map(|end| (end, Instant::now()));
         }
         Plan {
             round: self.cycle.next_round(now),

@@ -16,8 +16,8 @@ use tokio::sync::watch::Sender;
 pub struct LogLink {
     pub(super) role: Sender<Role>,
     pub(super) incident: Sender<Option<Incident>>,
-    /// The newest log object that this agent has stored.
-    pub(crate) stored_place: Sender<Option<Place>>,
+    /// The newest log object that this agent has stored, and its last revision.
+    pub(crate) stored_place: Sender<Option<(Place, i64)>>,
     /// Whether the vault's store has not taken the log for a while.
     pub(super) is_store_away: Sender<bool>,
     /// Whether the vault has lost something that its newest state needs.

@@ -42,7 +42,7 @@ impl Log<'_> {
                         if !*self.link.has_loss.borrow() {
                             metrics.stored(store.address(), complete_ms);
                         }
-                        self.link.stored_place.send_replace(Some(place));
+                        self.link.stored_place.send_replace(Some((place, revision)));
                         metrics.revision.set(revision);
                         self.link.stored.send_replace(revision);
                     }

@@ -33,8 +33,8 @@ pub struct Plan {
     pub is_scheduled: bool,
     /// The age at which the end of the revision log is too old; `None`: there is no log.
     pub log_overdue: Option<Duration>,
-    /// Epoch and number of a log object that the agent has stored.
-    pub log_end: Option<(u64, u64)>,
+    /// Epoch and number of a log object that the agent has stored, and its last revision.
+    pub log_end: Option<((u64, u64), i64)>,
     /// Whether the agent has stopped writing the log.
     pub has_stopped: bool,
 }
@@ -63,9 +63,10 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         overdue_ms: ms(overdue),
         next_drill_ms: ms(plan.drill),
         log_overdue_ms: plan.log_overdue.map_or(0, millis),
-        log_end: plan.log_end.map(|(epoch, number)| LogPosition {
+        log_end: plan.log_end.map(|((epoch, number), through_revision)| LogPosition {
             epoch,
             number,
+            through_revision,
             ..LogPosition::default()
         }),
         has_stopped: plan.has_stopped,

@@ -177,7 +177,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
             monitor.due = Instant::now() + FIRST_PAUSE;
             Verdict::Sound
         } else {
-            let epoch = link.stored_place.borrow().map(|(epoch, _)| epoch);
+            let epoch = link.stored_place.borrow().map(|((epoch, _), _)| epoch);
             let stored = *link.stored.borrow();
             monitor.check(epoch.map(|epoch| (epoch, stored))).await
         };

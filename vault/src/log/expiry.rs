@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The newest epoch stays listed for this long beyond the window. Its writer may be cut off from
 /// the store, with objects in its spool.
 const SPOOL_MS: i64 = 7 * 86_400_000;
+/// The longest time for which a writer keeps an epoch.
+const EPOCH_MS: i64 = 30 * 86_400_000;
 
 /// What has expired.
 #[derive(Debug, Default)]
@@ -66,16 +68,23 @@ impl Expiry {
         let Some(start_ms) = window_start_ms(chain, options, now_ms) else { return Ok(expiry) };
         let Some(anchor) = anchor(chain, start_ms, &options.broken) else { return Ok(expiry) };
         expiry.anchor = anchor.number;
-        for run in log.runs().iter().filter(|run| run.listed.since_number < anchor.number) {
+        let successors = log.runs().iter().skip(1).map(Some).chain([None]);
+        let runs = log.runs().iter().zip(successors);
+        for (run, next) in runs.filter(|(run, _)| run.listed.since_number < anchor.number) {
             let epoch = &run.listed;
             let covered =
                 if epoch.lineage_id == anchor.lineage_id { anchor.revision } else { i64::MAX };
             let is_kept =
                 |log: &LogSummary| log.through() > covered || log.message.sealed_ms > start_ms;
             let last = log.last_readable(run, run.numbers.clone()).await?;
-            let last_ms = last.as_ref().map_or(epoch.begun_ms, |log| log.message.sealed_ms);
-            let may_continue =
-                epoch.epoch == chain.head().epoch && last_ms > start_ms.saturating_sub(SPOOL_MS);
+            // Objects that this store has lost may be in the window, and a replica may have them.
+            let may_continue = match (next, &last) {
+                (Some(next), _) => next.listed.begun_ms > start_ms,
+                (None, Some(last)) if last.number() + 1 == run.numbers.end => {
+                    last.message.sealed_ms > start_ms.saturating_sub(SPOOL_MS)
+                }
+                (None, _) => epoch.begun_ms > start_ms.saturating_sub(SPOOL_MS + EPOCH_MS),
+            };
             let kept = log.first_where(run, run.numbers.clone(), &is_kept).await?;
             // The last object tells the next writer where to go on.
             let first = match kept.or(last.filter(|_| may_continue)) {

@@ -32,6 +32,8 @@ pub struct Run {
     pub sizes: BTreeMap<u64, u64>,
     /// The store has no wrap of its data seed, so its records cannot be opened.
     pub(super) lacks_seed: bool,
+    /// A revision that it is known to have reached, even if those objects are lost; 0: none.
+    pub(super) reached: i64,
 }
 
 /// What a store has of the log.
@@ -70,6 +72,12 @@ impl Run {
             number = if holes < HOLES_ASKED { number } else { number.max(known) } + 1;
         }
         self.numbers.end = number;
+        // The messages are sealed under the index seed.
+        if let Some((last, _)) = self.sizes.last_key_value().filter(|_| self.lacks_seed)
+            && let Ok(last) = access.read_log(self.epoch(), *last).await
+        {
+            self.reached = self.reached.max(last.through());
+        }
         Ok(self)
     }
 }
@@ -146,7 +154,7 @@ impl Listing {
             let first = listed.first_number.clamp(1, MAX_NUMBER);
             let lacks_seed = chain.lacks_log_seed(listed.epoch).await;
             let (numbers, sizes) = (first..first, BTreeMap::new());
-            (listed.epoch, Run { listed: listed.clone(), numbers, sizes, lacks_seed })
+            (listed.epoch, Run { listed: listed.clone(), numbers, sizes, lacks_seed, reached: 0 })
         };
         let empties: Vec<_> = epochs.iter().map(empty).collect();
         let empties = futures::stream::iter(empties).buffered(32).collect::<BTreeMap<u64, Run>>();
@@ -166,9 +174,10 @@ impl Listing {
             }
         }
         let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
-        let complete = |run: Run| {
-            let stored = if run.epoch() == end.epoch { end.number.min(MAX_NUMBER - 1) } else { 0 };
-            run.complete(access, stored)
+        let complete = |run: Run| match run.epoch() == end.epoch {
+            true => Run { reached: end.through_revision, ..run }
+                .complete(access, end.number.min(MAX_NUMBER - 1)),
+            false => run.complete(access, 0),
         };
         let completed: Vec<_> = runs.into_values().map(complete).collect();
         let runs = futures::stream::iter(completed).buffered(32).try_collect().await?;

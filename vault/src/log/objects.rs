@@ -214,7 +214,9 @@ impl Log {
         if let Err(error) = &read
             && error.is_loss()
         {
-            self.learned().damaged.insert(place, error.to_string());
+            let mut learned = self.learned();
+            learned.summaries.remove(&place);
+            learned.damaged.insert(place, error.to_string());
         }
         read
     }

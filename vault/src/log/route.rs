@@ -171,7 +171,8 @@ impl Log {
         {
             let next = end.as_ref().map_or(run.numbers.start, |end| end.number() + 1);
             let reached = end.as_ref().map_or(run.listed.after_revision, |end| end.through());
-            let is_needed = next < run.numbers.end && reached >= at.revision;
+            let is_needed =
+                next < run.numbers.end && (reached >= at.revision || run.reached > at.revision);
             route.obstacle =
                 self.fault((run.epoch(), next)).filter(|_| is_needed).map(Obstacle::Lost);
         }
