@@ -159,9 +159,13 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
         let newest = vault.chain().catalogue().latest().map(|entry| entry.number);
         let concerns_newest = !report.passed() && newest == Some(report.snapshot);
         let message = report.to_proto(id, request.is_of_older_state && !concerns_newest);
-        report.recorded = match vault.report(&message).await {
+        let recording = async {
+            vault.chain().check_head().await.map_err(|error| error.to_string())?;
+            vault.report(&message).await.map_err(|error| error.to_string())
+        };
+        report.recorded = match recording.await {
             Ok(number) => Recorded::InCommit(number),
-            Err(error) => Recorded::Failed(error.to_string()),
+            Err(error) => Recorded::Failed(error),
         };
     }
     Ok(report)

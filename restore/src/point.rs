@@ -7,7 +7,7 @@
 mod deletion;
 
 use holdfast_vault::Vault;
-use holdfast_vault::chain::Chain;
+use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
 use holdfast_vault::proto::{CatalogueEntry, HighWater};
 use holdfast_vault::restorable::{Restorable, open_newest_seeds};
@@ -78,11 +78,7 @@ pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selecte
         return select_known(chain, selector).await;
     }
     let (selected, lost) = futures::join!(select_known(chain, selector), chain.lost_head());
-    let mut selected = selected?;
-    if let Some(lost) = lost {
-        selected.warn_of_loss(format!("{}: {}", lost.name, lost.detail));
-    }
-    Ok(selected)
+    Ok(selected?.with_lost_head(lost))
 }
 
 #[holdfast_vault::boxed]
@@ -360,6 +356,13 @@ impl Selected {
     fn warn_of_loss(&mut self, text: String) {
         self.notes.push(format!("{WARNING}{text}"));
         self.loss.get_or_insert(text);
+    }
+
+    fn with_lost_head(mut self, lost: Option<Gap>) -> Selected {
+        if let Some(Gap { name, detail }) = lost {
+            self.warn_of_loss(format!("{name}: {detail}"));
+        }
+        self
     }
 
     fn with_warnings(mut self, warnings: Vec<String>) -> Selected {

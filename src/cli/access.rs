@@ -180,6 +180,7 @@ impl VaultPlace {
                 self.place.address
             );
         }
+        vault.chain().check_head().await?;
         Ok(vault)
     }
 

@@ -76,6 +76,15 @@ pub enum ChainError {
         /// The head that was seen before.
         witnessed: u64,
     },
+    /// The agent's status names a commit above the head.
+    #[error(
+        "{name} is missing, although the agent had seen it. Nothing is written. Bring it back, \
+         from a replica with `holdfast vault copy --heal`, or take a new backup"
+    )]
+    LostHead {
+        /// The first commit that is missing.
+        name: String,
+    },
     /// The commit with this number is not the one that was seen before.
     #[error(
         "commit {number} in the store is not the one that was seen before: the chain was replaced. \

@@ -58,6 +58,13 @@ impl Vault {
         begin_chain(make_access(store, &root, cluster, options)?, root, None, &name).await
     }
 
+    /// The other chains of this vault, which have seeds of their own.
+    pub async fn other_clusters(&self) -> Result<Vec<ClusterId>, StoreError> {
+        let mut others = with_commits(self.store()).await?;
+        others.retain(|cluster| *cluster != self.access().cluster());
+        Ok(others)
+    }
+
     /// Whether `text` selects this cluster: by its name, or by the beginning of its id.
     pub fn is_selected_by(&self, text: &str) -> bool {
         let id = self.access().cluster().to_string();

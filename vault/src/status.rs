@@ -42,6 +42,11 @@ impl AgentStatus {
 }
 
 impl Chain {
+    /// Fails if a commit would take the number of a lost one. Only a backup may do that.
+    pub async fn check_head(&self) -> Result<(), ChainError> {
+        self.lost_head().await.map_or(Ok(()), |lost| Err(ChainError::LostHead { name: lost.name }))
+    }
+
     /// The newest commit, if the store has lost it. Only the agent's status shows that.
     #[crate::boxed]
     pub async fn lost_head(&self) -> Option<Gap> {

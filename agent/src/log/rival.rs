@@ -32,6 +32,11 @@ pub(crate) fn is_possible(vault: &Vault, state: &AgentState) -> bool {
     current_epoch(vault).is_some_and(|last| Some(last.epoch) != own)
 }
 
+/// Whether this agent writes the log of the vault's lineage.
+pub(crate) fn is_own(vault: &Vault, state: &AgentState) -> bool {
+    current_epoch(vault).is_some() && !is_possible(vault, state)
+}
+
 /// Whether an agent renews the lease in this cluster. That shows within a few seconds.
 pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<bool, ClientError> {
     let (lease, mut renewals) =

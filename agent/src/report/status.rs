@@ -156,15 +156,7 @@ impl Drop for StatusWriter {
 
 /// Writes the status of a process that is about to end.
 pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
-    let Some((access, mut status)) = pending(shared, rounds, plan) else { return };
-    // Without a new snapshot, a restore still needs the end of the log that a daemon has named.
-    if plan.log_overdue.is_some()
-        && status.log_end.is_none()
-        && status.last_round.as_ref().is_some_and(|round| !round.completed)
-    {
-        let before = tokio::time::timeout(WRITE_TIMEOUT_ONCE, read(&access)).await;
-        status.log_end = before.ok().and_then(|before| before.ok()?.log_end);
-    }
+    let Some((access, status)) = pending(shared, rounds, plan) else { return };
     store(&access, status, WRITE_TIMEOUT_ONCE).await;
 }
 
@@ -177,9 +169,33 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Pending {
     ))
 }
 
-async fn store(access: &Access, status: Status, timeout: Duration) {
-    let status = Status { written_ms: Timestamp::now().as_millisecond(), ..status };
-    let error = match tokio::time::timeout(timeout, write(access, &status)).await {
+/// Only the status shows a lost end of the log or a lost newest commit. So what it says of them
+/// stays until this agent knows better, or has completed a round since.
+fn keep_evidence(status: &mut Status, before: Status) {
+    let round = status.last_round.as_ref();
+    if status.has_stopped
+        || round.is_some_and(|round| round.completed && round.ended_ms >= before.written_ms)
+    {
+        return;
+    }
+    let epoch = |status: &Status| status.log_end.as_ref().map(|end| end.epoch);
+    if epoch(&before) > epoch(status) {
+        status.log_end = before.log_end;
+    }
+    if (before.head_era, before.head_number) > (status.head_era, status.head_number) {
+        (status.head_era, status.head_number) = (before.head_era, before.head_number);
+        status.head_sha256 = before.head_sha256;
+    }
+}
+
+async fn store(access: &Access, mut status: Status, timeout: Duration) {
+    let writing = async {
+        if let Ok(before) = read(access).await {
+            keep_evidence(&mut status, before);
+        }
+        write(access, &Status { written_ms: Timestamp::now().as_millisecond(), ..status }).await
+    };
+    let error = match tokio::time::timeout(timeout, writing).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the store did not answer in time".to_owned(),
@@ -198,6 +214,25 @@ mod tests {
     use crate::report::health::Problem;
     use crate::report::state::{AgentState, SnapshotMark};
     use holdfast_policies::zone::Zone;
+
+    #[test]
+    fn what_shows_a_loss_stays_until_a_later_round_is_completed() {
+        let end = |epoch| Some(LogPosition { epoch, ..LogPosition::default() });
+        let before =
+            Status { written_ms: 100, log_end: end(3), head_number: 9, ..Status::default() };
+        for (own, completed, ended_ms, expected) in [
+            (None, true, 50, (end(3), 9)),
+            (end(2), false, 150, (end(3), 9)),
+            (end(4), true, 50, (end(4), 9)),
+            (None, true, 150, (None, 5)),
+        ] {
+            let last_round = Some(LastRound { completed, ended_ms, ..LastRound::default() });
+            let mut status =
+                Status { log_end: own, head_number: 5, last_round, ..Status::default() };
+            keep_evidence(&mut status, before.clone());
+            assert_eq!((status.log_end, status.head_number), expected);
+        }
+    }
     use holdfast_vault::chain::Witness;
 
     #[test]

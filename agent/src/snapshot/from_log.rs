@@ -10,7 +10,7 @@ use super::take::{Content, MemberSnapshot, Target};
 use super::{Round, RoundError, RoundReport};
 use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::etcd::hash;
-use crate::log::{Incident, Role};
+use crate::log::{Incident, Role, rival};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::snapshot::audit::{AuditError, Checksums, Compacted, History, Logged, new_spool};
 use crate::stop::Stop;
@@ -85,6 +85,12 @@ impl Round<'_> {
         }
         let target = self.choose().await?;
         match self.timed("audit", self.try_audit(vault, target)).await {
+            // Another cluster has taken the vault, and the recorder has not noticed that yet.
+            Ok(Audit::Failed(_)) | Err(AuditError::Incomplete(_))
+                if !rival::is_own(vault, &self.state) =>
+            {
+                Ok(Audit::NoSnapshot)
+            }
             Ok(Audit::Failed(mismatch)) => {
                 self.metrics.log.incidents.inc();
                 vault.record_failed_audit(&mismatch.base, mismatch.history.revision).await?;

@@ -76,7 +76,7 @@ impl Points<'_> {
         selected
             .notes
             .extend(hidden.iter().chain(&warnings).map(|text| format!("{WARNING}{text}")));
-        Ok(selected)
+        Ok(selected.with_lost_head(self.chain.lost_head().await))
     }
 
     /// The beginning of the deletions that lead up to `last`, and a description of them.

@@ -1,6 +1,6 @@
 //! `holdfast vault keys`, `recovery-key` and `rewrap`.
 
-use crate::cli::access::VaultArguments;
+use crate::cli::access::{self, VaultArguments};
 use crate::cli::replicas;
 use crate::cli::table::table;
 use clap::Args;
@@ -9,6 +9,7 @@ use holdfast_agent::vaults::VaultPlace;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::format::SystemEntropy;
+use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::rewrap::KeyUse;
 use std::process::ExitCode;
@@ -27,7 +28,8 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     let replicas = replicas::of(&place)?;
     let vault = place.open().await?;
     let uses = vault.key_uses().await?;
-    let needs = ReplicaNeeds::read(&vault, &uses, &replicas).await;
+    let needs = OtherNeeds::of_replicas(&vault, &uses, &replicas).await;
+    let others = OtherNeeds::of_clusters(&place, &vault, &uses).await?;
     let mut table =
         table(&["provider", "key id", "opens", "only it opens", "data encrypted with it", ""]);
     for line in uses {
@@ -38,9 +40,9 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         let remark = match (line.current, line.seeds, line.condemned_wraps) {
             (true, ..) => "in use for new data".to_owned(),
             (_, 1.., _) if &*line.provider_kind == RECOVERY => "on paper".to_owned(),
-            (_, 0, _) if needs.keys.iter().any(|key| is_same_key(key, &line)) => {
-                "still needed by a replica".to_owned()
-            }
+            (_, 0, _) if others.has(&line) => "still needed by another cluster".to_owned(),
+            (_, 0, _) if needs.has(&line) => "still needed by a replica".to_owned(),
+            (_, 0, _) if others.is_unknown => "keep it if another cluster may need it".to_owned(),
             (_, 0, _) if needs.is_unknown => "keep it until every replica can be read".to_owned(),
             (_, 0, old) => format!(
                 "not needed; {} until the grace period ends",
@@ -61,7 +63,7 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         );
     }
     println!("{table}\nConfigured keys, in order: {}", configured.join("; "));
-    for remark in needs.remarks {
+    for remark in others.remarks.iter().chain(&needs.remarks) {
         println!("{remark}");
     }
     match vault.recovery_only_seeds() {
@@ -75,20 +77,63 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// A replica that lacks the commit of a rewrap needs keys that the vault does not.
+/// Keys that this chain does not need, but a replica without its rewrap, or another chain.
 #[derive(Default)]
-struct ReplicaNeeds {
+struct OtherNeeds {
     keys: Vec<KeyUse>,
-    /// A replica could not be read.
+    /// One of them could not be read.
     is_unknown: bool,
     remarks: Vec<String>,
 }
 
-impl ReplicaNeeds {
-    async fn read(vault: &Vault, uses: &[KeyUse], replicas: &[VaultPlace]) -> ReplicaNeeds {
+impl OtherNeeds {
+    fn has(&self, key: &KeyUse) -> bool {
+        self.keys.iter().any(|needed| is_same_key(needed, key))
+    }
+
+    async fn of_clusters(
+        place: &access::VaultPlace,
+        vault: &Vault,
+        uses: &[KeyUse],
+    ) -> anyhow::Result<OtherNeeds> {
+        let mut needs = OtherNeeds::default();
+        let is_spare =
+            |key: &KeyUse| uses.iter().any(|own| own.seeds == 0 && is_same_key(own, key));
+        for id in vault.other_clusters().await? {
+            let reading = async {
+                let options = VaultOptions {
+                    cluster: Some(id),
+                    cluster_text: None,
+                    ..place.place.options()?
+                };
+                anyhow::Ok(Vault::open(vault.store().clone(), options).await?.key_uses().await?)
+            };
+            match reading.await {
+                Ok(keys) => {
+                    for key in keys.into_iter().filter(|key| key.seeds > 0 && is_spare(key)) {
+                        needs.remarks.push(format!(
+                            "The cluster {id} in this vault still needs the key {}: run `holdfast \
+                             vault rewrap --cluster {id}`, or keep the key.",
+                            key.key_id
+                        ));
+                        needs.keys.push(key);
+                    }
+                }
+                Err(error) => {
+                    needs.is_unknown = true;
+                    needs
+                        .remarks
+                        .push(format!("The cluster {id} in this vault cannot be read: {error}"));
+                }
+            }
+        }
+        Ok(needs)
+    }
+
+    async fn of_replicas(vault: &Vault, uses: &[KeyUse], replicas: &[VaultPlace]) -> OtherNeeds {
         let is_vaults =
             |key: &KeyUse| uses.iter().any(|own| own.seeds > 0 && is_same_key(own, key));
-        let mut needs = ReplicaNeeds::default();
+        let mut needs = OtherNeeds::default();
         for replica in replicas {
             let address = &replica.address;
             match replicas::read(vault, replica, async |copy| Ok(copy.key_uses().await?)).await {

@@ -211,14 +211,14 @@ async fn keys_are_read_from_the_log_after_a_broken_snapshot() {
 }
 
 #[tokio::test]
-async fn a_lost_newest_commit_is_a_warning_and_fails_status_and_drill() {
+async fn a_lost_newest_commit_is_a_warning_and_no_command_takes_its_number() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     write(&etcd.client(), [put("first", "2", 0)]).await;
     site.back_up().await;
     let _lost = Damage::Lost.to(&files(&site.path("vault"), "/commit/").pop_last().unwrap().0);
     assert!(warnings(&on_vault(&site, "get first").await).contains("a newer backup may be lost"));
-    for command in ["status", "drill --no-record"] {
+    for command in ["drill", "vault pin 2 --reason kept", "vault check", "status"] {
         assert!(!on_vault(&site, command).await.succeeded, "{command}");
     }
 }

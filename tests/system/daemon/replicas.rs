@@ -230,6 +230,37 @@ async fn an_old_key_is_needed_until_the_replica_has_the_rewrap() {
 }
 
 #[tokio::test]
+async fn an_old_key_is_needed_until_every_cluster_of_the_vault_has_the_rewrap() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let first = site.path("vault/c").read_dir().unwrap().next().unwrap().unwrap().file_name();
+    let vault = async |line: &str| {
+        let words: Vec<&str> = ["vault"].into_iter().chain(line.split(' ')).collect();
+        let out = site.succeed(&site.on_vault(&words)).await.out;
+        out.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let keys = site.keys().display().to_string();
+    site.succeed(&[
+        "vault",
+        "init",
+        site.url(),
+        "--keys",
+        &keys,
+        "--add-cluster",
+        "--name",
+        "second",
+    ])
+    .await;
+    site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22), ("first", 0x11)])]);
+    vault("rewrap --cluster second").await;
+    let (keys, rewrap) =
+        (vault("keys --cluster second").await, format!("rewrap --cluster {}", first.display()));
+    assert!(keys.contains(&rewrap) && !keys.contains("not needed"), "{keys}");
+    vault(&rewrap).await;
+    assert!(vault("keys --cluster second").await.contains("not needed"));
+}
+
+#[tokio::test]
 async fn a_full_spool_leaves_the_revisions_to_etcd() {
     let (etcd, google) = (Etcd::start(any_etcd()).await, Google::start(1).await);
     let site = Site::in_store("gs://backups/prod", google.environment());
