@@ -197,7 +197,16 @@ pub(crate) struct RewrapArguments {
 }
 
 pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCode> {
-    let mut vault = arguments.vault.resolve()?.open_to_write().await?;
+    let place = arguments.vault.resolve()?;
+    let mut vault = place.open_to_write().await?;
+    if let Some(own) = place.configured.as_ref().filter(|own| own.recovery_recipient.is_some())
+        && own.cluster_id.as_ref().is_some_and(|text| !vault.is_selected_by(text))
+    {
+        anyhow::bail!(
+            "this would give the configuration's recovery key to another cluster. Use that \
+             cluster's configuration, or --from and --keys without one"
+        );
+    }
     let report = vault.rewrap().await?;
     match report.number {
         Some(number) => println!(
