@@ -35,6 +35,8 @@ struct KnownRecord {
     key: Vec<u8>,
     revision: i64,
     is_deletion: bool,
+    /// It deletes a key that an earlier revision had.
+    ends_older_key: bool,
     digest: Bytes,
 }
 
@@ -90,6 +92,10 @@ impl HistoryEnd {
         else {
             return;
         };
+        let is_of_same_revision = self
+            .records
+            .iter()
+            .any(|known| known.key == content.key && known.revision == record.main);
         self.records.retain(|known| known.key != content.key);
         if self.records.len() == usize::from(RECORDS) {
             self.records.pop_front();
@@ -98,6 +104,7 @@ impl HistoryEnd {
             key: content.key.to_vec(),
             revision: record.main,
             is_deletion: record.tombstone,
+            ends_older_key: record.tombstone && !is_of_same_revision,
             digest: record_digest(record.value),
         });
     }
@@ -129,8 +136,8 @@ impl HistoryEnd {
             return Ok(Continuity::Differs(reason));
         }
         let compact_revision = compact_revision(member, -1, header.revision).await?;
-        let at = self.revision.max(compact_revision);
-        let asked = self.records.iter().map(|known| self.contradiction(member, known, at));
+        let asked =
+            self.records.iter().map(|known| self.contradiction(member, known, compact_revision));
         Ok(match try_join_all(asked).await?.into_iter().flatten().min() {
             Some(revision) => {
                 Continuity::Differs(format!("its revision {revision} has other records"))
@@ -139,22 +146,27 @@ impl HistoryEnd {
         })
     }
 
-    /// The record's revision, if the member's key at revision `at` rules it out.
+    /// The record's revision, if the member's versions of its key rule it out.
     async fn contradiction(
         &self,
         member: &Member,
         known: &KnownRecord,
-        at: i64,
+        compact_revision: i64,
     ) -> Result<Option<i64>, ClientError> {
-        let request = RangeRequest {
-            key: known.key.clone(),
-            revision: at,
-            serializable: true,
-            ..RangeRequest::default()
+        let version_at = async |revision| {
+            let key = known.key.clone();
+            let request =
+                RangeRequest { key, revision, serializable: true, ..RangeRequest::default() };
+            Ok::<_, ClientError>(member.check("Range", member.kv().range(request).await)?.kvs.pop())
         };
-        let fits = match member.check("Range", member.kv().range(request).await)?.kvs.first() {
+        let at = self.revision.max(compact_revision);
+        let fits = match version_at(at).await? {
             Some(found) if found.mod_revision > self.revision => true,
             Some(found) => record_digest(&found.encode_to_vec()) == known.digest,
+            // Another history lacks the key too, if it never had it.
+            None if known.ends_older_key && known.revision > compact_revision.max(1) => {
+                version_at(known.revision - 1).await?.is_some()
+            }
             None => known.is_deletion || at > self.revision,
         };
         Ok((!fits).then_some(known.revision))

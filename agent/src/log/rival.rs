@@ -52,6 +52,23 @@ pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<b
     Ok(false)
 }
 
+/// Like [`evidence`], for a cluster with another history. Its agents cannot begin an epoch in the
+/// vault's lineage, so a new one is a sign of life too.
+pub(crate) async fn evidence_against_successor(
+    config: &Config,
+    vault: &mut Vault,
+) -> Result<Option<String>, ChainError> {
+    let Some(watched) = current_epoch(vault).cloned() else { return Ok(None) };
+    let stored = evidence(config, vault).await?;
+    vault.refresh().await?;
+    let begun = current_epoch(vault)
+        .filter(|now| now.lineage_id == watched.lineage_id && now.epoch > watched.epoch);
+    Ok(stored.or(begun.map(|epoch| {
+        let (host, time) = (epoch.host.escape_debug(), text::time(epoch.begun_ms));
+        format!("the agent on {host} took the revision log over at {time}")
+    })))
+}
+
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or
 /// its writer has stopped. Gives the sign of life; objects that come late from a spool are none.
 pub(crate) async fn evidence(
@@ -93,7 +110,7 @@ pub(crate) async fn evidence(
             Err(_) => {
                 tokio::time::sleep(Duration::from_millis(500)).await;
                 vault.refresh().await?;
-                // Whoever has begun a new epoch has asked the same question.
+                // Whoever has begun a new epoch has asked the same question, or is that writer.
                 if current_epoch(vault).is_none_or(|now| now.epoch != epoch.epoch) {
                     break;
                 }

@@ -80,7 +80,7 @@ impl Round<'_> {
         let evidence = match rule {
             Rule::Begin | Rule::Confirm => None,
             Rule::UnlessRecent if !has_log => self.recent_snapshot(vault),
-            _ => rival::evidence(self.config, vault).await?,
+            _ => rival::evidence_against_successor(self.config, vault).await?,
         };
         match evidence {
             Some(evidence) => {

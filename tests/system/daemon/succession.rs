@@ -188,3 +188,44 @@ async fn old_members_beside_a_forced_cluster_are_not_backed_up() {
     let refusal = site.refuse(&once(&site, &[])).await;
     assert!(refusal.contains("different clusters with the same id"), "{refusal}");
 }
+
+#[tokio::test]
+async fn deletions_of_keys_that_a_rolled_back_cluster_never_had_prove_nothing() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    etcd.stop().await;
+    let copy = site.path("copy");
+    holdfast_tests::etcd::run(
+        std::process::Command::new("cp").arg("-a").args([etcd.data_dir(), &copy]),
+    );
+    etcd.boot().await;
+    let (mut agent, keys) = (active(&site).await, || (0..20).map(|key| format!("key {key}")));
+    write(&etcd.client(), keys().map(|key| put(&key, "", 0))).await;
+    agent.stored(write(&etcd.client(), keys().map(|key| delete(&key))).await).await;
+    drop(agent);
+    etcd.kill().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    std::fs::rename(copy, etcd.data_dir()).unwrap();
+    etcd.boot().await;
+    for key in ["a", "b"] {
+        write(&etcd.client(), [put(key, "", 0)]).await;
+    }
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("c", "", 0)]).await).await;
+    assert_eq!(printed(&site, "ls").await, "a\nb\nc\nfirst\n");
+}
+
+#[tokio::test]
+async fn a_new_epoch_of_an_idle_production_is_a_sign_of_life() {
+    let (production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &production).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&production.client(), [put("who", "production", 0)]).await).await;
+    let (_rehearsal, other) = restored(&site, &production, &[]).await;
+    reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 30s");
+    drop(agent);
+    let mut second = Agent::start(&other, &[]);
+    second.logged("Watching whether another cluster").await;
+    let _restarted = active(&site).await;
+    second.says(503, "another cluster still writes").await;
+}
