@@ -32,9 +32,9 @@ use holdfast_api::client::ClientError;
 use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::format::{ClusterId, Header, ObjectName};
+use holdfast_vault::format::ClusterId;
 pub(crate) use holdfast_vault::log::Place;
-use holdfast_vault::proto::{Commit, ObjectKind};
+
 use holdfast_vault::snapshot::SnapshotError;
 use spool::LogSpool;
 use std::cell::{Cell, RefCell};
@@ -126,35 +126,12 @@ async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool)
                     spool_folder(&context.config.state_directory, vault.access().cluster());
                 let spool = LogSpool::open(&folder, config.spool_limit.bytes());
                 let spool = spool.map_err(|error| format!("{}: {error}", folder.display()))?;
-                drop_foreign(&spool, spool::list(&folder).unwrap_or_default(), vault.head());
+                spool.drop_foreign(vault.head().log_epochs(), &machine::host());
                 Ok((vault, spool))
             });
         match opened {
             Ok(opened) => return opened,
             Err(error) => outage.failed(error).await,
-        }
-    }
-}
-
-/// After a rollback, another writer may have begun an epoch under the number of a spooled one. The
-/// spooled objects would hide that writer's.
-fn drop_foreign(spool: &LogSpool, mut objects: Vec<(Place, u64)>, head: &Commit) {
-    objects.sort_unstable();
-    for objects in objects.chunk_by(|a, b| a.0.0 == b.0.0) {
-        let epoch = objects[0].0.0;
-        let Some(listed) = head.log_epochs().iter().find(|one| one.epoch == epoch) else {
-            continue;
-        };
-        let name = ObjectName { kind: ObjectKind::Log, id: None };
-        let seed = objects
-            .iter()
-            .find_map(|(place, _)| Header::parse(&spool.read(*place)?, name).ok()?.data_seed);
-        // Objects without records name no seed.
-        if seed
-            .map_or(listed.host != machine::host(), |seed| seed.to_bytes() != listed.data_seed_id)
-        {
-            tracing::warn!(epoch, "Dropping spooled objects of an epoch that the vault has lost.");
-            objects.iter().for_each(|(place, _)| spool.remove(*place));
         }
     }
 }

@@ -57,6 +57,8 @@ pub struct Findings {
     pub status_unknown: String,
     /// Missing parts of the chain, and seeds without a wrap.
     pub gaps: Vec<String>,
+    /// See [`Vault::recovery_key_problem`].
+    pub recovery_key_problem: Option<String>,
     /// The vault's store, and the replicas that the caller adds.
     pub stores: Vec<StorePoint>,
 }
@@ -162,6 +164,7 @@ impl Findings {
             snapshots: chain.catalogue().len(),
             space_bytes: objects.values().map(|extant| extant.object.size_bytes).sum(),
             gaps: chain.gaps().iter().map(|gap| format!("{}: {}", gap.name, gap.detail)).collect(),
+            recovery_key_problem: vault.recovery_key_problem(),
             ..Findings::default()
         };
         let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };
@@ -290,13 +293,18 @@ impl Findings {
             .skip(usize::from(self.newest_is_locked || self.unreadable.is_some()))
             .filter_map(|store| store.problem(now_ms, limit_ms))
             .for_each(|text| add(text, 0));
-        for problem in self.status.iter().flat_map(|status| &status.problems) {
+        let reported = || self.status.iter().flat_map(|status| &status.problems);
+        if let Some(text) = &self.recovery_key_problem
+            && !reported().any(|problem| problem.text.ends_with(text))
+        {
+            add(text.clone(), 0);
+        }
+        for problem in reported() {
             add(problem.text.clone(), problem.since_ms);
         }
         if let Some((text, since_ms)) = self.failed_drill() {
             // The agent lists a drill that failed among its problems.
-            let mut reported = self.status.iter().flat_map(|status| &status.problems);
-            if !reported.any(|problem| problem.text.starts_with("the last drill ")) {
+            if !reported().any(|problem| problem.text.starts_with("the last drill ")) {
                 add(text, since_ms);
             }
         }

@@ -25,4 +25,5 @@ mod secured;
 mod shortfalls;
 mod store;
 mod succession;
+mod two_agents;
 mod watch_bugs;

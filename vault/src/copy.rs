@@ -60,7 +60,8 @@ pub enum CopyError {
     /// The target has a commit that the source does not have.
     #[error(
         "{address} has a commit {number} that the source does not have: it is ahead, or was \
-         written to by itself. Nothing was copied; compare both with `holdfast snapshots`"
+         written to by itself. Nothing was copied; compare both with `holdfast snapshots`. To \
+         give up what only it has, move its contents away and copy again"
     )]
     Branch {
         /// The target.

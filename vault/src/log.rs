@@ -28,6 +28,9 @@ pub use tail::{LogTail, Until};
 pub use times::TimeDoubt;
 pub use writer::{LogWriter, NewEpoch, SealedLog, store_verified};
 
+/// After this time a writer begins a new epoch, which brings a new data seed.
+pub const LONGEST_EPOCH: std::time::Duration = std::time::Duration::from_secs(30 * 86_400);
+
 use crate::access::sha256;
 use crate::proto::{Commit, Facts, LogEpoch};
 use bytes::Bytes;

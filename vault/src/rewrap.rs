@@ -11,7 +11,7 @@ use crate::access::{Access, AccessError, is_recovery};
 use crate::chain::ChainError;
 use crate::chain::draft::Draft;
 use crate::format::SeedId;
-use crate::keys::IndexSeed;
+use crate::keys::{IndexSeed, Recipient};
 use crate::log::Log;
 use crate::proto::action::Kind;
 use crate::proto::{Seed, SeedKind, WrapRef};
@@ -180,6 +180,21 @@ impl Vault {
             }
         }
         Ok(uses.into_values().collect())
+    }
+
+    /// Says so if a seed is wrapped for a recovery key other than that of the last rewrap, and not
+    /// for that one. No single paper then opens everything.
+    pub fn recovery_key_problem(&self) -> Option<String> {
+        let own = Recipient::from_bytes(&self.head().recovery_public)?;
+        let lacks_own = |seed: &&Seed| !seed.wraps.iter().any(|wrap| is_recovery(wrap, Some(own)));
+        let mut wraps = self.head().seeds.iter().filter(lacks_own).flat_map(|seed| &seed.wraps);
+        let other = wraps.find(|wrap| is_recovery(wrap, None))?;
+        Some(format!(
+            "some data is wrapped for the recovery key {}, not for the vault's {}. Give every agent \
+             the same `vault.recoveryRecipient`, restart them, and run `holdfast vault rewrap`",
+            other.key_id.escape_debug(),
+            own.key_id()
+        ))
     }
 
     /// Wraps every seed under the first provider that has no such wrap yet.

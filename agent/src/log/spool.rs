@@ -7,9 +7,10 @@
 //! away could get them nowhere else, and the log after a hole is of no use to it.
 
 use bytes::Bytes;
-use holdfast_vault::format::{MAX_LOG_BYTES, has_sound_trailer};
+use holdfast_vault::format::{Header, MAX_LOG_BYTES, ObjectName, has_sound_trailer};
 use holdfast_vault::log::{Place, SealedLog};
 use holdfast_vault::ownership::{create_private_folders, replace_file};
+use holdfast_vault::proto::{LogEpoch, ObjectKind};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -72,6 +73,28 @@ impl LogSpool {
             spool.insert(place, Waiting { size, ..Waiting::default() });
         }
         Ok(spool)
+    }
+
+    /// After a rollback, another writer may have begun an epoch under the number of a spooled one.
+    /// The spooled objects would hide that writer's. `host` is this machine.
+    pub(super) fn drop_foreign(&self, epochs: &[LogEpoch], host: &str) {
+        let name = ObjectName { kind: ObjectKind::Log, id: None };
+        let spooled: Vec<Place> = self.queue.borrow().objects.keys().copied().collect();
+        for places in spooled.chunk_by(|a, b| a.0 == b.0) {
+            let epoch = places[0].0;
+            let Some(listed) = epochs.iter().find(|one| one.epoch == epoch) else { continue };
+            let seed = places
+                .iter()
+                .find_map(|place| Header::parse(&self.read(*place)?, name).ok()?.data_seed);
+            // Objects without records name no seed.
+            if seed.map_or(listed.host != host, |seed| seed.to_bytes() != listed.data_seed_id) {
+                tracing::warn!(
+                    epoch,
+                    "Dropping spooled objects of an epoch that the vault has lost."
+                );
+                places.iter().for_each(|place| self.remove(*place));
+            }
+        }
     }
 
     fn path(&self, (epoch, number): Place) -> PathBuf {
@@ -216,6 +239,20 @@ mod tests {
         let kept = [1, 2, 3].map(|number| spool.read((2, number)).is_some_and(|one| one == half));
         assert_eq!(kept, [false, true, true]);
         assert_eq!((spool.bytes(), spool.has_room().now_or_never()), (0, Some(())));
+    }
+
+    #[test]
+    fn objects_are_dropped_if_another_writer_has_their_epoch() {
+        for (epoch, host, stays) in [(2, "own", true), (3, "other", true), (2, "other", false)] {
+            let folder = tempfile::tempdir().unwrap();
+            let spool = LogSpool::open(folder.path(), u64::MAX).unwrap();
+            let place = push(&spool, 1);
+            spool.drop_foreign(
+                &[LogEpoch { epoch, host: host.into(), ..LogEpoch::default() }],
+                "own",
+            );
+            assert_eq!(spool.path(place).exists(), stays, "{epoch} {host}");
+        }
     }
 
     #[test]

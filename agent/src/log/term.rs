@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 
 /// How often the writer looks for another writer's epoch, and for a new lineage.
 pub(super) const READ_CHAIN_EVERY: Duration = Duration::from_secs(15);
-/// After this time a new epoch brings a new data seed.
-const LONGEST_TERM: Duration = Duration::from_secs(30 * 86_400);
 
 enum End {
     /// Another agent has the lease or the epoch.
@@ -113,6 +111,7 @@ impl Log<'_> {
         if is_doubted {
             return self.watch_for_rival(vault, lease).await.map(|()| None);
         }
+        vault.chain().check_head().await?;
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
         let new = NewEpoch {
@@ -181,7 +180,7 @@ impl Log<'_> {
             if !is_listed
                 || !is_current
                 || index_seed(&open.vault) != first_seed
-                || began.elapsed() > LONGEST_TERM
+                || began.elapsed() > log::LONGEST_EPOCH
             {
                 break;
             }

@@ -8,6 +8,7 @@ use crate::report::health::overdue_at;
 use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
+use holdfast_vault::log::Place;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Status};
 use holdfast_vault::status::{read, write};
 use jiff::Timestamp;
@@ -33,8 +34,8 @@ pub struct Plan {
     pub is_scheduled: bool,
     /// The age at which the end of the revision log is too old; `None`: there is no log.
     pub log_overdue: Option<Duration>,
-    /// Epoch and number of a log object that the agent has stored, and its last revision.
-    pub log_end: Option<((u64, u64), i64)>,
+    /// A log object that the agent has stored, and its last revision.
+    pub log_end: Option<(Place, i64)>,
     /// Whether the agent has stopped writing the log.
     pub has_stopped: bool,
 }
@@ -178,8 +179,7 @@ fn keep_evidence(status: &mut Status, before: Status) {
     {
         return;
     }
-    let epoch = |status: &Status| status.log_end.as_ref().map(|end| end.epoch);
-    if epoch(&before) > epoch(status) {
+    if log_epoch(&before) > log_epoch(status) {
         status.log_end = before.log_end;
     }
     if (before.head_era, before.head_number) > (status.head_era, status.head_number) {
@@ -188,9 +188,24 @@ fn keep_evidence(status: &mut Status, before: Status) {
     }
 }
 
+/// The problems of another node that writes the log stay until it writes its status again.
+fn keep_writers_problems(status: &mut Status, before: &Status, now_ms: i64) {
+    let is_running = !before.has_stopped && before.next_run_ms > now_ms;
+    if is_running && before.host != status.host && log_epoch(before) > log_epoch(status) {
+        let known: Vec<String> = status.problems.iter().map(|own| own.id.clone()).collect();
+        let others = before.problems.iter().filter(|problem| !known.contains(&problem.id));
+        status.problems.extend(others.cloned());
+    }
+}
+
+fn log_epoch(status: &Status) -> Option<u64> {
+    status.log_end.as_ref().map(|end| end.epoch)
+}
+
 async fn store(access: &Access, mut status: Status, timeout: Duration) {
     let writing = async {
         if let Ok(before) = read(access).await {
+            keep_writers_problems(&mut status, &before, Timestamp::now().as_millisecond());
             keep_evidence(&mut status, before);
         }
         write(access, &Status { written_ms: Timestamp::now().as_millisecond(), ..status }).await
@@ -214,6 +229,7 @@ mod tests {
     use crate::report::health::Problem;
     use crate::report::state::{AgentState, SnapshotMark};
     use holdfast_policies::zone::Zone;
+    use holdfast_vault::chain::Witness;
 
     #[test]
     fn what_shows_a_loss_stays_until_a_later_round_is_completed() {
@@ -233,7 +249,26 @@ mod tests {
             assert_eq!((status.log_end, status.head_number), expected);
         }
     }
-    use holdfast_vault::chain::Witness;
+    #[test]
+    fn only_the_writer_of_the_log_or_its_successor_ends_its_problems() {
+        let of = |host: &str, epoch: Option<u64>| Status {
+            host: host.into(),
+            log_end: epoch.map(|epoch| LogPosition { epoch, ..LogPosition::default() }),
+            ..Status::default()
+        };
+        let problems = vec![proto::Problem::default()];
+        let writer = Status { next_run_ms: 100, problems, ..of("a", Some(3)) };
+        for (mut status, now_ms, kept) in [
+            (of("b", None), 50, 1),
+            (of("b", Some(2)), 50, 1),
+            (of("b", Some(4)), 50, 0),
+            (of("a", None), 50, 0),
+            (of("b", None), 150, 0),
+        ] {
+            keep_writers_problems(&mut status, &writer, now_ms);
+            assert_eq!(status.problems.len(), kept, "{status:?} at {now_ms}");
+        }
+    }
 
     #[test]
     fn the_status_has_the_schedule_and_the_age_of_every_problem() {

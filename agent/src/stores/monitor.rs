@@ -4,6 +4,7 @@
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::notes;
+use crate::report::outage::Outage;
 use crate::vaults::{self, OpenError, damage};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
@@ -34,6 +35,7 @@ pub(super) struct Monitor<'a> {
     store_number: usize,
     /// The log as the last check saw it, so that the next one reads little.
     log: Option<Log>,
+    recovery_key: Outage<'a>,
     pause: Duration,
     /// When the next check is due.
     pub(super) due: Instant,
@@ -77,7 +79,8 @@ fn interval(context: &Context) -> Duration {
 impl<'a> Monitor<'a> {
     pub(super) fn new(context: &'a Context, store_number: usize) -> Monitor<'a> {
         let due = Instant::now() + interval(context);
-        Monitor { context, store_number, log: None, pause: FIRST_PAUSE, due }
+        let recovery_key = context.outage("the recovery key does not open everything");
+        Monitor { context, store_number, log: None, recovery_key, pause: FIRST_PAUSE, due }
     }
 
     /// Checks the store, which should have the log up to `newest` (an epoch and a revision), and
@@ -120,6 +123,10 @@ impl<'a> Monitor<'a> {
         }
         if self.store_number == 0 {
             self.note_damage(&mut vault, &found).await?;
+            match vault.recovery_key_problem() {
+                Some(text) => self.recovery_key.raise(&text),
+                None => self.recovery_key.ended(),
+            }
         }
         Ok(problem.map_or(Verdict::Sound, Verdict::Problem))
     }
@@ -162,7 +169,8 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let mut outage = context.outage("the vault cannot restore its newest state");
     let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
     loop {
-        let is_eager = was_problem || context.config.revision_log.is_some();
+        let is_open = was_problem || monitor.recovery_key.is_alarm();
+        let is_eager = is_open || context.config.revision_log.is_some();
         tokio::select! {
             _ = commits.changed(), if is_eager => {}
             _ = requests.changed() => is_asked = true,
@@ -171,7 +179,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
         commits.mark_unchanged();
         // Only this node knows what a command on it has found.
-        let is_left_to_others = link.role() == Role::Standby && !is_asked && !was_problem;
+        let is_left_to_others = link.role() == Role::Standby && !is_asked && !is_open;
         // An incident has its own alarm and its own rounds.
         let verdict = if is_left_to_others || link.incident().is_some() {
             monitor.due = Instant::now() + FIRST_PAUSE;

@@ -97,8 +97,7 @@ impl OtherNeeds {
         uses: &[KeyUse],
     ) -> anyhow::Result<OtherNeeds> {
         let mut needs = OtherNeeds::default();
-        let is_spare =
-            |key: &KeyUse| uses.iter().any(|own| own.seeds == 0 && is_same_key(own, key));
+
         for id in vault.other_clusters().await? {
             let reading = async {
                 let options = VaultOptions {
@@ -110,10 +109,13 @@ impl OtherNeeds {
             };
             match reading.await {
                 Ok(keys) => {
-                    for key in keys.into_iter().filter(|key| key.seeds > 0 && is_spare(key)) {
+                    for key in
+                        needed_only_by(keys, uses).filter(|key| key.provider_kind != RECOVERY)
+                    {
                         needs.remarks.push(format!(
                             "The cluster {id} in this vault still needs the key {}: run `holdfast \
-                             vault rewrap --cluster {id}`, or keep the key.",
+                             vault rewrap --cluster {id}` with its configuration, or with --from \
+                             and --keys. Or keep the key.",
                             key.key_id
                         ));
                         needs.keys.push(key);
@@ -131,14 +133,12 @@ impl OtherNeeds {
     }
 
     async fn of_replicas(vault: &Vault, uses: &[KeyUse], replicas: &[VaultPlace]) -> OtherNeeds {
-        let is_vaults =
-            |key: &KeyUse| uses.iter().any(|own| own.seeds > 0 && is_same_key(own, key));
         let mut needs = OtherNeeds::default();
         for replica in replicas {
             let address = &replica.address;
             match replicas::read(vault, replica, async |copy| Ok(copy.key_uses().await?)).await {
                 Ok(keys) => {
-                    for key in keys.into_iter().filter(|key| key.seeds > 0 && !is_vaults(key)) {
+                    for key in needed_only_by(keys, uses) {
                         needs.remarks.push(format!(
                             "The replica {address} lacks the rewrap and still needs the key {}. The \
                              agent updates it, and so does `holdfast vault copy --to {address}`.",
@@ -157,6 +157,12 @@ impl OtherNeeds {
         }
         needs
     }
+}
+
+/// The keys that `other` needs and `own` does not.
+fn needed_only_by(other: Vec<KeyUse>, own: &[KeyUse]) -> impl Iterator<Item = KeyUse> {
+    let is_own = |key: &KeyUse| own.iter().any(|own| own.seeds > 0 && is_same_key(own, key));
+    other.into_iter().filter(move |key| key.seeds > 0 && !is_own(key))
 }
 
 fn is_same_key(a: &KeyUse, b: &KeyUse) -> bool {

@@ -256,13 +256,16 @@ async fn an_old_key_is_needed_until_every_cluster_of_the_vault_has_the_rewrap() 
     let (keys, rewrap) =
         (vault("keys --cluster second").await, format!("rewrap --cluster {}", first.display()));
     assert!(keys.contains(&rewrap) && !keys.contains("not needed"), "{keys}");
+    vault("prune --cluster second --grace 0s").await;
+    let keys = vault("keys --cluster second").await;
+    assert!(keys.contains(&rewrap) && !keys.contains("by another cluster"), "{keys}");
     let printed = site.succeed(&["vault", "recovery-key"]).await.out;
     let recipient = printed.lines().find(|line| line.contains("recoveryRecipient")).unwrap();
     configure(&site, "", &format!("  clusterId: second\n{recipient}\n"));
     let refused = super::recorded::configured(&site, &format!("vault {rewrap}")).await;
     assert!(!refused.succeeded && refused.err.contains("to another cluster"), "{}", refused.err);
     vault(&rewrap).await;
-    assert!(vault("keys --cluster second").await.contains("not needed"));
+    assert!(!vault("keys --cluster second").await.contains("still needs"));
 }
 
 #[tokio::test]

@@ -28,6 +28,7 @@ impl Checker<'_> {
             latest.and_then(|one| log.unlisted_after(&one.lineage_id, one.revision))
         {
             let name = self.vault.access().names().commit(head.era, head.number + 1);
+            self.report.findings.retain(|finding| finding.object != name);
             self.add_finding(&name, fault, Vec::new());
         }
         Ok(())

@@ -4,8 +4,9 @@
 //! and the log after it. What the anchor covers expires in one prune and is deleted by the next, so
 //! that a running restore can finish.
 
-use super::{Log, LogSummary, Place};
+use super::{LONGEST_EPOCH, Log, LogSummary, Place};
 use crate::chain::{Chain, ChainError};
+use holdfast_policies::duration::millis;
 
 use crate::proto::{CatalogueEntry, Commit, RevisionLog};
 use crate::prune::PruneOptions;
@@ -14,8 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The newest epoch stays listed for this long beyond the window. Its writer may be cut off from
 /// the store, with objects in its spool.
 const SPOOL_MS: i64 = 7 * 86_400_000;
-/// The longest time for which a writer keeps an epoch.
-const EPOCH_MS: i64 = 30 * 86_400_000;
 
 /// What has expired.
 #[derive(Debug, Default)]
@@ -83,7 +82,9 @@ impl Expiry {
                 (None, Some(last)) if last.number() + 1 == run.numbers.end => {
                     last.message.sealed_ms > start_ms.saturating_sub(SPOOL_MS)
                 }
-                (None, _) => epoch.begun_ms > start_ms.saturating_sub(SPOOL_MS + EPOCH_MS),
+                (None, _) => {
+                    epoch.begun_ms > start_ms.saturating_sub(SPOOL_MS + millis(LONGEST_EPOCH))
+                }
             };
             let kept = log.first_where(run, run.numbers.clone(), &is_kept).await?;
             // The last object tells the next writer where to go on.

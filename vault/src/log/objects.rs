@@ -184,12 +184,13 @@ impl Log {
     /// Says so if an epoch whose commit is lost has revisions of `lineage` above `revision`.
     pub(crate) fn unlisted_after(&self, lineage: &[u8], revision: i64) -> Option<String> {
         let end = self.listing.unlisted_end.as_ref()?;
-        (end.lineage_id == lineage && end.through_revision > revision).then(|| {
-        format!(
-            "epoch {} of the log goes on to revision {}, but the commit that began it is missing",
-            end.epoch, end.through_revision
-        )
-    })
+        let (epoch, through) = (end.epoch, end.through_revision);
+        (end.lineage_id == lineage && through > revision).then(|| {
+            format!(
+                "epoch {epoch} of the log goes on to revision {through}, but the commit that began \
+                 it is missing"
+            )
+        })
     }
 
     /// Why an object cannot be read, as far as that is known.

@@ -1,0 +1,52 @@
+//! What one agent of a cluster must not undo of the other's work.
+
+use super::logged::*;
+use super::recorded::configured;
+use super::running::{Agent, configure};
+use holdfast_peers::any_etcd;
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::site::Site;
+
+async fn set_new_recovery_key(site: &Site) -> String {
+    let printed = site.succeed(&["vault", "recovery-key"]).await.out;
+    let line = printed.lines().find(|line| line.contains("recoveryRecipient")).unwrap();
+    configure(site, "", &format!("{line}\n"));
+    line.to_owned()
+}
+
+#[tokio::test]
+async fn an_agent_with_another_recovery_key_raises_an_alarm_until_the_rewrap() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let other = site.neighbour();
+    let (current, old) = (set_new_recovery_key(&site).await, set_new_recovery_key(&other).await);
+    assert!(configured(&site, "vault rewrap").await.succeeded);
+    other.back_up().await;
+    let status = configured(&site, "status").await;
+    assert!(!status.succeeded && status.out.contains("Give every agent"), "{}", status.out);
+
+    reconfigure(&other, &old, &current);
+    let mut agent = active(&other).await;
+    agent.says(503, "the recovery key does not open everything").await;
+    assert!(configured(&site, "vault rewrap").await.succeeded);
+    agent.says(200, "ok").await;
+}
+
+#[tokio::test]
+async fn a_standby_does_not_take_the_number_of_a_lost_commit() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let other = site.neighbour();
+    other.back_up().await;
+    write(&etcd.client(), [put("lost", "", 0)]).await;
+    site.back_up().await;
+    let chain = site.path("vault/c").read_dir().unwrap().next().unwrap().unwrap().path();
+    let commits = chain.join("commit/0").read_dir().unwrap();
+    let newest = commits.map(|entry| entry.unwrap().path()).max().unwrap();
+    std::fs::rename(&newest, site.path("lost")).unwrap();
+    let mut agent = Agent::start(&other, &[]);
+    agent.logged("although the agent had seen it").await;
+    assert!(!newest.exists());
+    std::fs::rename(site.path("lost"), &newest).unwrap();
+    agent.until(ACTIVE, |active| active == 1.0).await;
+}
