@@ -224,8 +224,10 @@ async fn a_new_epoch_of_an_idle_production_is_a_sign_of_life() {
     let (_rehearsal, other) = restored(&site, &production, &[]).await;
     reconfigure(&other, "recoveryPoint: 1s", "recoveryPoint: 30s");
     drop(agent);
+    let snapshots = site.snapshots().await.len();
     let mut second = Agent::start(&other, &[]);
     second.logged("Watching whether another cluster").await;
     let _restarted = active(&site).await;
     second.says(503, "another cluster still writes").await;
+    assert_eq!(site.snapshots().await.len(), snapshots, "{}", second.tail());
 }
