@@ -68,7 +68,7 @@ pub enum ChainError {
     #[error(
         "the store's head is commit {found}, but commit {witnessed} was seen before: the store \
          was rolled back or lost writes. Nothing is written. Compare it with another copy. To \
-         accept the store as it is, stop the agent and remove agent.json in its state directory"
+         accept the store as it is, stop every agent and remove agent.json in its state directory"
     )]
     RolledBack {
         /// The head in the store.

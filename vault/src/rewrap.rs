@@ -182,19 +182,28 @@ impl Vault {
         Ok(uses.into_values().collect())
     }
 
-    /// Says so if a seed is wrapped for a recovery key other than that of the last rewrap, and not
-    /// for that one. No single paper then opens everything.
+    /// Says so if the vault has a recovery key, but no single one opens everything.
     pub fn recovery_key_problem(&self) -> Option<String> {
-        let own = Recipient::from_bytes(&self.head().recovery_public)?;
-        let lacks_own = |seed: &&Seed| !seed.wraps.iter().any(|wrap| is_recovery(wrap, Some(own)));
-        let mut wraps = self.head().seeds.iter().filter(lacks_own).flat_map(|seed| &seed.wraps);
-        let other = wraps.find(|wrap| is_recovery(wrap, None))?;
-        Some(format!(
-            "some data is wrapped for the recovery key {}, not for the vault's {}. Give every agent \
-             the same `vault.recoveryRecipient`, restart them, and run `holdfast vault rewrap`",
-            other.key_id.escape_debug(),
-            own.key_id()
-        ))
+        let seeds = || self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
+        let first = seeds().flat_map(|seed| &seed.wraps).find(|wrap| is_recovery(wrap, None))?;
+        // Only a rewrap makes a key the chain's.
+        let key_id = Recipient::from_bytes(&self.head().recovery_public)
+            .map_or_else(|| first.key_id.clone(), |own| own.key_id());
+        let opens = |wrap: &WrapRef| is_recovery(wrap, None) && wrap.key_id == key_id;
+        seeds().any(|seed| !seed.wraps.iter().any(opens)).then(|| {
+            format!(
+                "some data is not wrapped for the recovery key {}. Give every agent the same \
+                 `vault.recoveryRecipient`, restart them, and run `holdfast vault rewrap`",
+                key_id.escape_debug()
+            )
+        })
+    }
+
+    /// Whether a rewrap would give the chain another recovery key, or its first.
+    pub fn would_change_recovery_key(&self) -> bool {
+        self.access()
+            .recipient()
+            .is_some_and(|key| key.as_bytes()[..] != self.head().recovery_public)
     }
 
     /// Wraps every seed under the first provider that has no such wrap yet.

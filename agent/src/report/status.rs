@@ -195,6 +195,11 @@ fn keep_writers_problems(status: &mut Status, before: &Status, now_ms: i64) {
         let known: Vec<String> = status.problems.iter().map(|own| own.id.clone()).collect();
         let others = before.problems.iter().filter(|problem| !known.contains(&problem.id));
         status.problems.extend(others.cloned());
+        // A single round goes on describing the writer, so that the next one keeps them too.
+        if status.next_run_ms == 0 {
+            (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
+            status.log_end.clone_from(&before.log_end);
+        }
     }
 }
 
@@ -267,6 +272,9 @@ mod tests {
         ] {
             keep_writers_problems(&mut status, &writer, now_ms);
             assert_eq!(status.problems.len(), kept, "{status:?} at {now_ms}");
+            let mut next = of("b", None);
+            keep_writers_problems(&mut next, &status, now_ms);
+            assert_eq!(next.problems.len(), kept, "after {status:?}");
         }
     }
 

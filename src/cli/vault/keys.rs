@@ -66,6 +66,9 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     for remark in others.remarks.iter().chain(&needs.remarks) {
         println!("{remark}");
     }
+    if let Some(problem) = vault.recovery_key_problem() {
+        println!("WARNING: {problem}");
+    }
     match vault.recovery_only_seeds() {
         0 => {}
         left => println!(
@@ -206,7 +209,10 @@ pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCo
     let place = arguments.vault.resolve()?;
     let mut vault = place.open_to_write().await?;
     if let Some(own) = place.configured.as_ref().filter(|own| own.recovery_recipient.is_some())
-        && own.cluster_id.as_ref().is_some_and(|text| !vault.is_selected_by(text))
+        && vault.would_change_recovery_key()
+        && vault.relief_of().is_none()
+        && (own.store_number(&place.place.address).is_none()
+            || own.cluster_id.as_ref().is_some_and(|text| !vault.is_selected_by(text)))
     {
         anyhow::bail!(
             "this would give the configuration's recovery key to another cluster. Use that \

@@ -20,10 +20,16 @@ async fn an_agent_with_another_recovery_key_raises_an_alarm_until_the_rewrap() {
     prepare(&site, &etcd).await;
     let other = site.neighbour();
     let (current, old) = (set_new_recovery_key(&site).await, set_new_recovery_key(&other).await);
+    // First the rewrap is forgotten, and then the other agent's configuration.
+    let assert_reported_after_backup = async |node: &Site| {
+        write(&etcd.client(), [put("key", "", 0)]).await;
+        node.back_up().await;
+        let status = configured(&site, "status").await;
+        assert!(!status.succeeded && status.out.contains("is not wrapped"), "{}", status.out);
+    };
+    assert_reported_after_backup(&site).await;
     assert!(configured(&site, "vault rewrap").await.succeeded);
-    other.back_up().await;
-    let status = configured(&site, "status").await;
-    assert!(!status.succeeded && status.out.contains("Give every agent"), "{}", status.out);
+    assert_reported_after_backup(&other).await;
 
     reconfigure(&other, &old, &current);
     let mut agent = active(&other).await;
@@ -49,4 +55,14 @@ async fn a_standby_does_not_take_the_number_of_a_lost_commit() {
     assert!(!newest.exists());
     std::fs::rename(site.path("lost"), &newest).unwrap();
     agent.until(ACTIVE, |active| active == 1.0).await;
+}
+
+#[tokio::test]
+async fn a_rewrap_does_not_give_the_recovery_key_to_another_vault() {
+    let (etcd, site, other) = (Etcd::start(any_etcd()).await, Site::on_disk(), Site::on_disk());
+    prepare(&site, &etcd).await;
+    other.init().await;
+    set_new_recovery_key(&site).await;
+    let refused = configured(&site, &format!("vault rewrap --from {}", other.url())).await;
+    assert!(!refused.succeeded && refused.err.contains("to another cluster"), "{}", refused.err);
 }
