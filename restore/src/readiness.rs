@@ -164,7 +164,7 @@ impl Findings {
             snapshots: chain.catalogue().len(),
             space_bytes: objects.values().map(|extant| extant.object.size_bytes).sum(),
             gaps: chain.gaps().iter().map(|gap| format!("{}: {}", gap.name, gap.detail)).collect(),
-            recovery_key_problem: vault.recovery_key_problem(),
+            recovery_key_problem: vault.recovery_key_problem(None).await,
             ..Findings::default()
         };
         let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };

@@ -101,6 +101,7 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let mut place = arguments.keys.resolve(arguments.url.as_deref())?.place;
     let recovery = arguments.recovery.then(keys::new_recovery);
     let recipient = recovery.as_ref().map(RecoveryKey::recipient);
+    let configured = place.providers.recipient();
     place.providers = place.providers.with_recipient(recipient);
     // Checked before the vault's folder is created, so that a refused command leaves nothing
     // behind.
@@ -126,6 +127,12 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     if let Some(recovery) = &recovery {
         println!();
         keys::print_recovery(recovery);
+        if let Some(old) = configured {
+            let old = old.key_id();
+            println!(
+                "\nWARNING: the configuration still names the recovery key {old}. Replace that line."
+            );
+        }
     }
     if vault.is_unsealed() {
         println!(

@@ -182,28 +182,48 @@ impl Vault {
         Ok(uses.into_values().collect())
     }
 
-    /// Says so if the vault has a recovery key, but no single one opens everything.
-    pub fn recovery_key_problem(&self) -> Option<String> {
-        let seeds = || self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
-        let first = seeds().flat_map(|seed| &seed.wraps).find(|wrap| is_recovery(wrap, None))?;
-        // Only a rewrap makes a key the chain's.
-        let key_id = Recipient::from_bytes(&self.head().recovery_public)
-            .map_or_else(|| first.key_id.clone(), |own| own.key_id());
+    /// The recovery key that the vault was created with, or that its last rewrap used.
+    pub fn recovery_key(&self) -> Option<Recipient> {
+        Recipient::from_bytes(&self.head().recovery_public)
+    }
+
+    /// The configured recovery key, if it is not the vault's. A rewrap would make it that.
+    pub fn other_recovery_key(&self) -> Option<Recipient> {
+        self.access().recipient().filter(|key| Some(*key) != self.recovery_key())
+    }
+
+    /// Says so if `configured` is not the vault's recovery key, or no single one opens everything.
+    pub async fn recovery_key_problem(&self, configured: Option<Recipient>) -> Option<String> {
+        let (own, seeds) = (self.recovery_key(), &self.head().seeds);
+        let mut wraps = seeds.iter().flat_map(|seed| &seed.wraps);
+        let key_id = match configured.or(own) {
+            Some(key) => key.key_id(),
+            None => wraps.find(|wrap| is_recovery(wrap, None))?.key_id.clone(),
+        };
         let opens = |wrap: &WrapRef| is_recovery(wrap, None) && wrap.key_id == key_id;
-        seeds().any(|seed| !seed.wraps.iter().any(opens)).then(|| {
+        let mut is_lacking = configured.is_some_and(|key| Some(key) != own);
+        for seed in
+            seeds.iter().filter(|seed| !seed.wraps.is_empty() && !seed.wraps.iter().any(opens))
+        {
+            let Ok(id) = SeedId::from_bytes(&seed.seed_id) else { continue };
+            // No rewrap helps a seed that is lost.
+            is_lacking = is_lacking
+                || !matches!(
+                    self.access().ensure_seed(id).await,
+                    Err(AccessError::WrapsGone { .. })
+                );
+        }
+        let vaults = own.map_or(String::new(), |own| {
+            format!(" The vault's is {} ({}).", own.key_id(), own.to_text())
+        });
+        is_lacking.then(|| {
             format!(
-                "some data is not wrapped for the recovery key {}. Give every agent the same \
-                 `vault.recoveryRecipient`, restart them, and run `holdfast vault rewrap`",
+                "some data is not wrapped for the recovery key {}.{vaults} Set `vault.recoveryRecipient` \
+                 on every node to the key whose paper you have, restart the agents, and run \
+                 `holdfast vault rewrap --config FILE`",
                 key_id.escape_debug()
             )
         })
-    }
-
-    /// Whether a rewrap would give the chain another recovery key, or its first.
-    pub fn would_change_recovery_key(&self) -> bool {
-        self.access()
-            .recipient()
-            .is_some_and(|key| key.as_bytes()[..] != self.head().recovery_public)
     }
 
     /// Wraps every seed under the first provider that has no such wrap yet.

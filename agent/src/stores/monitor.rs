@@ -123,7 +123,7 @@ impl<'a> Monitor<'a> {
         }
         if self.store_number == 0 {
             self.note_damage(&mut vault, &found).await?;
-            match vault.recovery_key_problem() {
+            match vault.recovery_key_problem(vault.other_recovery_key()).await {
                 Some(text) => self.recovery_key.raise(&text),
                 None => self.recovery_key.ended(),
             }

@@ -66,7 +66,7 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     for remark in others.remarks.iter().chain(&needs.remarks) {
         println!("{remark}");
     }
-    if let Some(problem) = vault.recovery_key_problem() {
+    if let Some(problem) = vault.recovery_key_problem(None).await {
         println!("WARNING: {problem}");
     }
     match vault.recovery_only_seeds() {
@@ -208,11 +208,13 @@ pub(crate) struct RewrapArguments {
 pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCode> {
     let place = arguments.vault.resolve()?;
     let mut vault = place.open_to_write().await?;
+    let (old_key, new_key) = (vault.recovery_key(), vault.other_recovery_key());
+    let is_other_cluster =
+        |text: &String| vault.relief_of().is_none() && !vault.is_selected_by(text);
     if let Some(own) = place.configured.as_ref().filter(|own| own.recovery_recipient.is_some())
-        && vault.would_change_recovery_key()
-        && vault.relief_of().is_none()
+        && new_key.is_some()
         && (own.store_number(&place.place.address).is_none()
-            || own.cluster_id.as_ref().is_some_and(|text| !vault.is_selected_by(text)))
+            || own.cluster_id.as_ref().is_some_and(is_other_cluster))
     {
         anyhow::bail!(
             "this would give the configuration's recovery key to another cluster. Use that \
@@ -232,6 +234,15 @@ pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCo
                 text::count(report.current, "seed")
             );
         }
+    }
+    if let Some(key) = vault.recovery_key() {
+        println!("The recovery key is {}. Check that you have its paper.", key.key_id());
+    }
+    if let Some(old) = old_key.filter(|_| new_key.is_some()) {
+        println!(
+            "It REPLACES {}, which opens the vault only until the grace period ends.",
+            old.key_id()
+        );
     }
     if arguments.new_index_seed {
         println!("Created a new index seed (commit {})", vault.rotate_index_seed().await?);

@@ -36,6 +36,11 @@ async fn an_agent_with_another_recovery_key_raises_an_alarm_until_the_rewrap() {
     agent.says(503, "the recovery key does not open everything").await;
     assert!(configured(&site, "vault rewrap").await.succeeded);
     agent.says(200, "ok").await;
+
+    // A rewrap on a node with another key leaves all data wrapped for that one.
+    reconfigure(&site, &current, &old);
+    assert!(configured(&site, "vault rewrap").await.out.contains("It REPLACES"));
+    agent.says(503, old.split_whitespace().last().unwrap()).await;
 }
 
 #[tokio::test]
