@@ -266,6 +266,7 @@ async fn an_old_key_is_needed_until_every_cluster_of_the_vault_has_the_rewrap() 
     assert!(!refused.succeeded && refused.err.contains("to another cluster"), "{}", refused.err);
     vault(&rewrap).await;
     assert!(!vault("keys --cluster second").await.contains("still needs"));
+    assert!(vault(&format!("keys --cluster {}", first.display())).await.contains("not needed"));
 }
 
 #[tokio::test]
