@@ -27,7 +27,7 @@ pub use sections::{
 pub use size::Size;
 pub use values::{Crontab, RecoveryRecipient};
 
-use holdfast_policies::document::{LONGEST_BYTES, explain_syntax, read_document};
+use holdfast_policies::document::{Document, LONGEST_BYTES, read_document};
 use holdfast_policies::retention::RetentionPolicy;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::prune::AgentPolicy;
@@ -147,22 +147,23 @@ impl Config {
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(read)?;
         file.take(LONGEST_BYTES + 1).read_to_end(&mut bytes).map_err(read)?;
-        let text = read_document(&bytes).map_err(|error| ConfigError::Syntax {
-            path: path.to_owned(),
-            line: error.line().unwrap_or_default(),
-            column: 0,
-            reason: error.to_string(),
-        })?;
-        Config::parse(&text, path)
+        Config::parse(bytes, path)
     }
 
-    /// Reads the text of the file `path`.
+    /// Reads the content of the file `path`.
     ///
     /// # Errors
     /// See [`ConfigError`].
-    pub fn parse(text: &str, path: &Path) -> Result<Config, ConfigError> {
-        let mut config: Config =
-            serde_yaml::from_str(text).map_err(|error| syntax(text, path, &error))?;
+    pub fn parse(content: impl AsRef<[u8]>, path: &Path) -> Result<Config, ConfigError> {
+        let document = read_document(content.as_ref()).and_then(Document::alone);
+        let document = document.map_err(|error| ConfigError::Syntax {
+            path: path.to_owned(),
+            line: error.line().unwrap_or_default(),
+            column: error.column().unwrap_or_default(),
+            reason: error.to_string(),
+        })?;
+        let mut config = Config::deserialize(document.deserializer())
+            .map_err(|error| wrong_field(&document, path, &error))?;
         config.check().map_err(|(field, reason)| {
             let path = path.to_owned();
             ConfigError::Contradiction { path, field, reason }
@@ -211,18 +212,13 @@ fn place(line: usize, column: usize) -> String {
     }
 }
 
-/// Explains why `error` refused a text.
-fn syntax(text: &str, path: &Path, error: &serde_yaml::Error) -> ConfigError {
-    let (line, column) = error.location().map_or((0, 0), |place| (place.line(), place.column()));
-    let words = explain::without_place(&error.to_string());
-    let (line, column, reason) = match explain_syntax(text, &words) {
-        Some(problem) => match problem.line {
-            Some(line) => (line, 0, problem.reason.to_owned()),
-            None => (line, column, problem.reason.to_owned()),
-        },
-        None => explain::explain(text)
-            .unwrap_or_else(|| (explain::line_of_section(text, &words).unwrap_or(line), 0, words)),
-    };
+/// Explains why `error` refused a document.
+fn wrong_field(document: &Document, path: &Path, error: &serde_yaml::Error) -> ConfigError {
+    let (line, column, reason) = explain::explain(document).unwrap_or_else(|| {
+        let words = explain::without_place(&error.to_string());
+        let line = error.location().map_or(0, |place| place.line());
+        (explain::line_of_section(document.text(), &words).unwrap_or(line), 0, words)
+    });
     ConfigError::Syntax { path: path.to_owned(), line, column, reason }
 }
 

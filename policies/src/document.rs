@@ -1,16 +1,21 @@
-//! Reads the text of configuration and key files, as different editors save them.
+//! Reads configuration and key files, as different editors save them. Every YAML file passes here.
 //!
 //! UTF-8 with and without a byte-order mark, UTF-16 and Windows line ends all give the same text.
 //! Any other encoding is refused by name, since guessing could change a key. The time grows only
 //! linearly with the length: the YAML parser needs time for each open bracket at each word, so
-//! brackets are counted before it runs.
+//! brackets are counted before it runs. Memory is limited however often aliases repeat each other.
 
 mod brackets;
 mod syntax;
+mod tree;
 
-pub use syntax::{SyntaxProblem, explain_syntax};
+pub use tree::{Entry, Node, Step};
 
+use serde::de::DeserializeSeed;
 use std::borrow::Cow;
+use std::cell::Cell;
+use tree::{Build, Locate, MAX_TREE_BYTES};
+use zeroize::Zeroizing;
 
 /// The largest file that is accepted, bytes.
 pub const LONGEST_BYTES: u64 = 1 << 20;
@@ -37,6 +42,16 @@ pub enum DocumentError {
         /// The line of the first bracket above the limit, from 1.
         line: usize,
     },
+    /// It is not YAML. The reason shows no text of the file, since a misplaced line may be a key.
+    #[error("{reason}")]
+    Syntax {
+        /// The line, from 1.
+        line: Option<usize>,
+        /// The column, from 1.
+        column: Option<usize>,
+        /// The problem and how to fix it.
+        reason: &'static str,
+    },
 }
 
 impl DocumentError {
@@ -44,9 +59,14 @@ impl DocumentError {
     pub fn line(&self) -> Option<usize> {
         match self {
             DocumentError::TooLong => None,
-            DocumentError::Encoding { line, .. } => *line,
+            DocumentError::Encoding { line, .. } | DocumentError::Syntax { line, .. } => *line,
             DocumentError::TooDeep { line } => Some(*line),
         }
+    }
+
+    /// The column with the problem, from 1, if it is known.
+    pub fn column(&self) -> Option<usize> {
+        if let DocumentError::Syntax { column, .. } = self { *column } else { None }
     }
 }
 
@@ -54,16 +74,69 @@ fn at(line: Option<usize>) -> String {
     line.map(|line| format!(" (the first invalid character is in line {line})")).unwrap_or_default()
 }
 
-/// Reads the text of a YAML or JSON file, ready for the parser.
+/// The first document of a YAML or JSON file, known to be within the limits.
+pub struct Document {
+    text: Zeroizing<String>,
+    /// Its content.
+    pub root: Node,
+    /// Whether a further document with content follows. Go programs never read it.
+    pub has_further_content: bool,
+}
+
+impl Document {
+    /// The file's text.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The document for a type that derives `Deserialize`. Merge keys are ordinary fields here, so
+    /// the type must refuse unknown fields.
+    pub fn deserializer(&self) -> serde_yaml::Deserializer<'_> {
+        first_document(&self.text).0
+    }
+
+    /// Line and column, from 1, where a node begins.
+    pub fn locate(&self, steps: &[Step]) -> Option<(usize, usize)> {
+        let location = Locate(steps).deserialize(self.deserializer()).err()?.location()?;
+        Some((location.line(), location.column()))
+    }
+
+    /// Refuses a file with a second document, whose author would believe it to be in effect.
+    ///
+    /// # Errors
+    /// [`DocumentError::Syntax`].
+    pub fn alone(self) -> Result<Document, DocumentError> {
+        if !self.has_further_content {
+            return Ok(self);
+        }
+        let reason = "the file contains several documents; keep only one, without the line ---";
+        Err(DocumentError::Syntax { line: None, column: None, reason })
+    }
+}
+
+/// The first document of a text, and the others.
+fn first_document(text: &str) -> (serde_yaml::Deserializer<'_>, serde_yaml::Deserializer<'_>) {
+    let mut documents = serde_yaml::Deserializer::from_str(text);
+    (documents.next().unwrap_or_else(|| serde_yaml::Deserializer::from_str("")), documents)
+}
+
+/// Reads a YAML or JSON file.
 ///
 /// # Errors
 /// See [`DocumentError`].
-pub fn read_document(bytes: &[u8]) -> Result<Cow<'_, str>, DocumentError> {
-    let text = read_text(bytes)?;
-    match brackets::line_of_excess(&text, DEEPEST) {
-        Some(line) => Err(DocumentError::TooDeep { line }),
-        None => Ok(text),
+pub fn read_document(bytes: &[u8]) -> Result<Document, DocumentError> {
+    let text = Zeroizing::new(read_text(bytes)?.into_owned());
+    if let Some(line) = brackets::line_of_excess(&text, DEEPEST) {
+        return Err(DocumentError::TooDeep { line });
     }
+    let bytes_left = Cell::new(MAX_TREE_BYTES);
+    let build = Build(&bytes_left);
+    let (first, mut others) = first_document(&text);
+    let root = build.deserialize(first).map_err(|error| syntax::explain(&text, &error))?;
+    let has_further_content =
+        others.any(|other| !matches!(build.deserialize(other), Ok(Node::Null)));
+    drop(others);
+    Ok(Document { text, root, has_further_content })
 }
 
 /// Reads the text of any other file. A converted text is allocated only once, so a caller that

@@ -143,7 +143,7 @@ fn read_into(
         command_line::apply_environment(&mut values, environment, notices)?;
         check::raise_raft_timeouts(&mut values, notices);
     } else {
-        values = file::read(&path)?;
+        values = file::read(&path, notices)?;
     }
     let checked = finish(&mut values, !path.is_empty(), log, notices);
     if log.is_some() && !path.is_empty() {

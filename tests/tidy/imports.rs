@@ -41,7 +41,7 @@ pub(crate) const CRATES: [Row; 13] = [
     row("server/api", API, &[]),
     row("server/bolt", BOLT, &[]),
     row("server/core", CORE, &[API, BOLT]),
-    row("server", SERVER, &[API, BOLT, CORE]),
+    row("server", SERVER, &[API, BOLT, CORE, POLICIES]),
     row("ctl", CTL, &[API, BOLT, CORE]),
     row("restore", RESTORE, &[API, BOLT, CORE, POLICIES, VAULT]),
     row("agent", AGENT, &[API, BOLT, CORE, POLICIES, RESTORE, VAULT]),

@@ -5,15 +5,16 @@
 //! never decides whether a file is accepted. The table has every field of `Config`.
 
 use super::fields::{FILE, Field, Form};
+use holdfast_policies::document::Document;
 use serde::de::{
     DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
 };
 use std::fmt;
 
 /// The first mistake: its line and column, from 1, and a description.
-pub(super) fn explain(text: &str) -> Option<(usize, usize, String)> {
+pub(super) fn explain(document: &Document) -> Option<(usize, usize, String)> {
     let whole = FieldValue { name: "", form: &Form::Section(FILE), example: "" };
-    let error = whole.deserialize(serde_yaml::Deserializer::from_str(text)).err()?;
+    let error = whole.deserialize(document.deserializer()).err()?;
     let place = error.location()?;
     Some((place.line(), place.column(), without_place(&error.to_string())))
 }

@@ -9,7 +9,7 @@ use crate::etcd::survey;
 use crate::vaults::{ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
-use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, parse_encryption_config};
+use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
 use holdfast_vault::store::doctor::{self, Verdict};
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, VaultError};
@@ -113,8 +113,7 @@ fn files(config: &Config) -> Finding {
 fn read_keys(path: &Path) -> Result<EncryptionConfig, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     let bytes = zeroize::Zeroizing::new(bytes);
-    let text = holdfast_policies::document::read_document(&bytes).map_err(|e| e.to_string())?;
-    parse_encryption_config(&text).map_err(|error| error.to_string())
+    read_encryption_config(&bytes).map_err(|error| error.to_string())
 }
 
 fn key_file(path: &Path) -> Finding {

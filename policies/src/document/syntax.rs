@@ -1,16 +1,13 @@
 //! Explains syntax errors of the YAML parser to the author of the file.
 
-/// What to change, and the line if it differs from the parser's.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SyntaxProblem {
-    /// The line, from 1; `None` if it is the line where the parser stopped.
-    pub line: Option<usize>,
-    /// The problem and how to fix it.
-    pub reason: &'static str,
-}
+use super::{DocumentError, tree};
 
 /// Parts of the parser's messages, with the explanations for them. The first match is used.
-const REASONS: [(&str, &str); 19] = [
+const REASONS: [(&str, &str); 21] = [
+    (tree::TOO_LARGE, TOO_LARGE),
+    ("repetition limit exceeded", TOO_LARGE),
+    (tree::BAD_MERGE, "<< merges a mapping or a list of mappings, such as <<: *name"),
+    (tree::BAD_KEY, "the name of a field is missing, or it is a list or a mapping"),
     (
         "mapping values are not allowed",
         "unexpected colon: check the indentation of this line and the one before, \
@@ -32,31 +29,30 @@ const REASONS: [(&str, &str); 19] = [
     ("cannot start any token", "text that begins with @, ` or % needs quotes"),
     ("a tag", "text that begins with ! needs quotes"),
     ("tag handle", "text that begins with ! needs quotes"),
-    (
-        "more than one document",
-        "the file contains several documents; keep only one, without the line ---",
-    ),
     ("limit exceeded", "the fields are nested too deeply"),
     ("control characters", "there is an invisible control character here: remove it"),
-    ("EOF while parsing", "the file is empty"),
     ("expected key", INDENTATION),
     ("expected '-' indicator", INDENTATION),
     ("sequence entries are not allowed", INDENTATION),
     ("expected ':'", INDENTATION),
 ];
+const TOO_LARGE: &str = "with its aliases written out, the document is larger than 16 MiB";
 const INDENTATION: &str = "the indentation does not match the lines around it, \
     or a colon is missing after a field's name";
 
-/// Explains `words`, the parser's message about `text`. Returns `None` if it is not a syntax error.
-pub fn explain_syntax(text: &str, words: &str) -> Option<SyntaxProblem> {
-    let fits = |(part, _): &&(&str, &str)| words.contains(part);
-    let reason = REASONS.iter().find(fits).map(|(_, reason)| *reason);
+/// Explains the parser's `error` about `text`.
+pub(super) fn explain(text: &str, error: &serde_yaml::Error) -> DocumentError {
+    let words = error.to_string();
+    let reason = REASONS.iter().find(|(part, _)| words.contains(part)).map(|(_, reason)| *reason);
     let spaced = reason.is_some() || words.contains("tab character");
-    match super::tab_indentation(text).filter(|_| spaced) {
-        Some(line) => {
-            let reason = "the line is indented with a tab: YAML allows only spaces";
-            Some(SyntaxProblem { line: Some(line), reason })
-        }
-        None => reason.map(|reason| SyntaxProblem { line: None, reason }),
+    if let Some(line) = super::tab_indentation(text).filter(|_| spaced) {
+        let reason = "the line is indented with a tab: YAML allows only spaces";
+        return DocumentError::Syntax { line: Some(line), column: None, reason };
+    }
+    let at = error.location();
+    DocumentError::Syntax {
+        line: at.as_ref().map(serde_yaml::Location::line),
+        column: at.as_ref().map(serde_yaml::Location::column),
+        reason: reason.unwrap_or("it is not a YAML or JSON document of mappings, lists and text"),
     }
 }

@@ -11,6 +11,10 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     text.encode_utf16().flat_map(bytes).collect()
 }
 
+fn refusal(bytes: &[u8]) -> DocumentError {
+    read_document(bytes).and_then(Document::alone).err().expect("the file is refused")
+}
+
 #[test]
 fn all_supported_encodings_give_the_same_text() {
     let windows = TEXT.replace('\n', "\r\n");
@@ -26,9 +30,9 @@ fn all_supported_encodings_give_the_same_text() {
         utf16(&windows, u16::to_be_bytes),
     ];
     for bytes in ways {
-        assert_eq!(read_document(&bytes).unwrap(), TEXT, "{bytes:?}");
+        assert_eq!(read_document(&bytes).unwrap().text(), TEXT, "{bytes:?}");
     }
-    assert_eq!(read_document(b"").unwrap(), "");
+    assert_eq!(read_document(b"").unwrap().text(), "");
 }
 
 #[test]
@@ -41,12 +45,12 @@ fn other_encodings_are_refused_by_name_and_line() {
         (b"\xff\xfea\0b".to_vec(), "damaged UTF-16", None),
         (b"abc: \0\0".to_vec(), "binary", None),
     ] {
-        let error = read_document(&bytes).unwrap_err();
+        let error = refusal(&bytes);
         assert!(error.to_string().contains(says), "{error}");
         assert_eq!(error.line(), line, "{error}");
     }
     let long = vec![b'a'; usize::try_from(LONGEST_BYTES).unwrap() + 1];
-    assert_eq!(read_document(&long), Err(DocumentError::TooLong));
+    assert_eq!(refusal(&long), DocumentError::TooLong);
 }
 
 #[test]
@@ -60,7 +64,7 @@ fn unclosed_brackets_are_refused_with_their_line() {
             "{opening}"
         );
     }
-    let error = read_document(format!("a:\n- {}", "[".repeat(101)).as_bytes()).unwrap_err();
+    let error = refusal(format!("a:\n- {}", "[".repeat(101)).as_bytes());
     assert_eq!(error, DocumentError::TooDeep { line: 2 });
 }
 
@@ -104,13 +108,53 @@ fn parser_errors_are_explained() {
         ("- a\nb: 1\n", None, "the indentation does not match"),
         ("a: 1\n---\nb: 2\n", None, "several documents"),
         ("a: 1\u{7}\n", None, "control character"),
+        ("a: !b c\n", None, "begins with ! needs quotes"),
+        ("a: &a 1\nb: {<<: *a}\n", None, "<< merges a mapping"),
+        ("[a]: 1\n", None, "the name of a field"),
+        ("a: &a [*a]\n", None, "nested too deeply"),
     ] {
-        let words = serde_yaml::from_str::<Value>(text).unwrap_err().to_string();
-        let found = explain_syntax(text, &words).unwrap_or_else(|| panic!("{text:?}: {words}"));
-        assert!(found.reason.contains(says), "{text:?}: {words}: {found:?}");
-        assert_eq!(found.line, line, "{text:?}: {words}");
+        let error = refusal(text.as_bytes());
+        assert!(error.to_string().contains(says), "{text:?}: {error}");
+        assert!(line.is_none() || error.line() == line, "{text:?}: {error:?}");
     }
-    assert_eq!(explain_syntax("a: 1\n", "invalid type: integer `1`, expected a string"), None);
+}
+
+#[test]
+fn aliases_that_multiply_are_refused() {
+    let long_text = format!("a: &a {}\nb: [{}]\n", "x".repeat(50_000), "*a,".repeat(20_000));
+    let wide_list = format!("a: &a [{}]\nb: [{}]\n", "1,".repeat(25_000), "*a,".repeat(15_000));
+    let levels: String =
+        (1..12).map(|n| format!("l{n}: &l{n} [{}]\n", format!("*l{},", n - 1).repeat(9))).collect();
+    for text in [long_text, wide_list, format!("l0: &l0 x\n{levels}")] {
+        let error = refusal(text.as_bytes()).to_string();
+        assert!(error.contains("aliases written out"), "{error}");
+    }
+}
+
+#[test]
+fn merged_entries_stand_at_the_merge_key() {
+    let text = "one: &one {a: 1, b: 1, c: 1}\ntwo: &two {a: 2, d: 2}\n\
+        both:\n  b: 3\n  <<: [*one, *two]\n  c: 3\n";
+    let document = read_document(text.as_bytes()).unwrap();
+    let both = document.root.field("both");
+    assert_eq!(
+        ["a", "b", "c", "d"].map(|key| both.field(key).scalar().unwrap()),
+        ["1", "1", "3", "2"]
+    );
+    let Node::Map(entries) = both else { panic!("not a mapping") };
+    let place = |entry: &Entry| document.locate(&[Step::Value(2), entry.value_step]).unwrap();
+    assert_eq!([place(&entries[1]), place(&entries[6])], [(5, 3), (6, 6)]);
+}
+
+#[test]
+fn only_documents_with_content_count_as_further_ones() {
+    for (end, has_content) in
+        [("---\n", false), ("...\n", false), ("---\n# c\n---\n", false), ("---\nb: [\n", true)]
+    {
+        let document = read_document(format!("---\na: 1e3\n{end}").as_bytes()).unwrap();
+        assert_eq!(document.root.field("a").scalar(), Some("1000"));
+        assert_eq!(document.has_further_content, has_content, "{end:?}");
+    }
 }
 
 fn depth(value: &Value) -> usize {

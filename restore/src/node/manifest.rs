@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use holdfast_core::versions::EtcdVersion;
-use holdfast_policies::document::read_document;
-use serde::Deserialize;
+use holdfast_policies::document::{Node, read_document};
 
 use crate::start::{Certificate, TlsFiles};
 
@@ -41,60 +40,6 @@ pub struct BadManifest {
     reason: String,
 }
 
-#[derive(Deserialize)]
-struct Pod {
-    spec: PodSpec,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PodSpec {
-    containers: Vec<Container>,
-    #[serde(default)]
-    volumes: Vec<Volume>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Container {
-    #[serde(default)]
-    image: String,
-    #[serde(default)]
-    command: Vec<String>,
-    #[serde(default)]
-    args: Vec<String>,
-    #[serde(default)]
-    env: Vec<Variable>,
-    #[serde(default)]
-    volume_mounts: Vec<Mount>,
-}
-
-#[derive(Deserialize)]
-struct Variable {
-    name: String,
-    #[serde(default)]
-    value: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Mount {
-    name: String,
-    mount_path: PathBuf,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Volume {
-    name: String,
-    host_path: Option<HostPath>,
-}
-
-#[derive(Deserialize)]
-struct HostPath {
-    path: PathBuf,
-}
-
 impl EtcdManifest {
     /// Reads a manifest.
     ///
@@ -107,31 +52,37 @@ impl EtcdManifest {
             return Err(bad(format!("it is too large ({length} bytes)")));
         }
         let bytes = fs::read(path).map_err(|error| bad(error.to_string()))?;
-        let text = read_document(&bytes).map_err(|error| bad(error.to_string()))?;
-        EtcdManifest::parse(path, &text).map_err(bad)
+        EtcdManifest::parse(path, &bytes).map_err(bad)
     }
 
-    /// Parses `text`; `path` is only stored.
-    fn parse(path: &Path, text: &str) -> Result<EtcdManifest, String> {
-        let pod: Pod = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
-        let runs_etcd = |container: &Container| {
-            let program = container.command.first().map(Path::new);
+    /// Parses the file's content; `path` is only stored.
+    fn parse(path: &Path, content: &[u8]) -> Result<EtcdManifest, String> {
+        let pod = read_document(content).map_err(|error| error.to_string())?;
+        let spec = pod.root.field("spec");
+        let text = |node: &Node| node.scalar().unwrap_or_default().to_owned();
+        let runs_etcd = |container: &&Node| {
+            let program = container.field("command").items().first().map(text).map(PathBuf::from);
             program.is_some_and(|program| program.file_name().is_some_and(|name| name == "etcd"))
-                || container.image.contains("etcd")
+                || text(container.field("image")).contains("etcd")
         };
-        let found = pod.spec.containers.into_iter().find(runs_etcd);
+        let found = spec.field("containers").items().iter().find(runs_etcd);
         let container = found.ok_or("no container in it runs etcd")?;
-        let on_host = |mount: Mount| {
-            let volume = pod.spec.volumes.iter().find(|volume| volume.name == mount.name)?;
-            Some((mount.mount_path, volume.host_path.as_ref()?.path.clone()))
+        let on_host = |mount: &Node| {
+            let is_mounted =
+                |volume: &&Node| text(volume.field("name")) == text(mount.field("name"));
+            let volume = spec.field("volumes").items().iter().find(is_mounted)?;
+            let on_host = volume.field("hostPath").field("path").scalar()?;
+            Some((mount.field("mountPath").scalar()?.into(), on_host.into()))
         };
         let mut flags = BTreeMap::new();
-        for variable in container.env {
-            if let Some(name) = variable.name.strip_prefix("ETCD_") {
-                flags.insert(name.to_lowercase().replace('_', "-"), variable.value);
+        for variable in container.field("env").items() {
+            if let Some(name) = text(variable.field("name")).strip_prefix("ETCD_") {
+                flags.insert(name.to_lowercase().replace('_', "-"), text(variable.field("value")));
             }
         }
-        let mut words = container.command.into_iter().chain(container.args).peekable();
+        let words =
+            container.field("command").items().iter().chain(container.field("args").items());
+        let mut words = words.map(text).peekable();
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
                 continue;
@@ -147,9 +98,9 @@ impl EtcdManifest {
             in_place: false,
             kubelet_dir: PathBuf::new(),
             changed: SystemTime::UNIX_EPOCH,
-            image: container.image,
+            image: text(container.field("image")),
             flags,
-            mounts: container.volume_mounts.into_iter().filter_map(on_host).collect(),
+            mounts: container.field("volumeMounts").items().iter().filter_map(on_host).collect(),
         })
     }
 

@@ -40,6 +40,9 @@ pub(super) fn adjust_defaults(values: &mut Values, from_file: bool) {
     {
         values.put("advertise-client-urls", Value::Urls(Vec::new()));
     }
+    if from_file && values.number("self-signed-cert-validity", 1_u32) == 0 {
+        values.put("self-signed-cert-validity", Value::Number(1));
+    }
     let discovers = ["discovery", "discovery-srv"].iter().any(|name| !values.text(name).is_empty())
         || !from_file && !values.text("discovery-srv-name").is_empty()
         || !values.texts("discovery-endpoints").is_empty();

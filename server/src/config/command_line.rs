@@ -96,7 +96,8 @@ pub(crate) fn apply_environment(
         let variable = flag.variable();
         let given = environment.iter().find(|(name, text)| *name == variable && !text.is_empty());
         let Some((_, text)) = given else { continue };
-        if values.is_set(flag.name) {
+        // Images and scripts set ETCD_VERSION to a number; it is not the flag --version.
+        if values.is_set(flag.name) || flag.name == "version" {
             continue;
         }
         used.push(variable.clone());
@@ -163,7 +164,12 @@ mod tests {
         };
         let mut values = parsed(&["--name=a"]).unwrap().values;
         let mut notices = Vec::new();
-        let environment = pairs(&[("ETCD_DATA_DIR", "/x"), ("ETCD_FOO", "1"), ("PATH", "/bin")]);
+        let environment = pairs(&[
+            ("ETCD_DATA_DIR", "/x"),
+            ("ETCD_FOO", "1"),
+            ("ETCD_VERSION", "3.5.0"),
+            ("PATH", "/bin"),
+        ]);
         apply_environment(&mut values, &environment, &mut notices).unwrap();
         assert_eq!(values.text("data-dir"), "/x");
         assert_eq!(notices.len(), 2, "one used, one unknown: {notices:?}");

@@ -1,144 +1,230 @@
-//! The configuration file: YAML with the flags' names as keys, two groups for TLS and one for
-//! discovery. Unknown keys are ignored, as in upstream.
+//! The configuration file: YAML with the flags' names as keys, and groups for TLS, sockets and
+//! discovery.
+//!
+//! Invariants:
+//! - A file that upstream accepts has the same meaning here. Upstream converts it to JSON with
+//!   sorted keys, so the last of two equal keys counts, and upper and lower case are the same.
+//! - Whatever has no effect causes a warning.
 
-use super::ConfigError;
-use super::flags::{self, Kind};
-use super::values::Values;
-use serde_yaml::{Mapping, Value};
-use std::path::Path;
+use super::flags::{self, Flag, Kind};
+use super::values::{Value, Values};
+use super::{ConfigError, Notice};
+use crate::log::Level;
+use holdfast_policies::document::{LONGEST_BYTES, Node, read_document};
+use std::collections::BTreeMap;
+use std::io::{self, Read};
 
-/// Maximum size of the file in bytes.
-const MAX_FILE_BYTES: u64 = 1024 * 1024;
-/// Keys of the TLS groups, with the corresponding client and peer flags.
-const SECURITY: [(&str, &str, &str); 9] = [
-    ("cert-file", "cert-file", "peer-cert-file"),
-    ("key-file", "key-file", "peer-key-file"),
-    ("client-cert-file", "client-cert-file", "peer-client-cert-file"),
-    ("client-key-file", "client-key-file", "peer-client-key-file"),
-    ("client-cert-auth", "client-cert-auth", "peer-client-cert-auth"),
-    ("trusted-ca-file", "trusted-ca-file", "peer-trusted-ca-file"),
-    ("auto-tls", "auto-tls", "peer-auto-tls"),
-    ("allowed-hostname", "client-cert-allowed-hostname", "peer-cert-allowed-hostname"),
-    ("skip-client-san-verification", "", "peer-skip-client-san-verification"),
+/// Keys that are not the name of their flag, with their groups and in lower case.
+const FLAG_OF_KEY: [(&str, &str); 37] = [
+    ("client-transport-security.cert-file", "cert-file"),
+    ("client-transport-security.key-file", "key-file"),
+    ("client-transport-security.client-cert-file", "client-cert-file"),
+    ("client-transport-security.client-key-file", "client-key-file"),
+    ("client-transport-security.client-cert-auth", "client-cert-auth"),
+    ("client-transport-security.trusted-ca-file", "trusted-ca-file"),
+    ("client-transport-security.auto-tls", "auto-tls"),
+    ("client-transport-security.allowed-cn", CLIENT_ALLOWED_CN),
+    ("client-transport-security.allowed-hostname", "client-cert-allowed-hostname"),
+    ("peer-transport-security.cert-file", "peer-cert-file"),
+    ("peer-transport-security.key-file", "peer-key-file"),
+    ("peer-transport-security.client-cert-file", "peer-client-cert-file"),
+    ("peer-transport-security.client-key-file", "peer-client-key-file"),
+    ("peer-transport-security.client-cert-auth", "peer-client-cert-auth"),
+    ("peer-transport-security.trusted-ca-file", "peer-trusted-ca-file"),
+    ("peer-transport-security.auto-tls", "peer-auto-tls"),
+    ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
+    ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
+    ("peer-transport-security.skip-client-san-verification", "peer-skip-client-san-verification"),
+    // Upstream's groups have no key for revocation lists; the names of its Go fields work.
+    ("clienttlsinfo.crlfile", "client-crl-file"),
+    ("peertlsinfo.crlfile", "peer-crl-file"),
+    ("socket-options.reuse-port", "socket-reuse-port"),
+    ("socket-options.reuse-address", "socket-reuse-address"),
+    ("experimental-snapshot-catch-up-entries", "experimental-snapshot-catchup-entries"),
+    ("discovery-config.token", "discovery-token"),
+    ("discovery-config.endpoints", "discovery-endpoints"),
+    ("discovery-config.dial-timeout", "discovery-dial-timeout"),
+    ("discovery-config.request-timeout", "discovery-request-timeout"),
+    ("discovery-config.keepalive-time", "discovery-keepalive-time"),
+    ("discovery-config.keepalive-timeout", "discovery-keepalive-timeout"),
+    ("discovery-config.secure.cert", "discovery-cert"),
+    ("discovery-config.secure.key", "discovery-key"),
+    ("discovery-config.secure.cacert", "discovery-cacert"),
+    ("discovery-config.secure.insecure-transport", "discovery-insecure-transport"),
+    ("discovery-config.secure.insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+    ("discovery-config.auth.username", "discovery-user"),
+    ("discovery-config.auth.password", "discovery-password"),
+];
+/// The common names that clients may have. No flag sets them.
+pub(super) const CLIENT_ALLOWED_CN: &str = "client-cert-allowed-cn";
+/// Upstream's group for the client of discovery. Its keys may also stand one level higher.
+const DISCOVERY_CLIENT: &str = "discovery-config.client";
+/// Go fields that upstream fills from the file although it documents other keys for them. They
+/// decide who can connect, so a warning would not do.
+const REFUSED_KEYS: [&str; 7] = [
+    "listenpeerurls",
+    "listenclienturls",
+    "listenclienthttpurls",
+    "listenmetricsurls",
+    "advertisepeerurls",
+    "advertiseclienturls",
+    "hostwhitelist",
 ];
 
 /// Reads the file.
 ///
 /// # Errors
 /// It cannot be read, isn't YAML, or has an invalid value.
-pub(super) fn read(path: &str) -> Result<Values, ConfigError> {
-    let failed = |error: std::io::Error| {
-        let why = match error.kind() {
-            std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
-            std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-            _ => error.to_string(),
-        };
-        ConfigError::Invalid(format!("open {path}: {why}"))
-    };
-    if std::fs::metadata(Path::new(path)).map_err(failed)?.len() > MAX_FILE_BYTES {
-        return Err(ConfigError::Invalid(format!("{path} is larger than {MAX_FILE_BYTES} bytes")));
-    }
-    parse(&std::fs::read_to_string(path).map_err(failed)?)
+pub(super) fn read(path: &str, notices: &mut Vec<Notice>) -> Result<Values, ConfigError> {
+    let mut bytes = zeroize::Zeroizing::new(Vec::new());
+    let file = std::fs::File::open(path);
+    file.and_then(|file| file.take(LONGEST_BYTES + 1).read_to_end(&mut bytes)).map_err(
+        |error| {
+            let why = match error.kind() {
+                io::ErrorKind::NotFound => "no such file or directory".to_owned(),
+                io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
+                _ => error.to_string(),
+            };
+            ConfigError::Invalid(format!("open {path}: {why}"))
+        },
+    )?;
+    parse(&bytes, notices)
 }
 
-/// Parses the file's text.
-fn parse(text: &str) -> Result<Values, ConfigError> {
+fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Values, ConfigError> {
     let wrong = |why: String| ConfigError::Invalid(format!("error unmarshaling YAML: {why}"));
-    let document: Value = serde_yaml::from_str(text).map_err(|error| wrong(error.to_string()))?;
-    let keys = match document {
-        Value::Mapping(keys) => keys,
-        Value::Null => Mapping::new(),
-        _ => return Err(wrong("the file must be a mapping of keys to values".to_owned())),
-    };
+    let document = read_document(bytes).map_err(|error| match error.line() {
+        Some(line) => wrong(format!("line {line}: {error}")),
+        None => wrong(error.to_string()),
+    })?;
+    if !matches!(document.root, Node::Map(_) | Node::Null) {
+        return Err(wrong("the file must be a mapping of keys to values".to_owned()));
+    }
+    if document.has_further_content {
+        let text = "the configuration file has several YAML documents; only the first is read";
+        notices.push(Notice::new(Level::Warn, text));
+    }
+    let mut settings = Vec::new();
+    flatten(&document.root, "", &mut settings)?;
+    // Upstream reads a flag that has a key of its own only there, so that key wins.
+    settings.sort_by_key(|(key, _)| flag_of_key(key).is_some());
     let mut values = Values::default();
-    for (key, value) in &keys {
-        let Some(key) = key.as_str() else { continue };
-        values.note(key);
-        match (key, value) {
-            ("client-transport-security", Value::Mapping(group)) => {
-                security(&mut values, group, false)?;
+    for (key, value) in settings {
+        let name = flag_of_key(&key).unwrap_or(&key);
+        match flags::find(name).filter(|flag| !matches!(flag.name, "version" | "config-file")) {
+            Some(flag) => set(&mut values, flag, value)?,
+            None if name == CLIENT_ALLOWED_CN => {
+                values.put(CLIENT_ALLOWED_CN, Value::Texts(texts(name, value)?));
             }
-            ("peer-transport-security", Value::Mapping(group)) => {
-                security(&mut values, group, true)?;
+            None if REFUSED_KEYS.contains(&name) => {
+                let why = format!("{name} is not supported in the file; use the flag's name");
+                return Err(ConfigError::Invalid(why));
             }
-            ("peer-transport-security" | "client-transport-security", Value::Null) => {}
-            ("peer-transport-security" | "client-transport-security", _) => {
-                return Err(ConfigError::Invalid(format!("invalid {key}")));
+            None => {
+                let text = "unknown key in the configuration file; it has no effect";
+                notices.push(Notice::new(Level::Warn, text).with("key", &key));
             }
-            ("discovery-config", Value::Mapping(group)) => discovery(&mut values, group)?,
-            ("experimental-snapshot-catch-up-entries", value) => {
-                set(&mut values, "experimental-snapshot-catchup-entries", value)?;
-            }
-            (key, value) => set(&mut values, key, value)?,
         }
     }
     Ok(values)
 }
 
-fn security(values: &mut Values, group: &Mapping, of_peers: bool) -> Result<(), ConfigError> {
-    for (key, value) in group {
-        let Some(key) = key.as_str() else { continue };
-        if key == "allowed-cn" && of_peers {
-            set(values, "peer-cert-allowed-cn", value)?;
-        }
-        let Some((_, own, peers)) = SECURITY.iter().find(|(known, _, _)| *known == key) else {
-            continue;
+fn flag_of_key(key: &str) -> Option<&'static str> {
+    FLAG_OF_KEY.iter().find(|(known, _)| *known == key).map(|(_, flag)| *flag)
+}
+
+/// Lists the settings of a mapping and of its groups, each with its whole key in lower case.
+fn flatten<'n>(
+    mapping: &'n Node,
+    prefix: &str,
+    settings: &mut Vec<(String, &'n Node)>,
+) -> Result<(), ConfigError> {
+    let Node::Map(entries) = mapping else { return Ok(()) };
+    let sorted: BTreeMap<&str, &Node> =
+        entries.iter().map(|entry| (entry.key.as_str(), &entry.value)).collect();
+    for (key, value) in sorted {
+        let key = format!("{prefix}{}", key.to_lowercase());
+        let inner = match key.as_str() {
+            DISCOVERY_CLIENT => prefix.to_owned(),
+            _ => format!("{key}."),
         };
-        set(values, if of_peers { peers } else { own }, value)?;
+        if !FLAG_OF_KEY.iter().any(|(known, _)| known.starts_with(&inner)) {
+            settings.push((key, value));
+        } else if matches!(value, Node::Map(_) | Node::Null) {
+            flatten(value, &inner, settings)?;
+        } else {
+            return Err(ConfigError::Invalid(format!("invalid {key}")));
+        }
     }
     Ok(())
 }
 
-fn discovery(values: &mut Values, group: &Mapping) -> Result<(), ConfigError> {
-    for (key, value) in group {
-        let Some(key) = key.as_str() else { continue };
-        let inner = match (key, value) {
-            ("secure" | "auth", Value::Mapping(inner)) => inner,
-            _ => {
-                set(values, &format!("discovery-{key}"), value)?;
-                continue;
-            }
-        };
-        for (key, value) in inner {
-            let key = key.as_str().map(|key| if key == "username" { "user" } else { key });
-            if let Some(key) = key {
-                set(values, &format!("discovery-{key}"), value)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-fn set(values: &mut Values, key: &str, value: &Value) -> Result<(), ConfigError> {
-    let Some(flag) = flags::find(key) else { return Ok(()) };
-    let text = match value {
-        Value::Null => return Ok(()),
-        Value::String(text) => text.clone(),
-        Value::Bool(switch) => switch.to_string(),
-        // Go treats a plain number as nanoseconds.
-        Value::Number(number) if flag.kind == Kind::Duration => format!("{number}ns"),
-        Value::Number(number) => number.to_string(),
-        Value::Sequence(items) => {
-            let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
-            items.join(",")
-        }
-        Value::Mapping(_) | Value::Tagged(_) => {
-            return Err(ConfigError::Invalid(format!("{key} must not be a mapping")));
-        }
+/// The items of a list, or the parts of a text between its commas.
+fn texts(key: &str, value: &Node) -> Result<Vec<String>, ConfigError> {
+    let text = |node: &'_ Node| match (node.scalar(), node) {
+        (Some(text), _) => Ok(text.to_owned()),
+        (None, Node::Null) => Ok(String::new()),
+        (None, _) => Err(ConfigError::Invalid(format!("{key} must not be {}", node.what()))),
     };
-    if text.is_empty() && matches!(flag.kind, Kind::Urls | Kind::OneOf(_)) {
-        return Ok(());
+    match value {
+        Node::List(items) => items.iter().map(text).collect(),
+        _ => Ok(text(value)?.split_terminator(',').map(str::to_owned).collect()),
     }
-    values.set(flag, &text).map_err(|why| match flag.kind {
-        Kind::Urls => ConfigError::Url { key: flag.name, why },
-        _ => ConfigError::Invalid(format!("invalid value {text:?} for {key}: {why}")),
+}
+
+fn set(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), ConfigError> {
+    let key = flag.name;
+    values.note(key);
+    let written = match (value.scalar(), value) {
+        (Some(text), _) => text.to_owned(),
+        (None, Node::Null) => return Ok(()),
+        (None, _) if flag.kind == Kind::List => {
+            // Joined, an item with a comma would become two.
+            values.put(key, Value::Texts(texts(key, value)?));
+            return Ok(());
+        }
+        (None, _) => texts(key, value)?.join(","),
+    };
+    let text = match flag.kind {
+        Kind::Urls | Kind::Origins | Kind::OneOf(_) if written.is_empty() => return Ok(()),
+        Kind::Bool => switch(&written).map(|on| on.to_string()),
+        Kind::Unsigned | Kind::Unsigned32 | Kind::Signed => whole_number(&written),
+        // Go treats a plain number as nanoseconds.
+        Kind::Duration => whole_number(&written).map(|number| format!("{number}ns")),
+        _ => None,
+    };
+    values.set(flag, text.as_ref().unwrap_or(&written)).map_err(|why| match flag.kind {
+        Kind::Urls => ConfigError::Url { key, why },
+        _ => ConfigError::Invalid(format!("invalid value {written:?} for {key}: {why}")),
     })
+}
+
+/// The words for true and false that YAML 1.1 has beside those two.
+fn switch(text: &str) -> Option<bool> {
+    match text.to_lowercase().as_str() {
+        "y" | "yes" | "on" => Some(true),
+        "n" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// A number of YAML 1.1 in decimal digits: `1_000`, `0644`, `1_0e3`.
+fn whole_number(text: &str) -> Option<String> {
+    let text = text.replace('_', "");
+    match super::values::number(&text, i128::MIN, i128::MAX) {
+        Ok(Value::Number(number)) => Some(number.to_string()),
+        _ => text.parse::<f64>().ok().filter(|number| number.fract() == 0.0).map(|n| n.to_string()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    fn parse(text: &str) -> Result<Values, ConfigError> {
+        super::parse(text.as_bytes(), &mut Vec::new())
+    }
 
     const SAMPLE: &str = "
 name: infra0
@@ -172,7 +258,43 @@ peer-transport-security:
         assert_eq!(values.duration("downgrade-check-time").seconds(), 7.0);
         assert!(values.is_on("client-cert-auth") && values.is_on("peer-auto-tls"));
         assert_eq!(values.texts("peer-cert-allowed-cn"), ["a", "b"]);
-        assert!(values.is_set("client-transport-security"));
+    }
+
+    #[test]
+    fn no_spelling_of_a_group_loses_a_restriction() {
+        for text in [
+            "x: &x {client-cert-auth: on, allowed-cn: [7, 'a,b']}\nclient-transport-security: {<<: *x}",
+            "Client-Transport-Security: {Client-Cert-Auth: Y, ALLOWED-CN: [7, 'a,b']}",
+            "<<: {client-transport-security: {client-cert-auth: true, allowed-cn: [7, 'a,b']}}",
+            "client-transport-security: {client-cert-auth: yes, allowed-cn: [7, 'a,b']}\n\
+             client-cert-auth: false",
+        ] {
+            let values = parse(text).unwrap();
+            assert!(values.is_on("client-cert-auth"), "{text}");
+            assert_eq!(values.texts(CLIENT_ALLOWED_CN), ["7", "a,b"], "{text}");
+        }
+    }
+
+    #[test]
+    fn groups_of_sockets_discovery_and_revocation_lists_set_their_flags() {
+        let text = "socket-options: {reuse-port: true}\nPeerTLSInfo: {CRLFile: r.crl}\n\
+            discovery-config: {token: t, client: {endpoints: [a, b], auth: {username: u}}}";
+        let values = parse(text).unwrap();
+        assert!(values.is_on("socket-reuse-port"));
+        assert_eq!(values.text("peer-crl-file"), "r.crl");
+        assert_eq!(values.texts("discovery-endpoints"), ["a", "b"]);
+        assert_eq!(values.text("discovery-user"), "u");
+    }
+
+    #[test]
+    fn whatever_has_no_effect_causes_a_warning() {
+        let text = "nmae: a\npeer-transport-security: {crl-file: b}\nversion: 3\n---\nname: c\n";
+        let mut notices = Vec::new();
+        let values = super::parse(text.as_bytes(), &mut notices).unwrap();
+        assert_eq!(values.text("name"), "default");
+        assert!(notices[0].message.contains("several YAML documents"));
+        let keys: Vec<_> = notices[1..].iter().map(|notice| &notice.fields[0].1).collect();
+        assert_eq!(keys, ["nmae", "peer-transport-security.crl-file", "version"]);
     }
 
     #[test]
@@ -186,7 +308,7 @@ peer-transport-security:
         assert!(error_text("name: [").starts_with("error unmarshaling YAML"));
         assert!(error_text("snapshot-count: x").contains("snapshot-count"));
         assert_eq!(
-            read("/nowhere/x").unwrap_err().to_string(),
+            read("/nowhere/x", &mut Vec::new()).unwrap_err().to_string(),
             "open /nowhere/x: no such file or directory"
         );
     }

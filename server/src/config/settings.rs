@@ -1,6 +1,7 @@
 //! The configuration as the member uses it: typed, checked, with older flag names resolved.
 
 use super::discovery::Discovery;
+use super::file::CLIENT_ALLOWED_CN;
 use super::flags;
 use super::gates::Gates;
 use super::member_url::MemberUrl;
@@ -339,7 +340,11 @@ fn tls(values: &Values, prefix: &str) -> TlsConfig {
         trusted_ca_file: text("trusted-ca-file"),
         client_cert_auth: is_on("client-cert-auth"),
         crl_file: if of_peers { text("crl-file") } else { text("client-crl-file") },
-        allowed_cns: if of_peers { texts("cert-allowed-cn") } else { Vec::new() },
+        allowed_cns: values.texts(if of_peers {
+            "peer-cert-allowed-cn"
+        } else {
+            CLIENT_ALLOWED_CN
+        }),
         allowed_hostnames: texts(hostnames),
         auto: is_on("auto-tls"),
         cipher_suites: values.texts("cipher-suites"),

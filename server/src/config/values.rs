@@ -56,7 +56,7 @@ impl Values {
         self.given.insert(name, value);
     }
 
-    /// Marks a key of the file as set, even if it isn't a flag.
+    /// Marks a flag as set, even if the file gives it no value.
     pub(crate) fn note(&mut self, name: &str) {
         self.set.insert(name.to_owned());
     }
@@ -177,7 +177,7 @@ fn read(kind: Kind, text: &str) -> Result<Value, String> {
 
 /// Parses a number as Go does with base 0: decimal, `0x`, `0o`, `0b`, or octal after `0`; `_` is
 /// allowed between digits.
-fn number(text: &str, min: i128, max: i128) -> Result<Value, String> {
+pub(super) fn number(text: &str, min: i128, max: i128) -> Result<Value, String> {
     let syntax = || "parse error".to_owned();
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) if min < 0 => (true, rest),

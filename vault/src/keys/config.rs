@@ -8,13 +8,11 @@
 //! and column. Errors never show values.
 
 mod fields;
-mod yaml;
 
 use super::ProviderKind;
 use crate::format::seal::sha256;
 use fields::{Cursor, Problem};
-use holdfast_policies::document::read_document;
-use std::borrow::Cow;
+use holdfast_policies::document::{Document, read_document};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -117,41 +115,21 @@ impl fmt::Display for ConfigError {
 
 /// Reads a configuration, YAML or JSON, from the bytes of its file.
 pub fn read_encryption_config(bytes: &[u8]) -> Result<EncryptionConfig, ConfigError> {
-    let text = read_document(bytes).map_err(|error| ConfigError {
+    let document = read_document(bytes).and_then(Document::alone).map_err(|error| ConfigError {
         line: error.line(),
-        column: error.line().map(|_| 1),
+        column: error.column().or(error.line().map(|_| 1)),
         field: String::new(),
         message: error.to_string(),
     })?;
-    // A converted text is another copy of the keys and must be wiped.
-    let text = match text {
-        Cow::Borrowed(text) => return parse(text),
-        Cow::Owned(text) => Zeroizing::new(text),
-    };
-    parse(&text)
+    read_root(&Cursor::root(&document.root)).map_err(|problem| {
+        let (line, column) = document.locate(&problem.steps).unzip();
+        ConfigError { line, column, field: problem.field, message: problem.message }
+    })
 }
 
 /// Reads a configuration, YAML or JSON.
 pub fn parse_encryption_config(text: &str) -> Result<EncryptionConfig, ConfigError> {
     read_encryption_config(text.as_bytes())
-}
-
-fn parse(text: &str) -> Result<EncryptionConfig, ConfigError> {
-    let document = yaml::parse(text).map_err(|(at, message)| ConfigError {
-        line: at.map(|at| at.0),
-        column: at.map(|at| at.1),
-        field: String::new(),
-        message,
-    })?;
-    read_root(&Cursor::root(&document)).map_err(|problem| {
-        let at = yaml::locate(text, &problem.steps);
-        ConfigError {
-            line: at.map(|at| at.0),
-            column: at.map(|at| at.1),
-            field: problem.field,
-            message: problem.message,
-        }
-    })
 }
 
 fn read_root(root: &Cursor<'_>) -> Result<EncryptionConfig, Problem> {

@@ -4,10 +4,11 @@
 //! once.
 
 use super::super::wrap::MAX_NAME_BYTES;
-use super::yaml::{Node, Step};
+
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
+use holdfast_policies::document::{Entry, Node, Step};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -35,7 +36,7 @@ pub(super) struct Cursor<'n> {
 /// A mapping whose fields are all known and occur once.
 pub(super) struct Fields<'n> {
     at: Cursor<'n>,
-    entries: &'n [(String, Node)],
+    entries: &'n [Entry],
 }
 
 impl<'n> Cursor<'n> {
@@ -54,14 +55,14 @@ impl<'n> Cursor<'n> {
 
     /// Reads a mapping that has only these fields.
     pub(super) fn map(&self, known: &[&str]) -> Result<Fields<'n>, Problem> {
-        let entries: &'n [(String, Node)] = match self.node {
+        let entries: &'n [Entry] = match self.node {
             Node::Map(entries) => entries,
             _ => return Err(self.expected("a mapping")),
         };
-        for (index, (key, _)) in entries.iter().enumerate() {
+        for (index, Entry { key, key_step, .. }) in entries.iter().enumerate() {
             let at_key = |message: &str| {
                 let mut problem = self.problem(message);
-                problem.steps.push(Step::Key(index));
+                problem.steps.push(*key_step);
                 problem
             };
             if !known.contains(&key.as_str()) {
@@ -72,7 +73,7 @@ impl<'n> Cursor<'n> {
                     if key.len() <= 24 { format!("{key:?}") } else { "with this name".into() };
                 return Err(at_key(&format!("unknown field {shown}; allowed here: {known}")));
             }
-            if entries[..index].iter().any(|(before, _)| before == key) {
+            if entries[..index].iter().any(|before| before.key == *key) {
                 return Err(at_key(&format!("{key} is given twice")));
             }
         }
@@ -152,17 +153,17 @@ impl<'n> Cursor<'n> {
 
 impl<'n> Fields<'n> {
     fn value(&self, index: usize) -> Cursor<'n> {
-        let (name, node) = &self.entries[index];
+        let Entry { key: name, value: node, value_step, .. } = &self.entries[index];
         let dot = if self.at.field.is_empty() { "" } else { "." };
         Cursor {
             node,
-            steps: [&self.at.steps[..], &[Step::Value(index)]].concat(),
+            steps: [&self.at.steps[..], &[*value_step]].concat(),
             field: format!("{}{dot}{name}", self.at.field),
         }
     }
 
     pub(super) fn optional(&self, name: &str) -> Option<Cursor<'n>> {
-        let index = self.entries.iter().position(|(key, _)| key == name)?;
+        let index = self.entries.iter().position(|entry| entry.key == name)?;
         Some(self.value(index))
     }
 
@@ -172,6 +173,6 @@ impl<'n> Fields<'n> {
 
     pub(super) fn entries(&self) -> Vec<(&'n str, Cursor<'n>)> {
         let entries = self.entries.iter().enumerate();
-        entries.map(|(index, (name, _))| (name.as_str(), self.value(index))).collect()
+        entries.map(|(index, entry)| (entry.key.as_str(), self.value(index))).collect()
     }
 }
