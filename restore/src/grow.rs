@@ -1,35 +1,38 @@
 //! Adds members to a running cluster, one at a time and first as a learner.
 //!
 //! Steps for each member: wait until the cluster is healthy → add it as a learner → start it → wait
-//! until it has joined → wait until it has caught up → promote it → check that all members answer
-//! linearizable reads and have equal HashKV. A member is never added as a voter: if it could not be
-//! reached, a single member would lose its quorum. Nothing is changed while a member is unhealthy.
-//! If the result of a call is unknown, the member list is read before the call is repeated. Each
-//! wait has a time limit. An interrupted run continues when it is started again.
+//! until it has joined, can be reached and has caught up → promote it → check that all members
+//! answer linearizable reads and have equal HashKV. A member is never added as a voter: if it could
+//! not be reached, a single member would lose its quorum. Nothing is changed while a member is
+//! unhealthy. An interrupted run continues when it is started again.
 
 mod health;
 pub mod join;
+mod narrator;
+mod peer_url;
 mod plan;
+mod quota;
 mod report;
 mod starter;
+mod steps;
 
 use std::time::Duration;
 
 use holdfast_api::client::{Client, ClientConfig, ClientError};
-use holdfast_api::etcdserverpb::{
-    Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
-};
-use holdfast_core::ids;
+use holdfast_api::etcdserverpb::{Member, MemberListRequest};
 use holdfast_policies::duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 pub use health::{EqualHash, ReachableMember};
+pub use narrator::Report;
+pub use peer_url::Reach;
 pub use plan::{GrowPlan, MemberStart, NewMember, PlannedStep, Stage};
+pub use quota::ClusterQuota;
 pub use report::{GrowEvent, GrowReport};
 pub use starter::{AskOperator, LocalProcesses, StartError, Starter};
 
-/// Pause between two requests while waiting.
-const PAUSE: Duration = Duration::from_millis(250);
+use narrator::narrate;
+use steps::{Steps, connect};
 
 /// Options for adding members.
 #[derive(Debug, Clone)]
@@ -85,13 +88,26 @@ pub enum GrowError {
     },
     /// The cluster is not healthy.
     #[error(
-        "the cluster did not become healthy within {seconds} s: {reason}; nothing was changed \
-         meanwhile; run this again when it is healthy"
+        "the cluster did not become healthy within {seconds} s: {reason}; run this again when it is"
     )]
     Unhealthy {
         /// The time limit.
         seconds: u64,
         /// The problem.
+        reason: String,
+    },
+    /// The cluster has a problem that will not pass by itself.
+    #[error("{0}; run this again when that is mended")]
+    Blocked(String),
+    /// A running learner cannot be reached.
+    #[error(
+        "member {name} cannot be reached at its peer URL ({reason}), so it gets no vote; check the \
+         URL, --listen-peer-urls, the firewall and the names in its peer certificate"
+    )]
+    Unreachable {
+        /// Its name.
+        name: String,
+        /// What was seen.
         reason: String,
     },
     /// A member could not be started.
@@ -120,7 +136,7 @@ pub enum GrowError {
         /// The last status.
         last: String,
     },
-    /// The data directory of a joining member cannot be read or moved.
+    /// The data directory of a joining member cannot be used.
     #[error("cannot use the data directory: {0}")]
     Directory(String),
     /// Members hold different data.
@@ -140,16 +156,22 @@ pub enum GrowError {
 ///
 /// # Errors
 /// The cluster cannot be reached, or the options are invalid.
-pub async fn plan(request: &GrowRequest) -> Result<GrowPlan, GrowError> {
-    let client = Client::connect(request.client.clone()).await?;
-    let mut plan = GrowPlan::make(&members(&client).await?, &request.members)?;
-    let mut versions = Vec::new();
-    for member in client.members() {
-        // Members that do not answer are reported by `grow`.
-        versions.extend(member.status().await.ok().map(|status| status.version));
-    }
-    plan.notes.extend(plan::unsaved_promotions(&versions));
-    Ok(plan)
+pub async fn plan(request: &GrowRequest, report: Report<'_>) -> Result<GrowPlan, GrowError> {
+    let look = async |narrator| {
+        let steps = Steps { request, client: connect(request, &narrator).await?, narrator };
+        let all = steps.members().await?;
+        let mut plan = GrowPlan::make(&all, &request.members)?;
+        let mut versions = Vec::new();
+        for member in steps.client.members() {
+            steps.narrator.waiting_for(format!("an answer from {}", member.endpoint()));
+            // Members that do not answer are reported by `grow`.
+            versions.extend(member.status().await.ok().map(|status| status.version));
+        }
+        plan.notes.extend(plan::unsaved_promotions(&versions));
+        plan.notes.extend(steps.quota(&all).await.warning(None).filter(|_| !plan.is_done()));
+        Ok(plan)
+    };
+    narrate(report, look).await
 }
 
 /// Makes a new plan and carries it out. Calls `report` for each event.
@@ -159,210 +181,53 @@ pub async fn plan(request: &GrowRequest) -> Result<GrowPlan, GrowError> {
 pub async fn grow<S: Starter>(
     request: &GrowRequest,
     starter: &mut S,
-    report: &mut (dyn FnMut(GrowEvent) + Send),
+    report: Report<'_>,
 ) -> Result<GrowReport, GrowError> {
-    let client = Client::connect(request.client.clone()).await?;
-    let plan = GrowPlan::make(&members(&client).await?, &request.members)?;
-    let mut work = Grow { request, client, starter, report };
-    let (mut joined_ms, mut equal_hash) = (Vec::new(), None);
-    for step in plan.steps.iter().filter(|step| step.stage != Stage::Voter) {
-        let began = Instant::now();
-        equal_hash = Some(work.join(&step.member).await?);
-        let elapsed = duration::millis(began.elapsed()).unsigned_abs();
-        joined_ms.push((step.member.name.clone(), elapsed));
-    }
-    let hash = match equal_hash {
-        Some(hash) => hash,
-        None => work.check_equal_data().await?,
+    let work = move |narrator| async move {
+        let steps = Steps { request, client: connect(request, &narrator).await?, narrator };
+        let plan = GrowPlan::make(&steps.members().await?, &request.members)?;
+        let (mut joined_ms, mut equal_hash) = (Vec::new(), None);
+        for step in plan.steps.iter().filter(|step| step.stage != Stage::Voter) {
+            let began = Instant::now();
+            equal_hash = Some(add(&steps, starter, &step.member).await?);
+            let elapsed = duration::millis(began.elapsed()).unsigned_abs();
+            joined_ms.push((step.member.name.clone(), elapsed));
+        }
+        let hash = match equal_hash {
+            Some(hash) => hash,
+            None => steps.check_equal_data().await?,
+        };
+        let members = steps.members().await?.iter().map(plan::display_name).collect();
+        Ok(GrowReport { members, joined_ms, hash })
     };
-    let members = members(&work.client).await?.iter().map(plan::display_name).collect();
-    Ok(GrowReport { members, joined_ms, hash })
+    narrate(report, work).await
 }
 
-struct Grow<'a, S> {
-    request: &'a GrowRequest,
-    client: Client,
-    starter: &'a mut S,
-    report: &'a mut (dyn FnMut(GrowEvent) + Send),
-}
-
-impl<S: Starter> Grow<'_, S> {
-    /// Adds one member. Returns the HashKV of all members afterwards.
-    async fn join(&mut self, wanted: &NewMember) -> Result<EqualHash, GrowError> {
-        self.wait_healthy().await?;
-        let (member, all) = self.ensure_added(wanted).await?;
-        if member.name.is_empty() {
-            let start = MemberStart::of(wanted, member.id, &all);
-            let started = self.starter.start(&start).await;
-            started.map_err(|source| GrowError::Start { name: wanted.name.clone(), source })?;
-            (self.report)(GrowEvent::Started { name: wanted.name.clone() });
-        }
-        self.wait_joined(wanted).await?;
-        self.promote(wanted, member.id).await?;
-        self.check_equal_data().await
+/// Adds one member. Returns the HashKV of all members afterwards.
+async fn add(
+    steps: &Steps<'_>,
+    starter: &mut impl Starter,
+    wanted: &NewMember,
+) -> Result<EqualHash, GrowError> {
+    let name = &wanted.name;
+    steps.wait_healthy().await?;
+    let (member, all) = steps.ensure_added(wanted, || {}).await?;
+    if member.name.is_empty() {
+        let quota_bytes = steps.quota(&all).await.flag_value();
+        let start = MemberStart { quota_bytes, ..MemberStart::of(wanted, member.id, &all) };
+        // The events so far are reported before the starter prints anything.
+        tokio::task::yield_now().await;
+        let started = starter.start(&start).await;
+        started.map_err(|source| GrowError::Start { name: name.clone(), source })?;
+        steps.narrator.report(GrowEvent::Started { name: name.clone() });
     }
-
-    /// The new member's entry in the member list, and the whole list. Adds the member if necessary.
-    async fn ensure_added(
-        &mut self,
-        wanted: &NewMember,
-    ) -> Result<(Member, Vec<Member>), GrowError> {
-        let end = Instant::now() + self.request.deadlines.healthy;
-        loop {
-            let all = members(&self.client).await?;
-            if let Some(found) = all.iter().find(|member| plan::is_same(member, wanted)) {
-                return Ok((found.clone(), all));
-            }
-            let add = MemberAddRequest { peer_urls: wanted.peer_urls.clone(), is_learner: true };
-            let answer = self.client.cluster().member_add(add).await;
-            match self.client.check("MemberAdd", answer) {
-                Ok(answer) => {
-                    let id = answer.member.map_or(0, |member| member.id);
-                    let (name, id) = (wanted.name.clone(), ids::hex(id));
-                    (self.report)(GrowEvent::Added { name, id });
-                }
-                // It may have been added nevertheless; the next list shows it.
-                Err(error) if is_temporary(&error) && Instant::now() < end => {
-                    tracing::debug!(%error, "adding again");
-                    sleep(PAUSE).await;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-    }
-
-    async fn wait_joined(&mut self, wanted: &NewMember) -> Result<(), GrowError> {
-        let end = Instant::now() + self.request.deadlines.appear;
-        loop {
-            let last = match members(&self.client).await {
-                Ok(all) => {
-                    let found = all.into_iter().find(|member| plan::is_same(member, wanted));
-                    if found.as_ref().is_some_and(|member| !member.name.is_empty()) {
-                        (self.report)(GrowEvent::Appeared { name: wanted.name.clone() });
-                        return Ok(());
-                    }
-                    "it has not joined yet".to_owned()
-                }
-                Err(error) => error.to_string(),
-            };
-            if let Err(source) = self.starter.check(&wanted.name).await {
-                return Err(GrowError::Start { name: wanted.name.clone(), source });
-            }
-            if Instant::now() >= end {
-                let seconds = self.request.deadlines.appear.as_secs();
-                let name = wanted.name.clone();
-                return Err(GrowError::Late { name, what: "join", seconds, last });
-            }
-            sleep(PAUSE).await;
-        }
-    }
-
-    async fn promote(&mut self, wanted: &NewMember, id: u64) -> Result<(), GrowError> {
-        let end = Instant::now() + self.request.deadlines.catch_up;
-        let mut reported = 0;
-        loop {
-            let answer = self.client.cluster().member_promote(MemberPromoteRequest { id }).await;
-            let last = match self.client.check("MemberPromote", answer) {
-                Ok(_) => break,
-                // An earlier call promoted it, but its answer was lost.
-                Err(error)
-                    if error.to_string().contains("can only promote a learner member")
-                        && self.is_voter(id).await? =>
-                {
-                    break;
-                }
-                Err(error) if is_temporary(&error) => error.to_string(),
-                Err(error) => return Err(error.into()),
-            };
-            if let Some((applied, of)) = self.progress(id).await
-                && applied > reported
-            {
-                reported = applied;
-                (self.report)(GrowEvent::CatchingUp { name: wanted.name.clone(), applied, of });
-            }
-            if Instant::now() >= end {
-                let seconds = self.request.deadlines.catch_up.as_secs();
-                let name = wanted.name.clone();
-                return Err(GrowError::Late { name, what: "catch up", seconds, last });
-            }
-            sleep(PAUSE).await;
-        }
-        (self.report)(GrowEvent::Promoted { name: wanted.name.clone() });
-        Ok(())
-    }
-
-    async fn is_voter(&self, id: u64) -> Result<bool, GrowError> {
-        let all = members(&self.client).await?;
-        Ok(all.iter().any(|member| member.id == id && !member.is_learner))
-    }
-
-    /// The applied raft index of a learner and of the member that we are connected to.
-    async fn progress(&self, id: u64) -> Option<(u64, u64)> {
-        let all = members(&self.client).await.ok()?;
-        let learner = all.iter().find(|member| member.id == id)?;
-        let reachable = health::reach(&self.request.client, learner, &self.request.members);
-        let learner = reachable.await.ok()?.1.raft_applied_index;
-        let ours = self.client.members().first()?.status().await.ok()?.raft_applied_index;
-        Some((learner, ours))
-    }
-
-    async fn wait_healthy(&mut self) -> Result<Vec<ReachableMember>, GrowError> {
-        let deadline = self.request.deadlines.healthy;
-        let end = Instant::now() + deadline;
-        loop {
-            let checked = match members(&self.client).await {
-                Ok(all) => {
-                    health::check_members(&self.request.client, &all, &self.request.members).await
-                }
-                Err(error) => Err(error.to_string()),
-            };
-            match checked {
-                Ok(reachable) => return Ok(reachable),
-                Err(reason) if Instant::now() >= end => {
-                    return Err(GrowError::Unhealthy { seconds: deadline.as_secs(), reason });
-                }
-                Err(_) => sleep(PAUSE).await,
-            }
-        }
-    }
-
-    /// Waits until all voters answer, and compares their data.
-    async fn check_equal_data(&mut self) -> Result<EqualHash, GrowError> {
-        let deadline = self.request.deadlines.healthy;
-        let end = Instant::now() + deadline;
-        loop {
-            let reachable = self.wait_healthy().await?;
-            match health::compare_data(&reachable).await? {
-                Ok(hash) => {
-                    (self.report)(GrowEvent::Agreed { hash: hash.clone() });
-                    return Ok(hash);
-                }
-                Err(reason) if Instant::now() >= end => {
-                    return Err(GrowError::Unhealthy { seconds: deadline.as_secs(), reason });
-                }
-                Err(_) => sleep(PAUSE).await,
-            }
-        }
-    }
+    steps.wait_joined(wanted, member.id, async || starter.check(name).await).await?;
+    steps.wait_reachable(wanted, member.id, peer_url::try_from_here).await?;
+    steps.promote(wanted, member.id).await?;
+    steps.check_equal_data().await
 }
 
 async fn members(client: &Client) -> Result<Vec<Member>, ClientError> {
     let answer = client.cluster().member_list(MemberListRequest { linearizable: true }).await;
     Ok(client.check("MemberList", answer)?.members)
-}
-
-/// Whether the call may succeed later, according to etcd's error text.
-fn is_temporary(error: &ClientError) -> bool {
-    let text = error.to_string();
-    error.is_temporary()
-        || [
-            "in sync with leader",
-            "unhealthy cluster",
-            "not enough started members",
-            "leader changed",
-            "no leader",
-            "re-configuration",
-        ]
-        .iter()
-        .any(|part| text.contains(part))
 }

@@ -140,12 +140,12 @@ impl Running {
         for name in users.unwrap().users {
             let user = auth.user_get(AuthUserGetRequest { name: name.clone() }).await;
             let user = self.client.check("UserGet", user).unwrap();
-            out.push(format!("{name} {:?}", user.roles));
+            out.push(format!("{name:?} {:?}", user.roles));
         }
         let roles = self.client.check("RoleList", auth.role_list(AuthRoleListRequest {}).await);
         for role in roles.unwrap().roles {
             let got = auth.role_get(AuthRoleGetRequest { role: role.clone() }).await;
-            out.push(format!("{role} {:?}", self.client.check("RoleGet", got).unwrap().perm));
+            out.push(format!("{role:?} {:?}", self.client.check("RoleGet", got).unwrap().perm));
         }
         out
     }
@@ -157,22 +157,29 @@ impl Running {
         let mut auth = self.client.auth();
         for name in ["root", "alice"] {
             let add = AuthUserAddRequest {
-                name: name.to_owned(),
-                password: "secret".to_owned(),
+                name: name.into(),
+                password: "secret".into(),
                 ..AuthUserAddRequest::default()
             };
             check(auth.user_add(add).await.is_ok());
         }
         for name in ["root", "reader"] {
-            check(auth.role_add(AuthRoleAddRequest { name: name.to_owned() }).await.is_ok());
+            check(auth.role_add(AuthRoleAddRequest { name: name.into() }).await.is_ok());
         }
         let perm =
             Permission { key: b"a".to_vec(), range_end: b"b".to_vec(), ..Permission::default() };
-        let grant = AuthRoleGrantPermissionRequest { name: "reader".to_owned(), perm: Some(perm) };
+        let grant = AuthRoleGrantPermissionRequest { name: "reader".into(), perm: Some(perm) };
         check(auth.role_grant_permission(grant).await.is_ok());
         for (user, role) in [("root", "root"), ("alice", "reader")] {
             let (user, role) = (user.to_owned(), role.to_owned());
-            check(auth.user_grant_role(AuthUserGrantRoleRequest { user, role }).await.is_ok());
+            check(
+                auth.user_grant_role(AuthUserGrantRoleRequest {
+                    user: user.into(),
+                    role: role.into(),
+                })
+                .await
+                .is_ok(),
+            );
         }
         check(auth.auth_enable(AuthEnableRequest {}).await.is_ok());
     }

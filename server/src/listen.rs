@@ -146,6 +146,22 @@ pub fn make_certificates(config: &mut Config, logger: &Logger) -> Result<(), Tls
     Ok(())
 }
 
+/// Checks that a member could bind its TCP ports now.
+///
+/// # Errors
+/// The first address that cannot be bound, also because the member needs it twice.
+pub async fn check_ports(config: &Config) -> Result<(), BindError> {
+    let (clients, pages) = (&config.listen_client_urls, &config.listen_client_http_urls);
+    let mut held = Vec::new();
+    for urls in [&config.listen_peer_urls, clients, pages, &config.listen_metrics_urls] {
+        let mut seen = std::collections::BTreeSet::new();
+        for url in urls.iter().filter(|url| url.socket().is_none() && seen.insert(url.address())) {
+            held.push(Bound::bind(url, config.socket_reuse_port).await?);
+        }
+    }
+    Ok(())
+}
+
 impl Listeners {
     /// Binds all addresses.
     ///
@@ -261,7 +277,16 @@ impl Listeners {
 }
 
 impl Running {
-    /// Serves clients and metrics, once the member is ready.
+    /// Serves metrics and probes. They answer without a quorum too, or kubelet would kill a member
+    /// that only waits for the others.
+    pub fn serve_metrics(&mut self, handlers: &Handlers) {
+        let of_metrics = |listener: &mut Listener| listener.purpose == Purpose::Metrics;
+        for listener in self.rest.extract_if(.., of_metrics).collect::<Vec<_>>() {
+            self.start(listener, handlers);
+        }
+    }
+
+    /// Serves clients, once the member is ready.
     pub fn serve_clients(&mut self, handlers: &Handlers) {
         for listener in std::mem::take(&mut self.rest) {
             self.start(listener, handlers);

@@ -56,6 +56,9 @@ pub trait Member: Send + Sync + 'static {
     /// All members, sorted by id.
     fn members(&self) -> Vec<MemberInfo>;
 
+    /// Whether that member has connected to this one's peer port.
+    fn is_dialled_by(&self, id: u64) -> bool;
+
     /// Whether authentication is enabled.
     fn is_auth_enabled(&self) -> bool;
 

@@ -221,6 +221,7 @@ async fn serve(
     };
     let handlers = handlers(&config, &started, logger, &metrics, arguments);
     let _ = peer_port.set((PeerPages::new(started.member.clone()), started.peers));
+    running.serve_metrics(&handlers);
     let early_end = tokio::select! {
         () = started.ready => None,
         number = signals.next(logger) => Some(Ok(Some(number))),

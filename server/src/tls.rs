@@ -162,15 +162,17 @@ impl ServerTls {
             for certificate in &trusted {
                 roots.add(certificate.clone()).map_err(|error| content(error.to_string()))?;
             }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
+            let algorithms = provider.signature_verification_algorithms;
+            let inner = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
                 .build()
                 .map_err(|error| content(error.to_string()))?;
-            builder.with_client_cert_verifier(Arc::new(ClientNameVerifier::new(
-                verifier,
-                Anchors::new(trusted),
-                config.allowed_cns.clone(),
-                config.allowed_hostnames.clone(),
-            )))
+            builder.with_client_cert_verifier(Arc::new(ClientNameVerifier {
+                inner,
+                anchors: Anchors::new(trusted),
+                algorithms,
+                cns: config.allowed_cns.clone(),
+                hostnames: config.allowed_hostnames.clone(),
+            }))
         } else {
             builder.with_no_client_auth()
         };

@@ -110,14 +110,15 @@ pub(crate) fn run(arguments: &GrowArguments) -> anyhow::Result<ExitCode> {
         },
     };
     runtime()?.block_on(async {
-        println!("{}\n", grow::plan(&request).await?);
+        let report = &mut |event| println!("  {event}");
+        println!("{}\n", grow::plan(&request, report).await?);
         if arguments.plan_only {
             return Ok(ExitCode::SUCCESS);
         }
         let tls = arguments.tls.files(Node::inspect(Path::new("/")).tls());
         let mut starter =
             AskOperator(|start: &MemberStart| println!("\n{}\n", start.instructions(&tls)));
-        let report = grow::grow(&request, &mut starter, &mut |event| println!("  {event}")).await?;
+        let report = grow::grow(&request, &mut starter, report).await?;
         println!("\n{report}");
         Ok(ExitCode::SUCCESS)
     })

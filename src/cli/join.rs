@@ -1,29 +1,40 @@
 //! `holdfast join`: adds this machine to a running cluster, and goes on as its member.
 //!
-//! The process becomes the bundled server. Another thread has it promoted and compares its data.
+//! The process becomes the bundled server, and a thread beside it has it promoted and compares its
+//! data. Whatever can be checked is checked before the cluster is changed.
+
+mod settings;
 
 use super::grow::EtcdArguments;
 use super::progress::{self, Progress};
 use super::restore::member::TlsArguments;
 use super::{now_ms, runtime, server};
-use anyhow::bail;
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_restore::grow::join::Join;
-use holdfast_restore::grow::{GrowError, GrowEvent, MemberStart, NewMember};
+use holdfast_restore::grow::{ClusterQuota, GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::shell_line;
-use holdfast_server::config::{self, Config, Mode};
+use holdfast_restore::start::TlsFiles;
+use holdfast_server::config::Config;
 use holdfast_server::engine::EngineBoot;
+use holdfast_server::listen::check_ports;
 use holdfast_server::log::Logger;
+use holdfast_server::member::Member;
 use holdfast_server::metrics::Metrics;
 use holdfast_server::run::{Boot, Started};
 use holdfast_server::tls::ServerTls;
+use settings::{UNIT_SETTINGS, Variables, as_variables};
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
+
+/// The data directory if nothing names one.
+const DATA_DIR: &str = "/var/lib/etcd";
 
 /// Arguments of `holdfast join`.
 #[derive(Args)]
@@ -31,17 +42,29 @@ pub(crate) struct JoinArguments {
     #[command(flatten)]
     etcd: EtcdArguments,
     /// Name of the new member
-    #[arg(long)]
+    #[arg(long, env = "ETCD_NAME")]
     name: String,
     /// URL at which the other members reach this machine; can be repeated
-    #[arg(long = "peer-url", value_name = "URL", required = true, value_delimiter = ',')]
+    #[arg(
+        long = "peer-url",
+        value_name = "URL",
+        required = true,
+        value_delimiter = ',',
+        env = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
+    )]
     peer_urls: Vec<String>,
     /// URL at which clients reach this machine [default: the peer URL with port 2379]
-    #[arg(long = "client-url", value_name = "URL", value_delimiter = ',')]
+    #[arg(
+        long = "client-url",
+        value_name = "URL",
+        value_delimiter = ',',
+        env = "ETCD_ADVERTISE_CLIENT_URLS"
+    )]
     client_urls: Vec<String>,
-    /// Data directory; data of an earlier member is moved aside within it
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/etcd")]
-    data_dir: String,
+    /// Data directory; data of an earlier member is moved aside within it [default: that of
+    /// holdfast-server.service if /etc/default/holdfast-server exists, else /var/lib/etcd]
+    #[arg(long, value_name = "DIR", env = "ETCD_DATA_DIR")]
+    data_dir: Option<String>,
     /// Print the plan without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -55,49 +78,171 @@ pub(crate) struct JoinArguments {
     server_flags: Vec<String>,
 }
 
+/// What the server's command line is made of.
+struct Launch<'a> {
+    arguments: &'a JoinArguments,
+    variables: Variables,
+    /// The configuration of `holdfast-server.service`, if it has one.
+    unit: Option<Box<Config>>,
+    tls: TlsFiles,
+}
+
+impl Launch<'_> {
+    fn command(&self, start: &MemberStart) -> Vec<String> {
+        // The unit's directories count only together, and only if no other is named.
+        let given = self.arguments.data_dir.as_deref();
+        let unit =
+            self.unit.as_ref().filter(|unit| given.is_none_or(|it| unit.data_dir == Path::new(it)));
+        let of_unit = unit.map(|unit| unit.data_dir.to_string_lossy());
+        let data_dir = given.or(of_unit.as_deref()).unwrap_or(DATA_DIR);
+        let mut command = start.command_with("server", data_dir, &self.tls);
+        if let Some(wal_dir) = unit.and_then(|unit| unit.wal_dir.as_ref())
+            && self.variables.get("ETCD_WAL_DIR").is_none()
+        {
+            command.push(format!("--wal-dir={}", wal_dir.display()));
+        }
+        self.variables.correct(&mut command);
+        [command, self.arguments.server_flags.clone()].concat()
+    }
+
+    /// Finds mistakes in the server's flags and certificates.
+    fn check(&self, alone: &MemberStart) -> anyhow::Result<Box<Config>> {
+        if self.tls.missing(&alone.member.peer_urls, &alone.client_urls()).is_some() {
+            bail!(
+                "the URLs are https, but there are no certificates in /etc/kubernetes/pki/etcd: \
+                 give --cert-file, --key-file and --trusted-ca-file, and the same with --peer-"
+            );
+        }
+        let command = self.command(alone);
+        if [&as_variables(&command), &self.variables]
+            .iter()
+            .any(|it| it.get("ETCD_CONFIG_FILE").is_some())
+        {
+            bail!(
+                "a configuration file would replace the flags that make the server join; give its \
+                 settings as flags after --"
+            );
+        }
+        let config = self.variables.beside(&command).config(&command[1..])?;
+        for tls in [&config.client_tls, &config.peer_tls].into_iter().filter(|tls| !tls.is_empty())
+        {
+            ServerTls::new(tls)?;
+        }
+        for (name, value) in self.variables.overridden(&command) {
+            eprintln!("warning: {name} is not used; the value is {value}");
+        }
+        Ok(config)
+    }
+
+    /// Warns of a quota that is not the cluster's, and of a unit that would start another member.
+    fn warn(&self, config: &Config, quota: &ClusterQuota) {
+        let given = Some(config.quota_backend_bytes).filter(|bytes| *bytes != 0);
+        quota.warning(given).iter().for_each(|warning| eprintln!("warning: {warning}"));
+        let Some(unit) = &self.unit else { return };
+        if (&unit.data_dir, &unit.wal_dir) != (&config.data_dir, &config.wal_dir) {
+            eprintln!("warning: {UNIT_SETTINGS} gives the unit other directories than these");
+        }
+        if let Some(bytes) =
+            given.or(quota.flag_value()).filter(|it| *it != unit.quota_backend_bytes)
+        {
+            eprintln!("warning: {UNIT_SETTINGS} lacks ETCD_QUOTA_BACKEND_BYTES={bytes}");
+        }
+    }
+}
+
 pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     server::restart_with_purge_delay(0);
-    let JoinArguments { name, peer_urls, client_urls, data_dir, server_flags, .. } = arguments;
-    let member = NewMember {
-        name: name.clone(),
-        peer_urls: peer_urls.clone(),
-        client_urls: client_urls.clone(),
+    let JoinArguments { name, peer_urls, client_urls, .. } = arguments;
+    let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
+    let member = NewMember { name, peer_urls, client_urls };
+    let variables = Variables(server::environment());
+    let tls = arguments.tls.files(variables.tls(Node::inspect(Path::new("/")).tls()));
+    let unit = match settings::of_unit(Path::new(UNIT_SETTINGS)) {
+        Err(_) if arguments.data_dir.is_some() => None,
+        unit => unit.context("no --data-dir is given")?,
     };
-    let tls = arguments.tls.files(Node::inspect(Path::new("/")).tls());
-    let command = |start: &MemberStart| {
-        [start.command_with("server", data_dir, &tls), server_flags.clone()].concat()
-    };
-    let alone = MemberStart::of(&member, 0, &[]);
-    if tls.missing(peer_urls, &alone.client_urls()).is_some() {
-        bail!(
-            "the URLs are https, but there are no certificates in /etc/kubernetes/pki/etcd: give --cert-file, \
-               --key-file and --trusted-ca-file, and the same with --peer-"
-        );
-    }
-    let environment = environment(&command(&alone));
-    let config = check_server(&command(&alone), &environment)?;
+    let launch = Launch { arguments, variables, unit, tls };
+    let config = launch.check(&MemberStart::of(&member, 0, &[]))?;
     let dirs = MemberDirs::new(&config.data_dir, config.wal_dir.as_deref());
-    let runtime = runtime()?;
-    let join = runtime.block_on(Join::plan(arguments.etcd.config()?, member, &dirs, now_ms()))?;
-    println!("{join}\n");
+    let (runtime, has_quota) = (runtime()?, config.quota_backend_bytes != 0);
+    let report = &mut |event| println!("  {event}");
+    let plan = Join::plan(arguments.etcd.config()?, member, (&dirs, has_quota), now_ms(), report);
+    let join = Arc::new(runtime.block_on(plan)?);
+    runtime.block_on(check_ports(&config)).context("the member could not open its ports")?;
+    println!("{join}\n  data directory: {}\n", dirs.data().display());
+    launch.warn(&config, &join.quota);
     if arguments.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
-    let (id, start) = runtime.block_on(join.add(&mut |event| println!("  {event}")))?;
-    let command = command(&start);
-    let later = shell_line(&command);
-    let (done, joining) = oneshot::channel();
-    std::thread::spawn(move || {
-        drop(done.send(runtime.block_on(finish(join, id, dirs.snap(), later))));
-    });
-    let boot = Box::new(JoiningMember { joining, then_stop: arguments.then_stop });
-    Ok(holdfast_server::run::run(&command, &environment, boot))
+    let failure = match runtime.block_on(join.add(report)) {
+        Err(error) => error.into(),
+        Ok((id, start)) => {
+            let quota_bytes = join.quota.flag_value().filter(|_| !has_quota);
+            let command = launch.command(&MemberStart { quota_bytes, ..start });
+            let finishing =
+                Finishing { join: Arc::clone(&join), id, snap_dir: dirs.snap(), command };
+            match serve(finishing, &launch, &runtime) {
+                Some(code) => return Ok(code),
+                None => anyhow!("the member has not joined; the lines above say why"),
+            }
+        }
+    };
+    progress::hide();
+    match runtime.block_on(join.withdraw(report)) {
+        Ok(outcome) => outcome.iter().for_each(|sentence| println!("{sentence}")),
+        Err(error) => eprintln!(
+            "cannot take the join back: {error}\nIf `holdfast ctl member list` shows the learner, \
+             remove it, or run this again."
+        ),
+    }
+    Err(failure)
 }
 
-/// The bundled server, with what happens when joining has ended.
+/// Runs the server. Returns its exit code, or `None` if it has ended before it had joined.
+fn serve(
+    finishing: Finishing,
+    launch: &Launch<'_>,
+    runtime: &tokio::runtime::Runtime,
+) -> Option<ExitCode> {
+    let command = finishing.command.clone();
+    let mut variables = launch.variables.clone();
+    // The server's usual lines would push the progress off the screen.
+    if std::io::stderr().is_terminal() && variables.get("ETCD_LOG_LEVEL").is_none() {
+        variables.0.push(("ETCD_LOG_LEVEL".to_owned(), "warn".to_owned()));
+    }
+    let ((booted, member), (done, verdict)) = (oneshot::channel(), oneshot::channel());
+    let has_joined = Arc::new(AtomicBool::new(false));
+    let (joined, then_stop) = (Arc::clone(&has_joined), launch.arguments.then_stop);
+    let finish = async move || {
+        let Ok(member) = member.await else { return };
+        let outcome = finishing.run(member).await;
+        joined.store(outcome.is_ok(), Ordering::Relaxed);
+        match outcome {
+            Ok(()) if !then_stop => println!("It serves until this process is stopped."),
+            // Once it has a vote, stopping it could cost the cluster its quorum.
+            Err(error) if !then_stop && !finishing.join.has_no_vote(finishing.id).await => {
+                eprintln!("error: {error}\nThe server keeps running.");
+            }
+            outcome => drop(done.send(outcome)),
+        }
+    };
+    let ((cancel, cancelled), runtime) = (oneshot::channel::<()>(), runtime.handle().clone());
+    let thread = std::thread::spawn(move || {
+        drop(runtime.block_on(futures::future::select(Box::pin(finish()), cancelled)));
+    });
+    let boot = Box::new(JoiningMember { booted, verdict, has_joined: Arc::clone(&has_joined) });
+    let code = holdfast_server::run::run(&command, &variables.beside(&command).0, boot);
+    // No promotion may be asked for from here on.
+    drop(cancel);
+    let _ = thread.join();
+    has_joined.load(Ordering::Relaxed).then_some(code)
+}
+
+/// The bundled server, which ends when the join gives a verdict.
 struct JoiningMember {
-    joining: oneshot::Receiver<Result<(), GrowError>>,
-    then_stop: bool,
+    booted: oneshot::Sender<Arc<dyn Member>>,
+    verdict: oneshot::Receiver<Result<(), GrowError>>,
+    has_joined: Arc<AtomicBool>,
 }
 
 #[async_trait::async_trait]
@@ -108,77 +253,49 @@ impl Boot for JoiningMember {
         logger: Logger,
         metrics: Metrics,
     ) -> Result<Started, String> {
+        let JoiningMember { booted, verdict, has_joined } = *self;
         let mut started = Box::new(EngineBoot).boot(config, logger, metrics).await?;
-        let mut ended = started.ended;
+        let _ = booted.send(Arc::clone(&started.member));
+        let ended = started.ended;
         started.ended = Box::pin(async move {
-            let joined = tokio::select! {
-                end = &mut ended => return end.and(Err("it was removed while joining".to_owned())),
-                joined = self.joining => joined.map_err(|error| error.to_string())?,
-            };
-            match joined {
-                _ if self.then_stop => return joined.map_err(|error| error.to_string()),
-                Ok(()) => println!("It serves until this process is stopped."),
-                // Once it has a vote, stopping it could cost the cluster its quorum.
-                Err(error) => eprintln!("error: {error}\nThe server keeps running."),
+            tokio::select! {
+                end = ended => match has_joined.load(Ordering::Relaxed) {
+                    true => end,
+                    false => end.and(Err("it was removed while joining".to_owned())),
+                },
+                Ok(verdict) = verdict => verdict.map_err(|error| error.to_string()),
             }
-            ended.await
         });
         Ok(started)
     }
 }
 
-/// This process's variables, without those that the server would refuse beside these flags.
-fn environment(command: &[String]) -> Vec<(String, String)> {
-    let variable = |flag: &str| format!("ETCD_{}", flag.to_uppercase().replace('-', "_"));
-    let given: Vec<String> = command
-        .iter()
-        .filter_map(|word| word.strip_prefix("--")?.split('=').next())
-        .map(variable)
-        .collect();
-    let mut variables = server::environment();
-    // The server's usual lines would push the progress off the screen.
-    if std::io::stderr().is_terminal() && std::env::var_os("ETCD_LOG_LEVEL").is_none() {
-        variables.push(("ETCD_LOG_LEVEL".to_owned(), "warn".to_owned()));
-    }
-    variables.retain(|(name, _)| !given.contains(name));
-    variables
+/// The part of a join that runs beside the server.
+struct Finishing {
+    join: Arc<Join>,
+    id: u64,
+    snap_dir: PathBuf,
+    command: Vec<String>,
 }
 
-/// Finds mistakes in the server's flags and certificates before the cluster is changed.
-fn check_server(
-    command: &[String],
-    environment: &[(String, String)],
-) -> anyhow::Result<Box<Config>> {
-    let names_file = |word: &String| word.trim_start_matches('-').starts_with("config-file");
-    if command.iter().any(names_file)
-        || environment.iter().any(|(name, _)| name == "ETCD_CONFIG_FILE")
-    {
-        bail!(
-            "a configuration file would replace the flags that make the server join; give its settings as flags after --"
-        );
+impl Finishing {
+    async fn run(&self, member: Arc<dyn Member>) -> Result<(), GrowError> {
+        let (total, snap_dir) = (self.join.quota.database_bytes, self.snap_dir.clone());
+        let mut bar = Some(Progress::start("Receiving", move || (largest_file(&snap_dir), total)));
+        let mut report = |event: GrowEvent| {
+            if matches!(event, GrowEvent::Promoted { .. }) {
+                bar.take();
+            }
+            progress::hide();
+            println!("  {event}");
+        };
+        self.join.finish(self.id, |voter| member.is_dialled_by(voter), &mut report).await?;
+        println!("\nThe member has joined. From now on, start it with:");
+        println!("  holdfast {}", shell_line(&self.command));
+        println!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
+        as_variables(&self.command).lines().for_each(|line| println!("  {line}"));
+        Ok(())
     }
-    let Mode::Member(config) = config::read(&command[1..], environment).mode? else {
-        bail!("the flags after -- do not start a server; see `holdfast server --help`");
-    };
-    for tls in [&config.client_tls, &config.peer_tls].into_iter().filter(|tls| !tls.is_empty()) {
-        ServerTls::new(tls)?;
-    }
-    Ok(config)
-}
-
-async fn finish(join: Join, id: u64, snap_dir: PathBuf, command: String) -> Result<(), GrowError> {
-    let total = join.database_bytes;
-    let mut bar = Some(Progress::start("Receiving", move || (largest_file(&snap_dir), total)));
-    let mut report = |event: GrowEvent| {
-        if matches!(event, GrowEvent::Promoted { .. }) {
-            bar.take();
-        }
-        progress::hide();
-        println!("  {event}");
-    };
-    join.finish(id, &mut report).await?;
-    println!("\nThe member has joined. From now on, start it with:\n  holdfast {command}");
-    Ok(())
 }
 
 /// The size of the database that is arriving, or has arrived.

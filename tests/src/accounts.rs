@@ -24,9 +24,9 @@ pub struct Accounts {
     /// By id.
     pub leases: BTreeMap<i64, Lease>,
     /// Roles by user, sorted.
-    pub users: BTreeMap<String, Vec<String>>,
+    pub users: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// Permissions by role.
-    pub roles: BTreeMap<String, Vec<Permission>>,
+    pub roles: BTreeMap<Vec<u8>, Vec<Permission>>,
     /// Whether authentication is on.
     pub auth_enabled: bool,
     /// Revision of users and roles.
@@ -65,7 +65,7 @@ async fn leases(client: &Client) -> Result<BTreeMap<i64, Lease>, ClientError> {
     Ok(leases)
 }
 
-async fn users(client: &Client) -> Result<BTreeMap<String, Vec<String>>, ClientError> {
+async fn users(client: &Client) -> Result<BTreeMap<Vec<u8>, Vec<Vec<u8>>>, ClientError> {
     let all = client.auth().user_list(AuthUserListRequest {}).await;
     let mut users = BTreeMap::new();
     for name in client.check("UserList", all)?.users {
@@ -77,7 +77,7 @@ async fn users(client: &Client) -> Result<BTreeMap<String, Vec<String>>, ClientE
     Ok(users)
 }
 
-async fn roles(client: &Client) -> Result<BTreeMap<String, Vec<Permission>>, ClientError> {
+async fn roles(client: &Client) -> Result<BTreeMap<Vec<u8>, Vec<Permission>>, ClientError> {
     let all = client.auth().role_list(AuthRoleListRequest {}).await;
     let mut roles = BTreeMap::new();
     for role in client.check("RoleList", all)?.roles {

@@ -58,8 +58,8 @@ pub async fn records(client: &Client) -> Result<i64, ClientError> {
 pub async fn authentication(client: &Client) -> Result<(), ClientError> {
     for (user, password) in [ROOT, READER, ("certificate-only", "")] {
         let request = AuthUserAddRequest {
-            name: user.to_owned(),
-            password: password.to_owned(),
+            name: user.into(),
+            password: password.into(),
             options: Some(UserAddOptions { no_password: password.is_empty() }),
             ..AuthUserAddRequest::default()
         };
@@ -73,18 +73,18 @@ pub async fn authentication(client: &Client) -> Result<(), ClientError> {
         ("everything", b"\x00", b"\x00", permission::Type::Readwrite),
     ];
     for role in ["root", "viewer", "binary", "everything", "without-permissions"] {
-        let request = AuthRoleAddRequest { name: role.to_owned() };
+        let request = AuthRoleAddRequest { name: role.into() };
         client.check("RoleAdd", client.auth().role_add(request).await)?;
     }
     for (role, key, range_end, kind) in ranges {
         let (key, range_end) = (key.to_vec(), range_end.to_vec());
         let perm = Some(Permission { perm_type: kind.into(), key, range_end });
-        let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
+        let request = AuthRoleGrantPermissionRequest { name: role.into(), perm };
         let done = client.auth().role_grant_permission(request).await;
         client.check("RoleGrantPermission", done)?;
     }
     for (user, role) in [("root", "root"), ("reader", "viewer"), ("reader", "binary")] {
-        let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+        let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
         client.check("UserGrantRole", client.auth().user_grant_role(request).await)?;
     }
     client.check("AuthEnable", client.auth().auth_enable(AuthEnableRequest {}).await).map(|_| ())

@@ -34,7 +34,7 @@ impl State {
         let contents = contents::read(client).await?;
         let mut accounts = Accounts::read(client).await?;
         // From 3.6 on, the answer contains a permission for all keys that is not in the store.
-        if let Some(shown) = accounts.roles.get_mut("root") {
+        if let Some(shown) = accounts.roles.get_mut(&b"root"[..]) {
             shown.retain(|permission| !permission.key.is_empty());
         }
         let hashes = contents::hashes(client, 0).await?;

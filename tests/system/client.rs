@@ -268,9 +268,9 @@ async fn requests_succeed_while_roles_change() {
         let changes = async {
             for _ in 0..150 {
                 let name = "passing".to_owned();
-                let add = AuthRoleAddRequest { name: name.clone() };
+                let add = AuthRoleAddRequest { name: name.clone().into() };
                 root.check("RoleAdd", root.auth().role_add(add).await)?;
-                let delete = AuthRoleDeleteRequest { role: name };
+                let delete = AuthRoleDeleteRequest { role: name.into() };
                 root.check("RoleDelete", root.auth().role_delete(delete).await)?;
             }
             Ok::<_, ClientError>(())

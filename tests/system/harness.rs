@@ -38,7 +38,7 @@ async fn hard_cases_are_reproducible_and_survive_a_kill() {
         assert_eq!(first.leases[&seed::LEASES[0]].keys.len(), 5);
         assert!(first.leases[&seed::LEASES[1]].keys.is_empty());
         assert_eq!(first.leases[&seed::LEASES[2]].keys.len(), 1);
-        assert!(first.auth_enabled && first.users["reader"] == ["binary", "viewer"]);
+        assert!(first.auth_enabled && first.users[&b"reader"[..]] == [b"binary", b"viewer"]);
         let hashes =
             [contents::hashes(&a, 0).await.unwrap(), contents::hashes(&b, 0).await.unwrap()];
         assert_eq!(hashes[0][0].1, hashes[1][0].1, "{version}: compact revisions");

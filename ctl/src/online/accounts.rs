@@ -91,10 +91,10 @@ async fn user_add(call: &Call) -> Result<(), Failure> {
     };
     let session = call.session()?;
     let request = AuthUserAddRequest {
-        name: user.to_owned(),
-        password,
+        name: user.into(),
+        password: password.into(),
         options: Some(UserAddOptions { no_password }),
-        hashed_password: String::new(),
+        hashed_password: Vec::new(),
     };
     let response = session.check(session.client.auth().user_add(request).await)?;
     done(&session, format!("User {user} created"), response.header)
@@ -103,7 +103,7 @@ async fn user_add(call: &Call) -> Result<(), Failure> {
 async fn user_get(call: &Call) -> Result<(), Failure> {
     let user = only(call, "user get command requires user name as its argument")?;
     let session = call.session()?;
-    let request = AuthUserGetRequest { name: user.to_owned() };
+    let request = AuthUserGetRequest { name: user.into() };
     let response = session.check(session.client.auth().user_get(request).await)?;
     if !call.args.bool("detail") {
         return session.print(&Answer::UserGet { user, response: &response });
@@ -113,7 +113,8 @@ async fn user_get(call: &Call) -> Result<(), Failure> {
         session.console.line("")?;
         let request = AuthRoleGetRequest { role: role.clone() };
         let response = session.check(session.client.auth().role_get(request).await)?;
-        session.print(&Answer::RoleGet { role, response: &response })?;
+        session
+            .print(&Answer::RoleGet { role: &holdfast_api::go_text(role), response: &response })?;
     }
     Ok(())
 }
@@ -128,7 +129,7 @@ async fn user_list(call: &Call) -> Result<(), Failure> {
 async fn user_delete(call: &Call) -> Result<(), Failure> {
     let user = only(call, "user delete command requires user name as its argument")?;
     let session = call.session()?;
-    let request = AuthUserDeleteRequest { name: user.to_owned() };
+    let request = AuthUserDeleteRequest { name: user.into() };
     let response = session.check(session.client.auth().user_delete(request).await)?;
     done(&session, format!("User {user} deleted"), response.header)
 }
@@ -136,9 +137,9 @@ async fn user_delete(call: &Call) -> Result<(), Failure> {
 async fn user_passwd(call: &Call) -> Result<(), Failure> {
     let user = only(call, "user passwd command requires user name as its argument")?;
     let request = AuthUserChangePasswordRequest {
-        name: user.to_owned(),
-        password: new_password(call, user)?,
-        hashed_password: String::new(),
+        name: user.into(),
+        password: new_password(call, user)?.into(),
+        hashed_password: Vec::new(),
     };
     let session = call.session()?;
     let response = session.check(session.client.auth().user_change_password(request).await)?;
@@ -149,7 +150,7 @@ async fn user_grant_role(call: &Call) -> Result<(), Failure> {
     let otherwise = "user grant command requires user name and role name as its argument";
     let (user, role) = two(call, otherwise)?;
     let session = call.session()?;
-    let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+    let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
     let response = session.check(session.client.auth().user_grant_role(request).await)?;
     done(&session, format!("Role {role} is granted to user {user}"), response.header)
 }
@@ -158,7 +159,7 @@ async fn user_revoke_role(call: &Call) -> Result<(), Failure> {
     let otherwise = "user revoke-role requires user name and role name as its argument";
     let (user, role) = two(call, otherwise)?;
     let session = call.session()?;
-    let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() };
+    let request = AuthUserRevokeRoleRequest { name: user.into(), role: role.into() };
     let response = session.check(session.client.auth().user_revoke_role(request).await)?;
     done(&session, format!("Role {role} is revoked from user {user}"), response.header)
 }
@@ -166,7 +167,7 @@ async fn user_revoke_role(call: &Call) -> Result<(), Failure> {
 async fn role_add(call: &Call) -> Result<(), Failure> {
     let role = only(call, "role add command requires role name as its argument")?;
     let session = call.session()?;
-    let request = AuthRoleAddRequest { name: role.to_owned() };
+    let request = AuthRoleAddRequest { name: role.into() };
     let response = session.check(session.client.auth().role_add(request).await)?;
     done(&session, format!("Role {role} created"), response.header)
 }
@@ -174,7 +175,7 @@ async fn role_add(call: &Call) -> Result<(), Failure> {
 async fn role_get(call: &Call) -> Result<(), Failure> {
     let role = only(call, "role get command requires role name as its argument")?;
     let session = call.session()?;
-    let request = AuthRoleGetRequest { role: role.to_owned() };
+    let request = AuthRoleGetRequest { role: role.into() };
     let response = session.check(session.client.auth().role_get(request).await)?;
     session.print(&Answer::RoleGet { role, response: &response })
 }
@@ -189,7 +190,7 @@ async fn role_list(call: &Call) -> Result<(), Failure> {
 async fn role_delete(call: &Call) -> Result<(), Failure> {
     let role = only(call, "role delete command requires role name as its argument")?;
     let session = call.session()?;
-    let request = AuthRoleDeleteRequest { role: role.to_owned() };
+    let request = AuthRoleDeleteRequest { role: role.into() };
     let response = session.check(session.client.auth().role_delete(request).await)?;
     done(&session, format!("Role {role} deleted"), response.header)
 }
@@ -210,7 +211,7 @@ async fn role_grant_permission(call: &Call) -> Result<(), Failure> {
     let (key, range_end) = permitted(call, range)?;
     let session = call.session()?;
     let request = AuthRoleGrantPermissionRequest {
-        name: role.clone(),
+        name: role.clone().into(),
         perm: Some(Permission { perm_type: perm_type as i32, key, range_end }),
     };
     let response = session.check(session.client.auth().role_grant_permission(request).await)?;
@@ -239,7 +240,7 @@ async fn role_revoke_permission(call: &Call) -> Result<(), Failure> {
         }
     };
     let session = call.session()?;
-    let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end };
+    let request = AuthRoleRevokePermissionRequest { role: role.clone().into(), key, range_end };
     let response = session.check(session.client.auth().role_revoke_permission(request).await)?;
     done(&session, message, response.header)
 }
@@ -280,14 +281,14 @@ async fn auth_enable(call: &Call) -> Result<(), Failure> {
     let mut answer = auth.auth_enable(AuthEnableRequest {}).await;
     let lacks_role = |message: &str| message.contains("root user does not have root role");
     if answer.as_ref().is_err_and(|status| lacks_role(status.message())) {
-        let role = AuthRoleAddRequest { name: "root".to_owned() };
+        let role = AuthRoleAddRequest { name: "root".into() };
         match auth.role_add(role).await {
             Err(status) if !status.message().contains("role name already exists") => {
                 return Err(status.into());
             }
             _ => {}
         }
-        let grant = AuthUserGrantRoleRequest { user: "root".to_owned(), role: "root".to_owned() };
+        let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
         session.check(auth.user_grant_role(grant).await)?;
         answer = auth.auth_enable(AuthEnableRequest {}).await;
     }

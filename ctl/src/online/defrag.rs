@@ -3,6 +3,8 @@
 //! With `--cluster`, a member's turn comes only while all other voters answer, and it ends when the
 //! member answers again. Alarms don't count: a full database is the usual reason to defragment.
 
+mod lock;
+
 use super::session::Call;
 use crate::failure::{Failure, status_message};
 use holdfast_api::client::Client;
@@ -15,17 +17,31 @@ const RECOVERY: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
-    let endpoints = call.endpoints().await?;
+    if !call.args.bool("exclusive") {
+        return defrag_each(call).await;
+    }
+    lock::exclusively(call, defrag_each(call)).await
+}
+
+async fn defrag_each(call: &Call) -> Result<(), Failure> {
+    let mut endpoints = call.endpoints().await?;
     let mut voters = Vec::new();
     if call.args.bool("cluster") {
         let session = call.session()?;
         let listed = session.client.cluster().member_list(MemberListRequest::default()).await;
         voters = session.check(listed)?.members;
-        voters.retain(|member| !member.is_learner);
+        for learner in voters.extract_if(.., |member| member.is_learner) {
+            // Upstream's learners refuse the call.
+            endpoints.retain(|url| !is_selective(call) || !learner.client_urls.contains(url));
+        }
     }
     let mut failed = false;
     for endpoint in endpoints {
         let client = call.client_at(&endpoint)?;
+        if let Some(why) = reason_to_skip(call, &client).await {
+            call.console.line(format!("Skipped etcd member[{endpoint}]: {why}"))?;
+            continue;
+        }
         let mut outcome = check_others(call, &voters, &endpoint).await;
         let start = Instant::now();
         if outcome.is_ok() {
@@ -49,6 +65,23 @@ pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
         }
     }
     if failed { Err(Failure::silent(1)) } else { Ok(()) }
+}
+
+fn is_selective(call: &Call) -> bool {
+    call.args.uint("min-free-bytes") > 0 || call.args.uint("min-free-percent") > 0
+}
+
+/// Why a member is not worth it. One that does not answer is tried, so that the error is reported.
+async fn reason_to_skip(call: &Call, client: &Client) -> Option<String> {
+    if !is_selective(call) {
+        return None;
+    }
+    let status = client.members()[0].status().await.ok()?;
+    let size = status.db_size.unsigned_abs();
+    let free = size.saturating_sub(status.db_size_in_use.unsigned_abs());
+    let share = size.saturating_mul(call.args.uint("min-free-percent")) / 100;
+    let is_little = free < share.max(call.args.uint("min-free-bytes"));
+    is_little.then(|| format!("only {free} of its {size} bytes are free"))
 }
 
 async fn check_others(call: &Call, voters: &[Member], endpoint: &String) -> Result<(), String> {

@@ -67,7 +67,7 @@ pub(super) fn text(printer: Printer, answer: &Answer<'_>) -> Option<String> {
         Answer::RoleGet { response, .. } => out.role(response),
         Answer::RoleList(response) => {
             out.header(response.header.as_ref());
-            let roles = response.roles.iter().map(|role| format!(" {}", quote::text(role)));
+            let roles = response.roles.iter().map(|role| format!(" {}", quote::bytes(role)));
             let _ = writeln!(out.text, "\"Roles\" :{}", roles.collect::<String>());
         }
         Answer::FileStatus(status) => out.file_status(status),

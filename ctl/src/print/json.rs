@@ -114,8 +114,8 @@ fn with(header: Option<&ResponseHeader>) -> Object {
     Object::new().some("header", header.map(|header| flat(Some(header)).end()))
 }
 
-fn names(header: Option<&ResponseHeader>, name: &str, names: &[String]) -> String {
-    with(header).list(name, names, |one| json::text(one)).end()
+fn names(header: Option<&ResponseHeader>, name: &str, names: &[Vec<u8>]) -> String {
+    with(header).list(name, names, |one| json::text(&holdfast_api::go_text(one))).end()
 }
 
 fn record(record: &KeyValue) -> String {

@@ -62,7 +62,11 @@ pub(super) fn text(printer: Printer, answer: &Answer<'_>) -> Vec<u8> {
         Answer::RoleList(response) => response.roles.iter().for_each(|role| out.line(role)),
         Answer::UserGet { user, response } => {
             out.line(format!("User: {user}"));
-            let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
+            let roles: String = response
+                .roles
+                .iter()
+                .map(|role| format!(" {}", holdfast_api::go_text(role)))
+                .collect();
             out.line(format!("Roles:{roles}"));
         }
         Answer::UserList(response) => response.users.iter().for_each(|user| out.line(user)),

@@ -9,8 +9,10 @@ use holdfast_api::etcdserverpb::{
 
 use holdfast_core::ids;
 
+use super::narrator::Narrator;
 use super::plan::{display_name, is_same};
-use super::{GrowError, NewMember};
+use super::steps::passing;
+use super::{GrowError, GrowRequest, NewMember};
 use crate::text;
 
 /// A member that answered, and a client for it.
@@ -18,6 +20,23 @@ use crate::text;
 pub struct ReachableMember {
     name: String,
     client: Client,
+}
+
+/// Why the cluster is not healthy.
+pub(super) enum Problem {
+    /// It may pass by itself.
+    Passing(String),
+    /// Somebody has to act.
+    Lasting(String),
+}
+
+impl Problem {
+    fn of(name: &str, error: ClientError) -> Problem {
+        match passing(error) {
+            Ok(text) => Problem::Passing(format!("member {name}: {text}")),
+            Err(error) => Problem::Lasting(format!("member {name}: {error}")),
+        }
+    }
 }
 
 /// A HashKV that is equal on all members.
@@ -55,7 +74,7 @@ pub(super) async fn reach(
     config: &ClientConfig,
     member: &Member,
     wanted: &[NewMember],
-) -> Result<(ReachableMember, StatusResponse), String> {
+) -> Result<(ReachableMember, StatusResponse), Problem> {
     let name = display_name(member);
     let given = wanted.iter().filter(|wanted| is_same(member, wanted));
     let given = given.flat_map(|wanted| &wanted.client_urls);
@@ -65,11 +84,11 @@ pub(super) async fn reach(
             urls.push(url);
         }
     }
-    let mut failures = Vec::new();
+    let (mut failures, mut may_pass) = (Vec::new(), false);
     for url in urls {
         let endpoints = vec![url.clone()];
         let client = Client::lazy(ClientConfig { endpoints, ..config.clone() });
-        let client = client.map_err(|error| format!("{name}: {error}"))?;
+        let client = client.map_err(|error| Problem::of(&name, error))?;
         match client.members()[0].status().await {
             Ok(status) => match status.header.as_ref().map(|header| header.member_id) {
                 Some(id) if id != member.id => {
@@ -77,45 +96,51 @@ pub(super) async fn reach(
                 }
                 _ => return Ok((ReachableMember { name, client }, status)),
             },
-            Err(error) => failures.push(error.to_string()),
+            Err(error) => {
+                failures.push(error.to_string());
+                may_pass |= passing(error).is_ok();
+            }
         }
     }
-    Err(format!(
+    let reason = format!(
         "cannot reach member {name} ({}): its --advertise-client-urls must work from this machine; \
          otherwise give its URL with --endpoint, or with --client-url {name}=URL if it is being added",
         failures.join("; ")
-    ))
+    );
+    Err(if may_pass { Problem::Passing(reason) } else { Problem::Lasting(reason) })
 }
 
 /// Returns all voters if each answers a linearizable read, has the same leader and reports no
 /// error. Otherwise returns the problem.
 pub(super) async fn check_members(
-    config: &ClientConfig,
+    request: &GrowRequest,
     members: &[Member],
-    wanted: &[NewMember],
-) -> Result<Vec<ReachableMember>, String> {
+    narrator: &Narrator,
+) -> Result<Vec<ReachableMember>, Problem> {
     let mut reachable = Vec::new();
     let mut leader = 0;
     for member in members.iter().filter(|member| !member.is_learner) {
         let name = display_name(member);
         if member.name.is_empty() {
-            return Err(format!("voter {name} was added but never started"));
+            return Err(Problem::Passing(format!("voter {name} was added but never started")));
         }
-        let (one, status) = reach(config, member, wanted).await?;
-        if let Some(error) = status.errors.first() {
-            return Err(format!("member {name} reports an error: {error}"));
+        narrator.waiting_for(format!("an answer from member {name}"));
+        let (one, status) = reach(&request.client, member, &request.members).await?;
+        // All other errors are alarms.
+        if let Some(error) = status.errors.iter().find(|error| !error.contains("no leader")) {
+            return Err(Problem::Lasting(format!("member {name} reports an error: {error}")));
         }
         if status.leader == 0 || (leader != 0 && leader != status.leader) {
-            return Err(format!("member {name} has no leader or another one"));
+            return Err(Problem::Passing(format!("member {name} has no leader or another one")));
         }
         leader = status.leader;
         let read =
             RangeRequest { key: b"\0".to_vec(), count_only: true, ..RangeRequest::default() };
         let answer = one.member().kv().range(read).await;
-        one.member().check("Range", answer).map_err(|error| format!("{name}: {error}"))?;
+        one.member().check("Range", answer).map_err(|error| Problem::of(&name, error))?;
         reachable.push(one);
     }
-    if reachable.is_empty() { Err("the cluster has no voter".to_owned()) } else { Ok(reachable) }
+    Ok(reachable)
 }
 
 /// Compares HashKV of all members. The inner error says why that is not possible yet.

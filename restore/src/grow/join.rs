@@ -2,24 +2,26 @@
 //!
 //! Invariants:
 //! - Data in the member's directories is used only if it belongs to a present member with this
-//!   peer URL. Any other data is moved aside, never deleted, and only when the cluster is healthy.
+//!   peer URL. Any other data is moved aside, and only when the cluster has taken the learner.
 //! - A member that has started before never starts again without its data.
+//! - Only a learner that this run has added is withdrawn, and never a voter.
+
+mod directories;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_api::client::Client;
-use holdfast_api::etcdserverpb::MemberListRequest;
-use holdfast_bolt::MapError;
-use holdfast_core::bootstrap::{MemberDirs, SurveyError, read_cluster_buckets, survey};
-use holdfast_core::disk::FileSystem;
+use holdfast_api::client::{Client, ClientConfig};
+use holdfast_api::etcdserverpb::{Member, MemberListRequest};
+use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::ids;
 
-use super::plan::is_same;
-use super::{
-    AskOperator, Grow, GrowError, GrowEvent, GrowPlan, GrowRequest, MemberStart, NewMember, members,
-};
+use super::narrator::{Narrator, Report, narrate};
+use super::plan::{check_wanted, display_name, is_same};
+use super::steps::{Steps, connect};
+use super::{ClusterQuota, GrowError, GrowRequest, MemberStart, NewMember, Reach};
 use crate::text;
+use directories::{Directories, local_ids};
 
 /// A join that is planned.
 #[derive(Debug)]
@@ -29,10 +31,13 @@ pub struct Join {
     client: Client,
     /// The member's id and start, if it continues with its own data.
     resumed: Option<(u64, MemberStart)>,
-    /// Directories with other data, and their new names.
-    moves: Vec<(PathBuf, PathBuf)>,
-    /// The size of the database that the member will receive.
-    pub database_bytes: u64,
+    directories: Directories,
+    /// Whether this run has added the learner.
+    has_added: AtomicBool,
+    /// Whether this run has moved the old data aside.
+    has_made_room: AtomicBool,
+    /// The size of the database that the member will receive, and the others' quota.
+    pub quota: ClusterQuota,
 }
 
 impl Join {
@@ -41,108 +46,150 @@ impl Join {
     /// # Errors
     /// See [`GrowError`].
     pub async fn plan(
-        client: holdfast_api::client::ClientConfig,
+        client: ClientConfig,
         member: NewMember,
-        dirs: &MemberDirs,
+        (dirs, has_quota): (&MemberDirs, bool),
         now_ms: i64,
+        report: Report<'_>,
     ) -> Result<Join, GrowError> {
         let own = local_ids(dirs)?;
         let request =
             GrowRequest { client, members: vec![member.clone()], deadlines: Default::default() };
-        let client = Client::connect(request.client.clone()).await?;
-        // Not linearizable: the cluster may need this very member for its quorum.
-        let listed = client.cluster().member_list(MemberListRequest { linearizable: false }).await;
-        let listed = client.check("MemberList", listed)?;
-        let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
-        let is_own = |id| own == Some((cluster_id, id));
-        let mut join =
-            Join { request, member, client, resumed: None, moves: Vec::new(), database_bytes: 0 };
-        let refuse = |reason| GrowError::Wanted { name: join.member.name.clone(), reason };
-        if let Some(own) = listed.members.iter().find(|it| is_own(it.id)) {
-            if !is_same(own, &join.member) {
+        let refuse = |reason| GrowError::Wanted { name: member.name.clone(), reason };
+        let look = async |narrator: Narrator| {
+            let client = connect(&request, &narrator).await?;
+            // Not linearizable: the cluster may need this very member for its quorum.
+            let request_list = MemberListRequest { linearizable: false };
+            let listed =
+                client.check("MemberList", client.cluster().member_list(request_list).await)?;
+            let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
+            let steps = Steps { request: &request, client: client.clone(), narrator };
+            let quota = steps.quota(&listed.members).await;
+            let data = dirs.data().display();
+            if let Some(found) = listed.members.iter().find(|it| own == Some((cluster_id, it.id))) {
+                if !is_same(found, &member) {
+                    let (id, urls) = (ids::hex(found.id), found.peer_urls.join(", "));
+                    return Err(refuse(format!("{data} belongs to member {id} at {urls}")));
+                }
+                let start = MemberStart::of(&member, found.id, &listed.members);
+                return Ok((client, quota, Some((found.id, start))));
+            }
+            let all = steps.members().await?;
+            check_wanted(&member, &[], &all)?;
+            if let Some(old) = all.iter().find(|it| is_same(it, &member) && !it.name.is_empty()) {
                 return Err(refuse(format!(
-                    "{} belongs to member {} at {}",
-                    dirs.data().display(),
-                    ids::hex(own.id),
-                    own.peer_urls.join(", ")
+                    "it is a member already, but {data} does not have its data; first run \
+                     `holdfast ctl member remove {}`",
+                    ids::hex(old.id)
                 )));
             }
-            join.resumed = Some((own.id, MemberStart::of(&join.member, own.id, &listed.members)));
-            return Ok(join);
-        }
-        let all = members(&join.client).await?;
-        GrowPlan::make(&all, &join.request.members)?;
-        if let Some(old) = all.iter().find(|it| is_same(it, &join.member) && !it.name.is_empty()) {
-            return Err(refuse(format!(
-                "it is a member already, but {} does not have its data; first run `holdfast ctl member remove {}`",
-                dirs.data().display(),
-                ids::hex(old.id)
-            )));
-        }
-        let separate_log =
-            Some(dirs.wal().to_owned()).filter(|wal| !wal.starts_with(dirs.member()));
-        for old in separate_log.into_iter().chain([dirs.member()]).filter(|dir| has_entries(dir)) {
-            let name = old.file_name().unwrap_or_default().to_string_lossy();
-            let new = old.with_file_name(format!("{name}.before-join-{}", text::file_time(now_ms)));
-            join.moves.push((old, new));
-        }
-        let status =
-            join.client.maintenance().status(holdfast_api::etcdserverpb::StatusRequest {}).await;
-        join.database_bytes = join.client.check("Status", status)?.db_size.unsigned_abs();
-        Ok(join)
+            if quota.needs_a_given_one() && !has_quota {
+                return Err(refuse(
+                    "the database is larger than the default quota, and the members do not report \
+                     theirs; give it with `-- --quota-backend-bytes BYTES`"
+                        .to_owned(),
+                ));
+            }
+            Ok((client, quota, None))
+        };
+        let (client, quota, resumed) = narrate(report, look).await?;
+        let directories = match resumed {
+            Some(_) => Directories::in_use(dirs),
+            None => Directories::for_newcomer(dirs, quota.database_bytes, now_ms)?,
+        };
+        let (has_added, has_made_room) = Default::default();
+        Ok(Join { request, member, client, resumed, directories, has_added, has_made_room, quota })
     }
 
-    /// Moves other data aside and adds the learner. Returns its id and how to start it.
+    fn steps(&self, narrator: Narrator) -> Steps<'_> {
+        Steps { request: &self.request, client: self.client.clone(), narrator }
+    }
+
+    /// Waits for its turn, adds the learner and moves other data aside. Returns the learner's id
+    /// and how to start it.
     ///
     /// # Errors
     /// See [`GrowError`].
-    pub async fn add(
-        &self,
-        report: &mut (dyn FnMut(GrowEvent) + Send),
-    ) -> Result<(u64, MemberStart), GrowError> {
+    pub async fn add(&self, report: Report<'_>) -> Result<(u64, MemberStart), GrowError> {
         if let Some(resumed) = &self.resumed {
             return Ok(resumed.clone());
         }
-        let starter = &mut AskOperator(|_: &MemberStart| {});
-        let mut work =
-            Grow { request: &self.request, client: self.client.clone(), starter, report };
-        work.wait_healthy().await?;
-        for (old, new) in &self.moves {
-            std::fs::rename(old, new).map_err(|error| {
-                GrowError::Directory(format!("cannot move {} aside: {error}", old.display()))
-            })?;
-        }
-        let (added, all) = work.ensure_added(&self.member).await?;
+        let note = || self.has_added.store(true, Ordering::Relaxed);
+        let add = async |narrator| self.steps(narrator).ensure_added(&self.member, note).await;
+        let (added, all) = narrate(report, add).await?;
+        self.directories.make_room()?;
+        self.has_made_room.store(true, Ordering::Relaxed);
         Ok((added.id, MemberStart::of(&self.member, added.id, &all)))
     }
 
-    /// While the member runs: waits until it has caught up, promotes it and compares the data.
+    /// While the member runs: waits until the voters have reached it and it has caught up, promotes
+    /// it and compares the data. `has_dialled` says whether a member has connected to it.
     ///
     /// # Errors
     /// See [`GrowError`].
     pub async fn finish(
         &self,
         id: u64,
-        report: &mut (dyn FnMut(GrowEvent) + Send),
+        has_dialled: impl Fn(u64) -> bool,
+        report: Report<'_>,
     ) -> Result<(), GrowError> {
-        let starter = &mut AskOperator(|_: &MemberStart| {});
-        let mut work =
-            Grow { request: &self.request, client: self.client.clone(), starter, report };
-        work.wait_joined(&self.member).await?;
-        work.promote(&self.member, id).await?;
-        work.check_equal_data().await.map(drop)
+        let reach = async |_: &Member, voters: &[Member]| {
+            voters.iter().find(|voter| !has_dialled(voter.id)).map_or(Reach::Confirmed, |voter| {
+                let urls = self.member.peer_urls.join(", ");
+                Reach::Failed(format!("member {} has not connected to {urls}", display_name(voter)))
+            })
+        };
+        let finish = async |narrator| {
+            let steps = self.steps(narrator);
+            steps.wait_reachable(&self.member, id, reach).await?;
+            steps.wait_joined(&self.member, id, async || Ok(())).await?;
+            steps.promote(&self.member, id).await?;
+            steps.check_equal_data().await.map(drop)
+        };
+        narrate(report, finish).await
+    }
+
+    /// Whether the member is known to have no vote, so that it can be stopped without harm.
+    pub async fn has_no_vote(&self, id: u64) -> bool {
+        let all = super::members(&self.client).await;
+        all.is_ok_and(|all| all.iter().all(|it| it.id != id || it.is_learner))
+    }
+
+    /// After a failure, when the server has stopped: removes the learner that this run has added,
+    /// and leaves the directories as they were. Returns what became of the member, as a sentence.
+    ///
+    /// # Errors
+    /// See [`GrowError`].
+    pub async fn withdraw(&self, report: Report<'_>) -> Result<Option<String>, GrowError> {
+        let has_added = self.has_added.load(Ordering::Relaxed);
+        if !has_added && self.resumed.is_none() && !self.has_made_room.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let remove =
+            async |narrator| self.steps(narrator).remove_learner(&self.member, has_added).await;
+        Ok(Some(match narrate(report, remove).await? {
+            Some(kept) if kept.is_learner => format!(
+                "Learner {0} was added before and stays. Run this again, or remove it with \
+                 `holdfast ctl member remove {0}`.",
+                ids::hex(kept.id)
+            ),
+            Some(_) => "The member has its vote; start it again soon.".to_owned(),
+            None if has_added => {
+                if self.has_made_room.load(Ordering::Relaxed) {
+                    self.directories.undo()?;
+                }
+                "The learner is removed; the cluster and the directories are as before.".to_owned()
+            }
+            None => "It is not a member of the cluster.".to_owned(),
+        }))
     }
 }
 
 impl fmt::Display for Join {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "Join the cluster as {} at {}",
-            self.member.name,
-            self.member.peer_urls.join(", ")
-        )?;
-        for (old, new) in &self.moves {
+        let NewMember { name, peer_urls, .. } = &self.member;
+        writeln!(f, "Join the cluster as {name} at {}", peer_urls.join(", "))?;
+        for (old, new) in &self.directories.moves {
             writeln!(f, "  move {} to {}", old.display(), new.display())?;
         }
         match &self.resumed {
@@ -154,29 +201,8 @@ impl fmt::Display for Join {
             None => write!(
                 f,
                 "  add as a learner, start, receive {}, promote, compare data",
-                text::bytes(self.database_bytes)
+                text::bytes(self.quota.database_bytes)
             ),
         }
     }
-}
-
-/// The cluster id and member id of the data in the directories. Damaged data is nobody's.
-fn local_ids(dirs: &MemberDirs) -> Result<Option<(u64, u64)>, GrowError> {
-    if matches!(read_cluster_buckets(&dirs.db()), Err(SurveyError::Map(MapError::InUse { .. }))) {
-        return Err(GrowError::Directory(format!(
-            "etcd is running on {}; stop it first",
-            dirs.data().display()
-        )));
-    }
-    match survey(&FileSystem, dirs) {
-        Ok(facts) => {
-            Ok(facts.log.map(|log| (log.summary.metadata.cluster_id, log.summary.metadata.node_id)))
-        }
-        Err(error @ SurveyError::Disk { .. }) => Err(GrowError::Directory(error.to_string())),
-        Err(_) => Ok(None),
-    }
-}
-
-fn has_entries(dir: &Path) -> bool {
-    std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
 }

@@ -77,6 +77,8 @@ pub struct MemberStart {
     pub id: String,
     /// `--initial-cluster`: all members including this one.
     pub initial_cluster: String,
+    /// `--quota-backend-bytes`, if the cluster's is not the default.
+    pub quota_bytes: Option<i64>,
 }
 
 impl GrowPlan {
@@ -133,12 +135,20 @@ impl GrowPlan {
 impl MemberStart {
     /// The start of `member`, which has the given id in the member list `members`.
     pub fn of(member: &NewMember, id: u64, members: &[Member]) -> MemberStart {
-        let others = members.iter().filter(|other| other.id != id && !other.name.is_empty());
-        let mut pairs: Vec<String> = others
-            .flat_map(|other| other.peer_urls.iter().map(|url| format!("{}={url}", other.name)))
-            .collect();
+        // A server compares only the URLs, so the id can stand for a name that is not known yet.
+        let pairs = |it: &Member| {
+            it.peer_urls.iter().map(|url| format!("{}={url}", display_name(it))).collect::<Vec<_>>()
+        };
+        let mut pairs: Vec<String> =
+            members.iter().filter(|it| it.id != id).flat_map(pairs).collect();
         pairs.extend(member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
-        MemberStart { member: member.clone(), id: ids::hex(id), initial_cluster: pairs.join(",") }
+        let (member, id, initial_cluster) = (member.clone(), ids::hex(id), pairs.join(","));
+        MemberStart { member, id, initial_cluster, quota_bytes: None }
+    }
+
+    /// The flag for the quota, if one is needed.
+    pub fn quota_flag(&self) -> Option<String> {
+        self.quota_bytes.map(|bytes| format!("--quota-backend-bytes={bytes}"))
     }
 
     /// The command line, with placeholders for certificates if URLs are https.
@@ -158,7 +168,7 @@ impl MemberStart {
             token: None,
             tls,
         };
-        start.command(program)
+        start.command(program).into_iter().chain(self.quota_flag()).collect()
     }
 
     /// URLs at which clients will reach it.
@@ -181,8 +191,9 @@ impl MemberStart {
         }
         text.push_str("Where no etcd is installed, write `holdfast server` in place of `etcd`.\n");
         text.push_str(&format!(
-            "If kubelet runs etcd there, set these flags in /etc/kubernetes/manifests/etcd.yaml instead:\n  {}\n",
-            joining_flags(&self.initial_cluster)
+            "If kubelet runs etcd there, set these flags in /etc/kubernetes/manifests/etcd.yaml instead:\n  {}{}\n",
+            joining_flags(&self.initial_cluster),
+ self.quota_flag().map(|flag| format!(" {flag}")).unwrap_or_default()
         ));
         text.push_str(
             "Its data directory must be empty. If --initial-cluster listed only this member, it would \
@@ -283,7 +294,7 @@ fn stage(found: Option<&Member>) -> Stage {
     }
 }
 
-fn check_wanted(
+pub(super) fn check_wanted(
     member: &NewMember,
     before: &[NewMember],
     present: &[Member],

@@ -35,6 +35,16 @@ pub enum GrowEvent {
         /// The applied raft index of the other member.
         of: u64,
     },
+    /// The work has been waiting for a few seconds.
+    Waiting {
+        /// For what.
+        reason: String,
+    },
+    /// This machine cannot find out whether the member's peer URL works.
+    PeerUrlUnchecked {
+        /// Its name.
+        name: String,
+    },
     /// It is a voting member.
     Promoted {
         /// Its name.
@@ -67,6 +77,12 @@ impl fmt::Display for GrowEvent {
             GrowEvent::CatchingUp { name, applied, of } => {
                 write!(f, "{name}: catching up, raft index {applied} of {of}")
             }
+            GrowEvent::Waiting { reason } => write!(f, "waiting for {reason}"),
+            GrowEvent::PeerUrlUnchecked { name } => write!(
+                f,
+                "{name}: warning: its peer URL is not checked, since this machine reaches no \
+                 member's peer port"
+            ),
             GrowEvent::Promoted { name } => write!(f, "{name}: promoted to voter"),
             GrowEvent::Agreed { hash } => write!(f, "{hash}"),
         }

@@ -93,7 +93,7 @@ impl Starter for LocalProcesses {
             token: "joins".to_owned(),
             log: self.folder.join(format!("{name}.log")),
             tls: start.member.peer_urls.iter().any(|url| url.starts_with("https")),
-            extra: self.extra.clone(),
+            extra: start.quota_flag().into_iter().chain(self.extra.clone()).collect(),
         };
         self.servers.insert(name.clone(), Server::start(spec)?);
         Ok(())

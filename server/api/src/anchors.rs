@@ -8,6 +8,7 @@
 //! safe, since the holder of its key could also sign another certificate. The caller checks the
 //! names.
 
+use tokio_rustls::rustls::CertificateError;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -34,17 +35,29 @@ impl Anchors {
     /// Whether the certificate is one of them, and valid now for that side.
     pub fn admit(&self, certificate: &CertificateDer<'_>, side: Side, now: UnixTime) -> bool {
         let is_trusted = self.0.iter().any(|anchor| anchor.as_ref() == certificate.as_ref());
-        is_trusted && is_for(side, certificate, now).unwrap_or(false)
+        let parsed = || X509Certificate::from_der(certificate);
+        is_trusted && parsed().is_ok_and(|(_, parsed)| check_use(&parsed, side, now).is_ok())
+    }
+
+    /// All of them.
+    pub fn certificates(&self) -> &[CertificateDer<'static>] {
+        &self.0
     }
 }
 
-/// Whether a certificate is valid now for that side; `None` if it cannot be read.
-fn is_for(side: Side, certificate: &CertificateDer<'_>, now: UnixTime) -> Option<bool> {
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let now = i64::try_from(now.as_secs()).ok()?;
-    let validity = parsed.validity();
-    let is_in_time =
-        (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now);
+/// Checks that a certificate is valid now for that side.
+pub(crate) fn check_use(
+    parsed: &X509Certificate<'_>,
+    side: Side,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let (now, validity) = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), parsed.validity());
+    if now < validity.not_before.timestamp() {
+        return Err(CertificateError::NotValidYet);
+    }
+    if now > validity.not_after.timestamp() {
+        return Err(CertificateError::Expired);
+    }
     // A critical extension that isn't understood could forbid the use.
     let is_understood = parsed.extensions().iter().all(|extension| {
         !extension.critical
@@ -53,7 +66,7 @@ fn is_for(side: Side, certificate: &CertificateDer<'_>, now: UnixTime) -> Option
                 ParsedExtension::UnsupportedExtension { .. } | ParsedExtension::ParseError { .. }
             )
     });
-    let usage = parsed.extended_key_usage().ok()?;
+    let usage = parsed.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
     let is_for_use = usage.is_none_or(|usage| {
         let named = match side {
             Side::Server => usage.value.server_auth,
@@ -61,7 +74,7 @@ fn is_for(side: Side, certificate: &CertificateDer<'_>, now: UnixTime) -> Option
         };
         named || usage.value.any
     });
-    Some(is_in_time && is_understood && is_for_use)
+    (is_understood && is_for_use).then_some(()).ok_or(CertificateError::InvalidPurpose)
 }
 
 #[cfg(test)]

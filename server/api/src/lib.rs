@@ -11,6 +11,11 @@ pub mod client;
 mod event;
 mod redact;
 pub mod txn;
+#[cfg(feature = "grpc")]
+pub mod version1;
+mod wire;
+
+pub use wire::{MAX_TXN_DEPTH, go_text};
 
 /// All messages and services as an encoded `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

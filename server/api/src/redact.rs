@@ -7,6 +7,7 @@ use crate::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest,
 };
+use crate::go_text;
 use std::fmt;
 
 /// The text in the place of a secret.
@@ -15,9 +16,9 @@ const HIDDEN: &str = "<hidden>";
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("User")
-            .field("name", &String::from_utf8_lossy(&self.name))
+            .field("name", &go_text(&self.name))
             .field("password", &HIDDEN)
-            .field("roles", &self.roles)
+            .field("roles", &self.roles.iter().map(|role| go_text(role)).collect::<Vec<_>>())
             .field("options", &self.options)
             .finish()
     }
@@ -26,7 +27,7 @@ impl fmt::Debug for User {
 impl fmt::Debug for AuthUserAddRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthUserAddRequest")
-            .field("name", &self.name)
+            .field("name", &go_text(&self.name))
             .field("password", &HIDDEN)
             .field("options", &self.options)
             .finish()
@@ -36,7 +37,7 @@ impl fmt::Debug for AuthUserAddRequest {
 impl fmt::Debug for AuthUserChangePasswordRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthUserChangePasswordRequest")
-            .field("name", &self.name)
+            .field("name", &go_text(&self.name))
             .field("password", &HIDDEN)
             .finish()
     }
@@ -45,7 +46,7 @@ impl fmt::Debug for AuthUserChangePasswordRequest {
 impl fmt::Debug for AuthenticateRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthenticateRequest")
-            .field("name", &self.name)
+            .field("name", &go_text(&self.name))
             .field("password", &HIDDEN)
             .finish()
     }
@@ -63,7 +64,7 @@ impl fmt::Debug for AuthenticateResponse {
 impl fmt::Debug for InternalAuthenticateRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InternalAuthenticateRequest")
-            .field("name", &self.name)
+            .field("name", &go_text(&self.name))
             .field("simple_token", &HIDDEN)
             .finish()
     }
@@ -76,13 +77,10 @@ mod tests {
 
     #[test]
     fn debug_output_shows_no_secrets() {
-        let secret = || "hunter2".to_owned();
-        let name = || "root".to_owned();
+        let secret = || b"hunter2".to_vec();
+        let name = || b"root".to_vec();
         let shown = [
-            format!(
-                "{:?}",
-                User { name: b"root".into(), password: secret().into(), ..User::default() }
-            ),
+            format!("{:?}", User { name: b"root".into(), password: secret(), ..User::default() }),
             format!(
                 "{:?}",
                 AuthUserAddRequest {
@@ -101,7 +99,7 @@ mod tests {
                 }
             ),
             format!("{:?}", AuthenticateRequest { name: name(), password: secret() }),
-            format!("{:?} root", AuthenticateResponse { header: None, token: secret() }),
+            format!("{:?} root", AuthenticateResponse { header: None, token: "hunter2".into() }),
             format!(
                 "{:?}",
                 InternalRaftRequest {

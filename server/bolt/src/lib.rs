@@ -54,4 +54,6 @@ pub use lock::LockedFile;
 pub use map::{FilePages, MapError, MappedFile};
 pub use ownership::{copy_ownership, give_to_directory_owner};
 pub use source::PageSource;
-pub use store::{Item, ReadTx, Store, StoreError, StoreOptions, StoreStats, WriteBucket, WriteTx};
+pub use store::{
+    CommitTimes, Item, ReadTx, Store, StoreError, StoreOptions, StoreStats, WriteBucket, WriteTx,
+};

@@ -54,7 +54,7 @@ use crate::disk::StoreDisk;
 use crate::file_disk::FileDisk;
 pub use error::StoreError;
 pub use look_up::Item;
-pub use options::{StoreOptions, StoreStats};
+pub use options::{CommitTimes, StoreOptions, StoreStats};
 pub use read::ReadTx;
 use read::{Published, lock};
 pub use write::{WriteBucket, WriteTx};
@@ -111,6 +111,16 @@ impl<D: StoreDisk> Store<D> {
     pub fn write(&self) -> Result<WriteTx<'_, D>, StoreError> {
         let writer = self.writer.lock().map_err(|_| StoreError::Poisoned)?;
         WriteTx::begin(&self.published, writer)
+    }
+
+    /// How long the last commit took. Waits until no other thread has a write transaction open.
+    pub fn commit_times(&self) -> CommitTimes {
+        self.writer.lock().map(|writer| writer.times).unwrap_or_default()
+    }
+
+    /// The number of open read transactions.
+    pub fn readers(&self) -> usize {
+        lock(&self.published).readers.values().sum()
     }
 
     /// Sizes after the last commit.

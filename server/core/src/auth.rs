@@ -52,21 +52,24 @@ pub use error::{AuthError, RestoreError};
 use spans::Spans;
 
 /// The user that every cluster with authentication has.
-pub const ROOT_USER: &str = "root";
+pub const ROOT_USER: &[u8] = b"root";
 /// The role with all permissions.
-pub const ROOT_ROLE: &str = "root";
+pub const ROOT_ROLE: &[u8] = b"root";
 /// Key in the bucket `auth`: one byte, 1 if authentication is on.
 const ENABLED_KEY: &[u8] = b"authEnabled";
 /// Key in the bucket `auth`: the auth revision, 8 bytes big-endian.
 const REVISION_KEY: &[u8] = b"authRevision";
+
+/// The name of a user or a role: any bytes, like Go's strings.
+pub type Name = Vec<u8>;
 
 /// Users and roles, and whether authentication is on.
 #[derive(Debug)]
 pub struct Auth {
     enabled: bool,
     revision: u64,
-    users: BTreeMap<String, User>,
-    roles: BTreeMap<String, Role>,
+    users: BTreeMap<Name, User>,
+    roles: BTreeMap<Name, Role>,
 }
 
 /// The user that a request acts as, and the auth revision at which this was determined. The default
@@ -74,7 +77,7 @@ pub struct Auth {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
     /// The user's name.
-    pub user: String,
+    pub user: Name,
     /// The auth revision; 0 for an anonymous request.
     pub revision: u64,
 }
@@ -85,7 +88,7 @@ struct User {
     /// A bcrypt hash; empty if the user has no password.
     password_hash: Zeroizing<Vec<u8>>,
     /// Sorted.
-    roles: Vec<String>,
+    roles: Vec<Name>,
     options: Option<authpb::UserAddOptions>,
     /// The ranges that its roles grant together. Computed at the first check.
     merged: OnceLock<Merged>,
@@ -165,11 +168,11 @@ impl Auth {
     /// requests of the JSON gateway (those with the metadata `grpcgateway-accept`), since their
     /// certificate is the gateway's own.
     pub fn certificate_identity(&self, common_name: &str) -> Identity {
-        Identity { user: common_name.to_owned(), revision: self.revision }
+        Identity { user: common_name.into(), revision: self.revision }
     }
 
     /// The identity for a simple token: its user, at the current auth revision.
-    pub fn token_identity(&self, user: &str) -> Identity {
+    pub fn token_identity(&self, user: &[u8]) -> Identity {
         Identity { user: user.to_owned(), revision: self.revision }
     }
 
@@ -182,6 +185,19 @@ impl Auth {
         }
     }
 
+    /// The users of `before` who no longer exist or have another password, or all of them if
+    /// authentication is off: for a member that has skipped the entries between the two states.
+    pub fn logged_out_since(&self, before: &Auth) -> Vec<LoggedOut> {
+        if !self.enabled {
+            return vec![LoggedOut::Everybody];
+        }
+        let has_changed = |(name, old): &(&Name, &User)| {
+            self.users.get(*name).is_none_or(|new| new.password_hash != old.password_hash)
+        };
+        let changed = before.users.iter().filter(has_changed);
+        changed.map(|(name, _)| LoggedOut::User(name.clone())).collect()
+    }
+
     /// Raises the revision.
     fn next_revision(&mut self) -> BucketChange {
         self.revision += 1;
@@ -192,10 +208,10 @@ impl Auth {
         BucketChange::put(AUTH, ENABLED_KEY, [u8::from(self.enabled)])
     }
 
-    fn store_user(&self, name: &str) -> Option<BucketChange> {
+    fn store_user(&self, name: &[u8]) -> Option<BucketChange> {
         let user = self.users.get(name)?;
         let mut stored = authpb::User {
-            name: name.as_bytes().to_vec(),
+            name: name.to_vec(),
             password: user.password_hash.to_vec(),
             roles: user.roles.clone(),
             options: user.options,
@@ -205,9 +221,9 @@ impl Auth {
         Some(BucketChange::put(AUTH_USERS, name, value))
     }
 
-    fn store_role(&self, name: &str) -> Option<BucketChange> {
+    fn store_role(&self, name: &[u8]) -> Option<BucketChange> {
         let key_permission = self.roles.get(name)?.permissions.clone();
-        let stored = authpb::Role { name: name.as_bytes().to_vec(), key_permission };
+        let stored = authpb::Role { name: name.to_vec(), key_permission };
         Some(BucketChange::put(AUTH_ROLES, name, stored.encode_to_vec()))
     }
 }
@@ -222,7 +238,7 @@ impl User {
         }
     }
 
-    fn has_role(&self, role: &str) -> bool {
+    fn has_role(&self, role: &[u8]) -> bool {
         self.roles.iter().any(|own| own == role)
     }
 
@@ -238,11 +254,8 @@ impl fmt::Debug for User {
 }
 
 /// The name stored in an entry. It must be equal to the entry's key.
-fn name_of(bucket: &[u8], key: &[u8], name: &[u8]) -> Result<String, RestoreError> {
-    match std::str::from_utf8(name) {
-        Ok(text) if name == key => Ok(text.to_owned()),
-        _ => Err(RestoreError::misplaced(bucket, key)),
-    }
+fn name_of(bucket: &[u8], key: &[u8], name: &[u8]) -> Result<Name, RestoreError> {
+    if name == key { Ok(name.to_vec()) } else { Err(RestoreError::misplaced(bucket, key)) }
 }
 
 fn revision_from(value: &[u8]) -> Result<u64, RestoreError> {

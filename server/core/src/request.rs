@@ -32,7 +32,7 @@ pub struct EntryRequest {
     /// The request's id. The proposer waits for the result under this id.
     pub id: u64,
     /// The user who sent it; empty without authentication.
-    pub username: String,
+    pub username: Vec<u8>,
     /// The auth revision at which it was permitted; 0 without authentication.
     pub auth_revision: u64,
     /// The request; exactly one of its fields is set, and never `v2`.
@@ -194,10 +194,10 @@ mod tests {
     #[test]
     fn the_id_is_read_from_the_header_or_from_field_1() {
         let put = Some(PutRequest { key: b"k".to_vec(), ..PutRequest::default() });
-        let header = Some(RequestHeader { id: 5, username: "u".to_owned(), auth_revision: 3 });
+        let header = Some(RequestHeader { id: 5, username: "u".into(), auth_revision: 3 });
         let with = InternalRaftRequest { header, put: put.clone(), ..Default::default() };
         let read = request(&with.encode_to_vec());
-        assert_eq!((read.id, &*read.username, read.auth_revision), (5, "u", 3));
+        assert_eq!((read.id, &*read.username, read.auth_revision), (5, &b"u"[..], 3));
         assert_eq!(read.request, with);
         assert!(!read.is_about_members() && !read.only_reads());
         let before = InternalRaftRequest { id: 6, put: put.clone(), ..Default::default() };

@@ -47,6 +47,7 @@ use super::snapshots::Snapshots;
 use super::waiters::Waiters;
 use super::watching::WatchRegistry;
 use crate::log::Logger;
+use crate::metrics::Metrics;
 use crate::peer::Transport;
 pub(crate) use compacting::CompactionSettings;
 use compacting::Step;
@@ -127,6 +128,7 @@ pub(crate) struct ApplyThread {
     pub(crate) compaction: CompactionSettings,
     pub(crate) logger: Logger,
     pub(crate) slow_requests: SlowRequestLog,
+    pub(crate) metrics: Metrics,
     /// `--backend-batch-interval`.
     pub(crate) commit_interval: Duration,
     /// `--backend-batch-limit`: pending changes are frozen early once there are this many.
@@ -146,6 +148,8 @@ struct ApplyState {
     /// Requests that wait until a compaction is on disk: revision and request id.
     physical: Vec<(i64, u64)>,
     step: Step,
+    /// When the running compaction began.
+    compacting_since: Option<Instant>,
     /// Snapshots that are sent after the next commit.
     to_send: Vec<Message>,
 }

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::raft_thread::Input;
 use crate::log::Logger;
+use crate::metrics::Metrics;
 
 const MAX_WAITING: usize = 64;
 /// A WAL segment is reserved in advance only if this many segments' bytes are free. Reserving the
@@ -30,6 +31,7 @@ pub(crate) struct BackgroundTasks {
     to: SyncSender<BackgroundTask>,
     raft: mpsc::Sender<Input>,
     logger: Logger,
+    pub(crate) metrics: Metrics,
 }
 
 impl BackgroundTasks {
@@ -40,11 +42,12 @@ impl BackgroundTasks {
     pub(crate) fn start(
         raft: mpsc::Sender<Input>,
         logger: Logger,
+        metrics: Metrics,
     ) -> std::io::Result<(BackgroundTasks, JoinHandle<()>)> {
         let (to, tasks) = mpsc::sync_channel::<BackgroundTask>(MAX_WAITING);
         let work = move || tasks.into_iter().for_each(|task| task());
         let thread = std::thread::Builder::new().name("background".to_owned()).spawn(work)?;
-        Ok((BackgroundTasks { to, raft, logger }, thread))
+        Ok((BackgroundTasks { to, raft, logger, metrics }, thread))
     }
 
     /// Submits a task; false if the queue is full.

@@ -4,9 +4,9 @@
 //! - Nothing is served before all threads are connected.
 //! - A failure before that ends the start with its reason.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -25,7 +25,7 @@ use super::background::BackgroundTasks;
 use super::backpressure::{Backpressure, PENDING_LIMITS};
 use super::commit_thread::{CommitMetrics, CommitThread};
 use super::corruption;
-use super::gauges::{FsyncTimer, register_gauges};
+use super::gauges::{WalMetrics, register_gauges};
 use super::handle::{Handle, Inner, Limits};
 use super::identity::Authenticator;
 use super::joining::{StartMode, start_mode};
@@ -75,7 +75,7 @@ impl Boot for EngineBoot {
         let mode = start_mode(&config, &client, &logger).await?;
         let is_restart = matches!(mode, StartMode::Restart(_));
         let (settings, log, timer) =
-            (Arc::clone(&config), logger.clone(), Box::new(FsyncTimer::new(&metrics)));
+            (Arc::clone(&config), logger.clone(), Box::new(WalMetrics::new(&metrics)));
         let opening =
             tokio::task::spawn_blocking(move || open(&settings, mode, &log, timer, random_u64()?));
         let opened = opening.await.map_err(|error| error.to_string())??;
@@ -139,7 +139,8 @@ impl ThreadLinks {
         let ((raft, inbox), (work, to_apply)) = (mpsc::channel(), mpsc::channel());
         let failed = |error: std::io::Error| format!("cannot start a thread: {error}");
         let (background, background_thread) =
-            BackgroundTasks::start(raft.clone(), logger.clone()).map_err(failed)?;
+            BackgroundTasks::start(raft.clone(), logger.clone(), metrics.clone())
+                .map_err(failed)?;
         let monitor = monitor.clone();
         let (watching, watch_thread) = WatchRegistry::start(opened.store.handle(), move |error| {
             monitor.record_end(Err(error));
@@ -234,6 +235,7 @@ fn start_threads(
         compaction: compaction(config),
         logger: logger.clone(),
         slow_requests: links.slow_requests.clone(),
+        metrics: metrics.clone(),
         commit_interval: config.backend_batch_interval,
         commit_changes: config.backend_batch_limit,
         started_at: links.started_at,
@@ -270,6 +272,7 @@ fn raft_thread(
         snaps: SnapFiles::new(FileSystem, &dirs.snap()),
         settings: raft_settings(config),
         next_context: random_u64()?,
+        metrics: links.metrics.clone(),
     })
 }
 
@@ -326,7 +329,7 @@ fn inner(config: &Config, opened: &Opened, links: &ThreadLinks) -> Inner {
         limits: limits(config),
         peers: links.peers.clone(),
         metrics: links.metrics.clone(),
-        lease_term: AtomicU64::new(0),
+        lease_term: Mutex::default(),
         started_at: links.started_at,
         cluster_token: config.initial_cluster_token.clone(),
         progress_interval: config.watch_progress_notify_interval,

@@ -67,6 +67,8 @@ pub(crate) struct CommitThread {
 /// Metrics of commits and defragmentations.
 pub(crate) struct CommitMetrics {
     commits: Histogram,
+    spills: Histogram,
+    writes: Histogram,
     defragmentations: Histogram,
     defragmenting: Gauge,
 }
@@ -76,6 +78,8 @@ impl CommitMetrics {
     pub(crate) fn new(metrics: &Metrics) -> CommitMetrics {
         CommitMetrics {
             commits: metrics.histogram(COMMIT_SECONDS),
+            spills: metrics.histogram("etcd_debugging_disk_backend_commit_spill_duration_seconds"),
+            writes: metrics.histogram("etcd_debugging_disk_backend_commit_write_duration_seconds"),
             defragmentations: metrics.histogram(DEFRAGMENT_SECONDS),
             defragmenting: metrics.gauge(DEFRAGMENTS),
         }
@@ -93,7 +97,10 @@ impl CommitThread {
                 CommitOrder::Write(commit, actions) => {
                     let started_at = Instant::now();
                     commit.run()?;
-                    self.metrics.commits.observe(started_at.elapsed().as_secs_f64());
+                    self.metrics.commits.observe_since(started_at);
+                    let took = self.database.commit_times();
+                    self.metrics.spills.observe(took.spill.as_secs_f64());
+                    self.metrics.writes.observe(took.write.as_secs_f64());
                     actions.into_iter().for_each(|follow| follow());
                 }
                 CommitOrder::Drain(done) => drop(done.send(())),

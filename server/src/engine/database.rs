@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
 use holdfast_bolt::{
-    BuildOptions, CompactError, FileDisk, FilePages, ReadTx, Store, StoreError, StoreOptions,
-    StoreStats, compact,
+    BuildOptions, CommitTimes, CompactError, FileDisk, FilePages, ReadTx, Store, StoreError,
+    StoreOptions, StoreStats, compact,
 };
 use holdfast_core::backend::{Backend, BackendError, BoltBase};
 
@@ -77,6 +77,16 @@ impl Database {
     /// Sizes after the last commit.
     pub(crate) fn stats(&self) -> StoreStats {
         self.store().stats()
+    }
+
+    /// The number of open read transactions.
+    pub(crate) fn readers(&self) -> usize {
+        self.store().readers()
+    }
+
+    /// How long the parts of the last commit took.
+    pub(crate) fn commit_times(&self) -> CommitTimes {
+        self.store().commit_times()
     }
 
     /// The last committed state.

@@ -2,36 +2,51 @@
 
 use std::time::Instant;
 
+use holdfast_api::etcdserverpb::AlarmType;
 use holdfast_core::wal::SyncObserver;
 
 use super::handle::Handle;
+use crate::locks::read;
 use crate::member::Member;
-use crate::metrics::{Histogram, Metrics};
+use crate::metrics::{Gauge, Histogram, Metrics};
 
-const FSYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds";
-
-/// Measures how long WAL fsyncs take.
-pub(crate) struct FsyncTimer {
-    took: Histogram,
-    started_at: Option<Instant>,
+/// Measures the writes and fsyncs of the WAL.
+pub(crate) struct WalMetrics {
+    writes: Histogram,
+    written_bytes: Gauge,
+    syncs: Histogram,
+    started_at: Instant,
 }
 
-impl FsyncTimer {
-    /// Registers the histogram.
-    pub(crate) fn new(metrics: &Metrics) -> FsyncTimer {
-        FsyncTimer { took: metrics.histogram(FSYNC_SECONDS), started_at: None }
+impl WalMetrics {
+    /// Registers them.
+    pub(crate) fn new(metrics: &Metrics) -> WalMetrics {
+        WalMetrics {
+            writes: metrics.histogram("etcd_disk_wal_write_duration_seconds"),
+            written_bytes: metrics.gauge("etcd_disk_wal_write_bytes_total"),
+            syncs: metrics.histogram("etcd_disk_wal_fsync_duration_seconds"),
+            started_at: Instant::now(),
+        }
     }
 }
 
-impl SyncObserver for FsyncTimer {
+impl SyncObserver for WalMetrics {
     fn begins(&mut self) {
-        self.started_at = Some(Instant::now());
+        self.started_at = Instant::now();
     }
 
     fn ended(&mut self) {
-        if let Some(started_at) = self.started_at.take() {
-            self.took.observe(started_at.elapsed().as_secs_f64());
-        }
+        self.syncs.observe_since(self.started_at);
+    }
+
+    fn writes(&mut self) {
+        self.started_at = Instant::now();
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "Prometheus values are floats")]
+    fn wrote(&mut self, size_bytes: usize) {
+        self.writes.observe_since(self.started_at);
+        self.written_bytes.add(size_bytes as f64);
     }
 }
 
@@ -53,6 +68,9 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
     let compacted = gauge("etcd_debugging_mvcc_compact_revision");
     let watchers = gauge("etcd_debugging_mvcc_watcher_total");
     let slow = gauge("etcd_debugging_mvcc_slow_watcher_total");
+    let pending_events = gauge("etcd_debugging_mvcc_pending_events_total");
+    let readers = gauge("etcd_mvcc_db_open_read_transactions");
+    let auth_revision = gauge("etcd_debugging_auth_revision");
     let changes = metrics.counter("etcd_server_leader_changes_seen_total");
     let id = format!("{:x}", handle.inner.member_id);
     metrics.gauge_with("etcd_server_id", &[&id]).set(1.0);
@@ -86,5 +104,18 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
         let (all, behind) = inner.watching.counts();
         watchers.set(all as f64);
         slow.set(behind as f64);
+        pending_events.set(inner.watching.pending_events() as f64);
+        readers.set(inner.database.readers() as f64);
+        auth_revision.set(read(&inner.shared.auth).revision() as f64);
+        show_alarms(&member, &pages);
     }));
+}
+
+fn show_alarms(handle: &Handle, metrics: &Metrics) {
+    let name = "etcd_debugging_server_alarms";
+    metrics.clear(name);
+    for alarm in read(&handle.inner.shared.alarms).list(AlarmType::None as i32) {
+        let labels = [alarm.alarm().as_str_name(), &format!("{:x}", alarm.member_id)];
+        metrics.gauge_with(name, &labels).set(1.0);
+    }
 }

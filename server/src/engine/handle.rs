@@ -6,9 +6,9 @@
 //! - Every wait has a deadline.
 
 use std::future::Future;
-use std::sync::atomic::AtomicU64;
+
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -89,8 +89,9 @@ pub(crate) struct Inner {
     pub(crate) limits: Limits,
     pub(crate) peers: Transport,
     pub(crate) metrics: Metrics,
-    /// The last term in which this member started the leases' clocks.
-    pub(crate) lease_term: AtomicU64,
+    /// The last term in which this member started the leases' clocks, and when it last asked for a
+    /// confirmation of its leadership that it got.
+    pub(crate) lease_term: Mutex<(u64, Duration)>,
     pub(crate) started_at: Instant,
     /// `--initial-cluster-token`.
     pub(crate) cluster_token: String,
@@ -218,16 +219,15 @@ impl Handle {
         peer: Option<&Peer>,
     ) -> Result<Identity, Status> {
         let inner = &self.inner;
-        if read(&inner.shared.auth).is_enabled()
-            && let Some(index) = metadata::token(headers).and_then(token::index_of)
-            && !matches!(
-                timeout(inner.limits.request_timeout, inner.applied.wait(index)).await,
-                Ok(true)
-            )
-        {
-            return Err(Refusal::InvalidAuthToken.into());
+        let identify = || inner.authenticator.identify(headers, peer, &inner.shared, self.now());
+        let applied = inner.applied.index();
+        let found = identify();
+        // The login may have been answered by a member that is ahead of this one.
+        if found.is_err() && metadata::token(headers).and_then(token::index_of) >= Some(applied) {
+            Box::pin(self.wait_until_current()).await.map_err(|_| Refusal::InvalidAuthToken)?;
+            return identify();
         }
-        inner.authenticator.identify(headers, peer, &inner.shared, self.now())
+        found
     }
 
     /// Proposes a membership change and waits until this member has applied it.
@@ -242,16 +242,18 @@ impl Handle {
     async fn submit(&self, proposal: Result<Proposal, Status>) -> Result<(Answer, i64), Status> {
         let (inner, proposal) = (&self.inner, proposal?);
         let (waiter, _proposing) = (inner.waiters.register(proposal.id), waiting_for_proposal());
-        let term = inner.view.term();
+        let (term, mut failure) = (inner.view.term(), Unanswered(Some(&inner.request_metrics)));
         inner.raft.send(Input::Propose(proposal)).map_err(|_| Refusal::Stopped)?;
         // Never "no leader": clients take that to mean that nothing was written.
         let refusal = match timeout(inner.limits.request_timeout, waiter.answer()).await {
-            Ok(Some((answer, revision))) => return answer.map(|answer| (answer, revision)),
+            Ok(Some((answer, revision))) => {
+                failure.0 = None;
+                return answer.map(|answer| (answer, revision));
+            }
             Ok(None) => Refusal::Stopped,
             Err(_) if inner.view.term() != term => Refusal::TimeoutDueToLeaderFail,
             Err(_) => Refusal::Timeout,
         };
-        inner.metrics.counter("etcd_server_proposals_failed_total").inc();
         Err(refusal.into())
     }
 
@@ -306,6 +308,17 @@ impl Handle {
                 inner.metrics.counter("etcd_server_read_indexes_failed_total").inc();
                 Err(Refusal::Timeout.into())
             }
+        }
+    }
+}
+
+/// Counts a proposal as failed when it is dropped, so also if its client has given up.
+struct Unanswered<'m>(Option<&'m RequestMetrics>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(metrics) = self.0 {
+            metrics.proposals_failed.inc();
         }
     }
 }

@@ -91,7 +91,7 @@ impl Authenticator {
     /// Creates the token for a login at log index `index`.
     pub(crate) fn log_in(
         &self,
-        prefix: &str,
+        prefix: &[u8],
         index: u64,
         identity: &Identity,
         now: Duration,

@@ -5,7 +5,6 @@
 //!   Under another leader in between, clients may have renewed their leases elsewhere.
 //! - A revocation is never forwarded: it is dropped when the member loses the leadership.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,11 +13,11 @@ use holdfast_api::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
 };
 use holdfast_core::lease::{KeepAlive, TimeToLive};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::Status;
 
 use super::handle::Handle;
-use crate::locks::{read, write};
+use crate::locks::{lock, read, write};
 
 /// How often leases and tokens are checked: as upstream.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,16 +27,37 @@ const MAX_CONCURRENT_REVOKES: usize = 16;
 impl Handle {
     /// Confirms the leadership, and starts the leases' clocks at the first call in a term.
     async fn lead_leases(&self) -> Result<Option<u64>, Status> {
+        let asked_at = self.now();
         let Some(term) = self.confirm_leadership().await? else { return Ok(None) };
         let mut leases = write(&self.inner.shared.leases);
-        if self.inner.lease_term.fetch_max(term, Ordering::Relaxed) < term {
+        let mut confirmed = lock(&self.inner.lease_term);
+        if confirmed.0 < term {
             leases.promote(self.inner.limits.election, self.now());
         }
+        *confirmed = (term, asked_at).max(*confirmed);
         Ok(Some(term))
+    }
+
+    /// Renews a lease without asking the other members, if they have confirmed this leader within
+    /// an election timeout. A successor, elected since then, gives every lease that much extra.
+    async fn renew_at_once(&self, id: i64) -> Option<i64> {
+        let inner = &self.inner;
+        timeout(inner.limits.election, inner.applied.wait(inner.view.committed())).await.ok()?;
+        let mut leases = write(&inner.shared.leases);
+        let ((term, asked_at), now) = (*lock(&inner.lease_term), self.now());
+        if inner.view.leading_term() != Some(term) || now >= asked_at + inner.limits.election {
+            return None;
+        }
+        let KeepAlive::Renewed { ttl_seconds } = leases.keep_alive(id, now) else { return None };
+        inner.request_metrics.leases_renewed.inc();
+        Some(ttl_seconds)
     }
 
     /// Renews a lease and returns its TTL, or 0 if it doesn't exist. `None`: ask the leader again.
     pub(super) async fn renew_as_leader(&self, id: i64) -> Result<Option<i64>, Status> {
+        if let Some(ttl_seconds) = self.renew_at_once(id).await {
+            return Ok(Some(ttl_seconds));
+        }
         let Some(term) = self.lead_leases().await? else { return Ok(None) };
         let renewed = write(&self.inner.shared.leases).keep_alive(id, self.now());
         match renewed {

@@ -62,6 +62,10 @@ impl Member for Handle {
         Handle::members(self)
     }
 
+    fn is_dialled_by(&self, id: u64) -> bool {
+        self.inner.peers.is_dialled_by(id)
+    }
+
     fn is_auth_enabled(&self) -> bool {
         read(&self.inner.shared.auth).is_enabled()
     }

@@ -111,7 +111,7 @@ impl Handle {
 
     async fn hash_for_peer(&self, body: &[u8]) -> Reply {
         let AtRevision { revision } = serde_json::from_slice(body).map_err(invalid)?;
-        let own = super::corruption::hash(&self.inner.store, revision).await?;
+        let own = self.hash_records(revision).await?;
         let header = AtRevision { revision: self.inner.store.revision() };
         let answer = PeerHash {
             header,

@@ -45,6 +45,7 @@ use super::read_batches::ReadBatches;
 use super::receiving::ReceivedSnapshot;
 use super::waiters::Waiters;
 use crate::log::Logger;
+use crate::metrics::Metrics;
 use crate::peer::Transport;
 use proposals::Proposals;
 pub(crate) use proposals::{Content, Proposal};
@@ -158,6 +159,7 @@ pub(crate) struct RaftThread {
     pub(crate) settings: RaftSettings,
     /// The last context used for read requests to raft.
     pub(crate) next_context: u64,
+    pub(crate) metrics: Metrics,
 }
 
 /// What the thread keeps besides the raft node.
@@ -227,11 +229,24 @@ impl RaftThread {
         }
         let now = Instant::now();
         if now >= state.next_tick {
+            if self.node.is_leader() && now > state.next_tick + self.settings.tick {
+                self.count_late_heartbeats(now - state.next_tick);
+            }
             self.tick(state);
             // Missed ticks are not made up for: a member that was paused must not campaign at once.
             state.next_tick = (state.next_tick + self.settings.tick).max(now);
         }
         Ok(true)
+    }
+
+    /// The tick on which heartbeats leave comes more than one interval late, mostly for the disk.
+    fn count_late_heartbeats(&self, late: Duration) {
+        let followers = self.node.status().progress.len().saturating_sub(1);
+        if followers > 0 {
+            self.metrics.counter("etcd_server_heartbeat_send_failures_total").add(followers as u64);
+            let text = "heartbeats were sent late; the disk or the processor is overloaded";
+            self.logger.warn(text, &[("exceeded-duration", format!("{late:?}").into())]);
+        }
     }
 
     fn tick(&mut self, state: &mut LoopState) {
@@ -342,6 +357,9 @@ impl RaftThread {
             *context
         };
         let asked = state.reads.retry(now, repeat, &mut new_context);
+        if asked.is_some() && !repeat {
+            self.metrics.counter("etcd_server_slow_read_indexes_total").inc();
+        }
         if let Some(asked) = asked.or_else(|| state.reads.start(now, new_context)) {
             self.node.read_index(Bytes::copy_from_slice(&asked.to_be_bytes()));
         }

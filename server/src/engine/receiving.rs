@@ -31,7 +31,7 @@ use super::raft_thread::Input;
 use super::stored_state::{StoredState, open_database};
 use crate::config::Config;
 use crate::log::Logger;
-use crate::metrics::Metrics;
+use crate::metrics::{Histogram, Metrics};
 use crate::peer::{Chunks, Recipient};
 
 /// Each time this much has arrived, the disk begins to write it and its free space is checked.
@@ -90,7 +90,8 @@ impl Recipient for PeerInbox {
         self.logger.info("receiving database snapshot", &fields);
         let random = getrandom::u64().map_err(|error| Error::other(error.to_string()))?;
         let file = TemporaryFile(self.snap_dir.join(format!("tmp-{random:016x}")));
-        let (database, state) = store(&file.0, chunks, || {
+        let syncs = self.metrics.histogram("etcd_snap_db_fsync_duration_seconds");
+        let (database, state) = store(&file.0, chunks, &syncs, || {
             let (database, backend) = open_database(&self.config, &file.0)?;
             Ok((
                 database,
@@ -133,6 +134,7 @@ impl Recipient for PeerInbox {
 fn store<T>(
     path: &Path,
     chunks: Chunks<'_>,
+    syncs: &Histogram,
     load: impl FnOnce() -> std::result::Result<T, String>,
 ) -> Result<T> {
     let mut file: &File =
@@ -141,7 +143,8 @@ fn store<T>(
         let (sync, asked) = mpsc::sync_channel(1);
         let syncing = scope.spawn(move || {
             asked.iter().try_for_each(|()| file.sync_data())?;
-            file.sync_all()
+            let began = Instant::now();
+            file.sync_all().inspect(|()| syncs.observe_since(began))
         });
         let mut unchecked = STEP_BYTES;
         for chunk in chunks {

@@ -26,6 +26,10 @@ pub(crate) struct RequestMetrics {
     deletes: Counter,
     txns: Counter,
     keys: Gauge,
+    put_bytes: Gauge,
+    pub(crate) proposals_failed: Counter,
+    pub(crate) events_sent: Counter,
+    pub(crate) watch_streams: Gauge,
     pub(crate) leases_granted: Counter,
     pub(crate) leases_revoked: Counter,
     pub(crate) leases_renewed: Counter,
@@ -53,6 +57,10 @@ impl RequestMetrics {
             deletes: metrics.counter("etcd_mvcc_delete_total"),
             txns: metrics.counter("etcd_mvcc_txn_total"),
             keys: metrics.gauge("etcd_debugging_mvcc_keys_total"),
+            put_bytes: metrics.gauge("etcd_debugging_mvcc_total_put_size_in_bytes"),
+            proposals_failed: metrics.counter("etcd_server_proposals_failed_total"),
+            events_sent: metrics.counter("etcd_debugging_mvcc_events_total"),
+            watch_streams: metrics.gauge("etcd_debugging_mvcc_watch_stream_total"),
             leases_granted: metrics.counter("etcd_debugging_lease_granted_total"),
             leases_revoked: metrics.counter("etcd_debugging_lease_revoked_total"),
             leases_renewed: metrics.counter("etcd_debugging_lease_renewed_total"),
@@ -69,13 +77,16 @@ impl RequestMetrics {
         self.keys.set(keys as f64);
     }
 
-    /// Counts created and deleted keys.
+    /// Counts created and deleted keys, and the bytes of puts.
+    #[expect(clippy::cast_precision_loss, reason = "Prometheus values are floats")]
     pub(crate) fn count_events(&self, events: &[Event]) {
         for event in events {
-            let is_new = event.kv.as_ref().is_some_and(|record| record.version == 1);
-            if event.is_delete() {
+            let Some(record) = event.kv.as_ref().filter(|_| !event.is_delete()) else {
                 self.keys.add(-1.0);
-            } else if is_new {
+                continue;
+            };
+            self.put_bytes.add((record.key.len() + record.value.len()) as f64);
+            if record.version == 1 {
                 self.keys.add(1.0);
             }
         }

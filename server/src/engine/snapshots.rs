@@ -10,6 +10,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, RwLock};
+use std::time::Instant;
 
 use holdfast_core::disk::FileSystem;
 use holdfast_core::membership::Cluster;
@@ -127,10 +128,15 @@ impl Snapshots {
         Box::new(move || {
             let logs = background.clone();
             background.submit(move || {
+                let (began, took) = (Instant::now(), |name| logs.metrics.histogram(name));
                 let data = v2store::encode_membership(&v2);
+                took("etcd_debugging_snap_save_marshalling_duration_seconds").observe_since(began);
                 let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
                 let files = SnapFiles::new(FileSystem, &dir);
+                let encoded_at = Instant::now();
                 let done = files.save(&RaftSnapshot { data: &data, metadata });
+                took("etcd_snap_fsync_duration_seconds").observe_since(encoded_at);
+                took("etcd_debugging_snap_save_total_duration_seconds").observe_since(began);
                 logs.log_saved(index, done.as_ref().err());
                 if done.is_ok() {
                     let noted = Some(conf_state);

@@ -271,6 +271,17 @@ impl WatchRegistry {
         (state.hub.len(), state.hub.slow())
     }
 
+    /// The number of events that wait in the streams' queues.
+    pub(crate) fn pending_events(&self) -> usize {
+        let queues: HashMap<*const Queue, Arc<Queue>> =
+            self.lock().streams.values().map(|(_, it)| (Arc::as_ptr(it), Arc::clone(it))).collect();
+        let events = |(_, item): &(usize, Item)| match item {
+            Item::Delivery(_, _, Delivery::Events { events, .. }) => events.events().len(),
+            _ => 0,
+        };
+        queues.values().map(|queue| queue.lock().items.iter().map(events).sum::<usize>()).sum()
+    }
+
     /// Stops the thread.
     pub(crate) fn stop(&self) {
         self.lock().stopped = true;

@@ -70,6 +70,11 @@ impl Histogram {
         Histogram(Arc::new(Buckets { bounds, counts, sum: Gauge::default() }))
     }
 
+    /// Counts the seconds since `began`.
+    pub fn observe_since(&self, began: std::time::Instant) {
+        self.observe(began.elapsed().as_secs_f64());
+    }
+
     /// Counts a value.
     pub fn observe(&self, value: f64) {
         let buckets = &self.0;

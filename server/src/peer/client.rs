@@ -27,8 +27,8 @@ use crate::tls::PeerTls;
 
 /// Limit of a response. The largest is the list of a lease's keys; upstream has the same limit.
 const MAX_RESPONSE_BYTES: usize = 100 << 20;
-/// Idle connections that are kept for each URL.
-const MAX_IDLE: usize = 16;
+/// Idle connections that are kept for each URL: enough for the keep-alives of one busy stream.
+const MAX_IDLE: usize = 64;
 /// Upstream closes a connection after 5 idle seconds; a request at that moment would be lost.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(3);
 

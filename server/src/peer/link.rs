@@ -1,6 +1,7 @@
 //! One peer: its URLs, the queues of messages for it, and whether it is reachable.
 
 use std::io::Error;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -55,6 +56,8 @@ pub(super) struct Link {
     pub(super) is_member: bool,
     /// Signalled when the peer dials this member, which shows that it is back.
     pub(super) dialled: Notify,
+    /// Whether any request of the peer has arrived.
+    pub(super) has_dialled: AtomicBool,
     pipeline: mpsc::Sender<Message>,
     state: Mutex<LinkState>,
 }
@@ -83,7 +86,8 @@ impl Link {
         };
         metrics.known.set(1.0);
         let state = Mutex::new(LinkState { urls, ..LinkState::default() });
-        (Link { id, local, metrics, is_member, dialled: Notify::new(), pipeline, state }, to_post)
+        let (dialled, has_dialled) = Default::default();
+        (Link { id, local, metrics, is_member, dialled, has_dialled, pipeline, state }, to_post)
     }
 
     /// Queues a message; false if it was dropped.

@@ -6,7 +6,7 @@
 //! - Received messages that wait for raft are limited in bytes. At the limit, reading pauses.
 
 use std::io::{Error, Result};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::client::{PeerClient, unexpected};
 use crate::config::Config;
+use crate::locks::lock;
 use crate::log::Logger;
 use crate::metrics::Metrics;
 use crate::version::VERSION;
@@ -60,8 +61,7 @@ pub(crate) struct Local {
     pub(super) cluster_id: u64,
     pub(super) client: PeerClient,
     pub(super) recipient: Box<dyn Recipient>,
-    /// Sent with each request.
-    pub(super) headers: HeaderMap,
+    headers: Mutex<HeaderMap>,
     pub(super) read_timeout: Duration,
     pub(super) max_message_bytes: usize,
     pub(super) logger: Logger,
@@ -91,7 +91,7 @@ impl Local {
             cluster_id: ids.cluster_id,
             client,
             recipient,
-            headers,
+            headers: Mutex::new(headers),
             read_timeout: config.raft_read_timeout,
             // Other members may accept larger requests than this one.
             max_message_bytes: config.max_receive_bytes().saturating_add(QUEUE_BYTES as usize),
@@ -99,6 +99,17 @@ impl Local {
             metrics,
             inbox: Arc::new(Semaphore::new(QUEUE_BYTES as usize)),
         }
+    }
+
+    /// The headers with which this member introduces itself in each request.
+    pub(super) fn headers(&self) -> HeaderMap {
+        lock(&self.headers).clone()
+    }
+
+    /// Names this member's URLs as the membership has them. The flag counts only before that: it
+    /// may be missing or out of date on a member with data.
+    pub(super) fn set_urls(&self, urls: &[String]) {
+        set_header(&mut lock(&self.headers), PEER_URLS, &urls.join(","));
     }
 
     /// Hands a message that the peer `sender` sent to raft.

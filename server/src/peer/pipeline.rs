@@ -18,13 +18,9 @@ pub(super) const PATH: &str = "/raft";
 /// Posts the queued messages in order.
 pub(super) async fn keep_posting(link: Arc<Link>, mut queue: Receiver<Message>) {
     let local = &link.local;
-    let mut call = Call {
-        method: Method::POST,
-        path: PATH,
-        headers: local.headers.clone(),
-        ..Call::default()
-    };
+    let mut call = Call { method: Method::POST, path: PATH, ..Call::default() };
     while let Some(message) = queue.recv().await {
+        call.headers = local.headers();
         call.body = message.encode().encode_to_vec().into();
         let url = link.url();
         let response = local.client.call(&url, &call).await;

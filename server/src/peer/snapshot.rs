@@ -42,7 +42,12 @@ pub(super) async fn send(link: Arc<Link>, message: Message, database: ReadTx<Fil
         ("bytes", json!(database.size_bytes())),
     ];
     logger.info("sending database snapshot", &fields);
+    let began = Instant::now();
     let outcome = measured(&link, "send", post(&link, message, database)).await;
+    link.local
+        .metrics
+        .histogram("etcd_disk_backend_snapshot_duration_seconds")
+        .observe_since(began);
     match &outcome {
         Ok(()) => logger.info("sent database snapshot", &fields),
         Err(error) => {
@@ -60,12 +65,8 @@ async fn post(link: &Link, message: Message, database: ReadTx<FilePages>) -> Res
     let mut connection = local.client.open(&link.url()).await?;
     let mut head = Vec::new();
     Encoder::new(StreamKind::Messages).message(message, &mut head);
-    let mut call = Call {
-        method: Method::POST,
-        path: PATH,
-        headers: local.headers.clone(),
-        ..Call::default()
-    };
+    let mut call =
+        Call { method: Method::POST, path: PATH, headers: local.headers(), ..Call::default() };
     // With the length, a database that is cut short can't pass for a whole one.
     call.headers.insert(http::header::CONTENT_LENGTH, (head.len() as u64 + size).into());
     let (pieces, body) = mpsc::channel(WAITING_PIECES);

@@ -52,10 +52,10 @@ pub(super) fn write(link: &Link, kind: StreamKind) -> Body {
 /// Reads a peer's stream, and connects again whenever it ends.
 pub(super) async fn keep_reading(link: Arc<Link>, kind: StreamKind, prefix: &str) {
     let path = format!("{prefix}{}", hex(link.local.id));
-    let mut call = Call { path: &path, headers: link.local.headers.clone(), ..Call::default() };
-    set_header(&mut call.headers, TO, &hex(link.id));
     let mut pause = BACKOFF.0;
     loop {
+        let mut call = Call { path: &path, headers: link.local.headers(), ..Call::default() };
+        set_header(&mut call.headers, TO, &hex(link.id));
         let (url, began, dialled) = (link.url(), Instant::now(), link.dialled.notified());
         let Err(error) = read(&link, kind, &url, &call).await;
         link.failed(&url, &error);

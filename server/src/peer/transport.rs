@@ -4,6 +4,7 @@
 //! the right cluster id is answered at the URLs that it names, unless it is known to be removed.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -92,7 +93,11 @@ impl Transport {
     /// Connects to these members, or updates their URLs.
     pub(crate) fn connect<'a>(&self, members: impl Iterator<Item = &'a Member>) {
         let links = &mut lock(&self.peers).links;
-        for member in members.filter(|member| member.id != self.local.id) {
+        for member in members {
+            if member.id == self.local.id {
+                self.local.set_urls(&member.peer_urls);
+                continue;
+            }
             match links.get(&member.id).filter(|known| known.link.is_member) {
                 Some(known) => known.link.set_urls(&member.peer_urls),
                 None => drop(
@@ -113,8 +118,21 @@ impl Transport {
         {
             links.retain(|_, it| it.link.is_member);
         }
-        let start = || self.start(id, urls.split(',').map(str::to_owned).collect(), false);
-        Some(Arc::clone(&links.entry(id).or_insert_with(start).link))
+        let named: Vec<String> = urls.split(',').map(str::to_owned).collect();
+        let link = &links.entry(id).or_insert_with(|| self.start(id, named.clone(), false)).link;
+        if !link.is_member && !named.contains(&link.url()) {
+            link.set_urls(&named);
+        }
+        link.has_dialled.store(true, Ordering::Relaxed);
+        Some(Arc::clone(link))
+    }
+
+    /// Whether a request of that peer has arrived.
+    pub(crate) fn is_dialled_by(&self, id: u64) -> bool {
+        lock(&self.peers)
+            .links
+            .get(&id)
+            .is_some_and(|it| it.link.has_dialled.load(Ordering::Relaxed))
     }
 
     fn start(&self, id: u64, urls: Vec<String>, is_member: bool) -> RunningLink {

@@ -2,9 +2,11 @@
 
 use crate::dns;
 use holdfast_api::anchors::{Anchors, Side};
+use holdfast_api::version1;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
@@ -99,21 +101,11 @@ fn matches_host(pattern: &str, host: &str) -> bool {
 /// Verifies a client certificate and the names in it.
 #[derive(Debug)]
 pub(super) struct ClientNameVerifier {
-    inner: Arc<dyn ClientCertVerifier>,
-    anchors: Anchors,
-    cns: Vec<String>,
-    hostnames: Vec<String>,
-}
-
-impl ClientNameVerifier {
-    pub(super) fn new(
-        inner: Arc<dyn ClientCertVerifier>,
-        anchors: Anchors,
-        cns: Vec<String>,
-        hostnames: Vec<String>,
-    ) -> ClientNameVerifier {
-        ClientNameVerifier { inner, anchors, cns, hostnames }
-    }
+    pub(super) inner: Arc<dyn ClientCertVerifier>,
+    pub(super) anchors: Anchors,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+    pub(super) cns: Vec<String>,
+    pub(super) hostnames: Vec<String>,
 }
 
 impl ClientCertVerifier for ClientNameVerifier {
@@ -135,7 +127,16 @@ impl ClientCertVerifier for ClientNameVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = match self.inner.verify_client_cert(certificate, intermediates, now) {
+        let verified = match version1::parse_version1(certificate) {
+            Some(old) => {
+                let roots = self.anchors.certificates();
+                let chain =
+                    version1::verify_chain(old, intermediates, roots, &self.algorithms, now);
+                chain.map(|()| ClientCertVerified::assertion()).map_err(Error::from)
+            }
+            None => self.inner.verify_client_cert(certificate, intermediates, now),
+        };
+        let verified = match verified {
             Err(_) if self.anchors.admit(certificate, Side::Client, now) => {
                 ClientCertVerified::assertion()
             }
@@ -155,7 +156,7 @@ impl ClientCertVerifier for ClientNameVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, certificate, signature)
+        version1::verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -164,7 +165,7 @@ impl ClientCertVerifier for ClientNameVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, certificate, signature)
+        version1::verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -59,9 +59,9 @@ fn load(cert_file: &str, key_file: &str, provider: &CryptoProvider) -> Result<Lo
     let (cert, key) = (read(cert_file)?, read(key_file)?);
     let parsed = PrivateKeyDer::from_pem_slice(&key)
         .map_err(|error| content(key_file, error.to_string()))?;
-    let pair = CertifiedKey::from_der(certificates(cert_file)?, parsed, provider)
+    let pair = holdfast_api::version1::certified_key(certificates(cert_file)?, parsed, provider)
         .map_err(|error| content(key_file, error.to_string()))?;
-    pair.keys_match().map_err(|error| content(key_file, error.to_string()))?;
+
     Ok(Loaded { cert, key, pair: Arc::new(pair) })
 }
 

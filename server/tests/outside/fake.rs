@@ -74,6 +74,10 @@ impl Member for FakeMember {
         }]
     }
 
+    fn is_dialled_by(&self, _: u64) -> bool {
+        false
+    }
+
     fn is_auth_enabled(&self) -> bool {
         false
     }

@@ -164,7 +164,7 @@ fn waiting_behind_writes(round: usize) -> Vec<(&'static str, Call, bool)> {
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 1_000 + i64::try_from(round).unwrap() };
     let no_password = Some(holdfast_api::authpb::UserAddOptions { no_password: true });
     let user = pb::AuthUserAddRequest {
-        name: format!("late-{round}"),
+        name: format!("late-{round}").into(),
         options: no_password,
         ..Default::default()
     };
@@ -257,7 +257,10 @@ async fn proposed_writes_are_applied_after_a_timeout() {
         let lease = etcd.client().lease().lease_time_to_live(request).await.unwrap().into_inner();
         assert_eq!(lease.granted_ttl, 600, "{version}: the lease was granted");
         let users = etcd.client().auth().user_list(pb::AuthUserListRequest {}).await;
-        assert!(users.unwrap().into_inner().users.contains(&name), "{version}: the user was added");
+        assert!(
+            users.unwrap().into_inner().users.contains(&name.into()),
+            "{version}: the user was added"
+        );
     }
 }
 

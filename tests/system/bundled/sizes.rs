@@ -76,24 +76,25 @@ fn too_large_for_the_log() -> Vec<Call> {
     let text = || "x".repeat(MOST);
     let perm = Permission { perm_type: 2, key: text().into(), range_end: Vec::new() };
     let no_password = Some(holdfast_api::authpb::UserAddOptions { no_password: true });
-    let user = pb::AuthUserAddRequest { name: text(), options: no_password, ..Default::default() };
+    let user =
+        pb::AuthUserAddRequest { name: text().into(), options: no_password, ..Default::default() };
     let put = pb::PutRequest { key: text().into(), ..Default::default() };
     let delete = pb::DeleteRangeRequest { key: text().into(), ..Default::default() };
-    let grant = pb::AuthUserGrantRoleRequest { user: text(), role: String::new() };
-    let revoke = pb::AuthUserRevokeRoleRequest { name: text(), role: String::new() };
-    let permit = pb::AuthRoleGrantPermissionRequest { name: text(), perm: Some(perm) };
-    let forbid = pb::AuthRoleRevokePermissionRequest { role: text(), ..Default::default() };
+    let grant = pb::AuthUserGrantRoleRequest { user: text().into(), role: Vec::new() };
+    let revoke = pb::AuthUserRevokeRoleRequest { name: text().into(), role: Vec::new() };
+    let permit = pb::AuthRoleGrantPermissionRequest { name: text().into(), perm: Some(perm) };
+    let forbid = pb::AuthRoleRevokePermissionRequest { role: text().into(), ..Default::default() };
     vec![
         Call::new("KV/Put", &put),
         Call::new("KV/DeleteRange", &delete),
         Call::new("Auth/UserAdd", &user),
-        Call::new("Auth/UserGet", &pb::AuthUserGetRequest { name: text() }),
-        Call::new("Auth/UserDelete", &pb::AuthUserDeleteRequest { name: text() }),
+        Call::new("Auth/UserGet", &pb::AuthUserGetRequest { name: text().into() }),
+        Call::new("Auth/UserDelete", &pb::AuthUserDeleteRequest { name: text().into() }),
         Call::new("Auth/UserGrantRole", &grant),
         Call::new("Auth/UserRevokeRole", &revoke),
-        Call::new("Auth/RoleAdd", &pb::AuthRoleAddRequest { name: text() }),
-        Call::new("Auth/RoleGet", &pb::AuthRoleGetRequest { role: text() }),
-        Call::new("Auth/RoleDelete", &pb::AuthRoleDeleteRequest { role: text() }),
+        Call::new("Auth/RoleAdd", &pb::AuthRoleAddRequest { name: text().into() }),
+        Call::new("Auth/RoleGet", &pb::AuthRoleGetRequest { role: text().into() }),
+        Call::new("Auth/RoleDelete", &pb::AuthRoleDeleteRequest { role: text().into() }),
         Call::new("Auth/RoleGrantPermission", &permit),
         Call::new("Auth/RoleRevokePermission", &forbid),
         Call::new(

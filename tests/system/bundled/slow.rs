@@ -120,25 +120,35 @@ async fn use_accounts(etcd: &Etcd) {
         maintenance.alarm(alarm).await.unwrap();
     }
     let (name, password) = ("root".to_owned(), SECRET.to_owned());
-    let add = pb::AuthUserAddRequest { name, password, ..Default::default() };
+    let add = pb::AuthUserAddRequest {
+        name: name.into(),
+        password: password.into(),
+        ..Default::default()
+    };
     auth.user_add(add).await.unwrap();
     let (name, password) = ("root".to_owned(), SECRET.to_owned());
-    let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    let change = pb::AuthUserChangePasswordRequest {
+        name: name.into(),
+        password: password.into(),
+        ..Default::default()
+    };
     auth.user_change_password(change).await.unwrap();
-    auth.role_add(pb::AuthRoleAddRequest { name: "root".to_owned() }).await.unwrap();
-    auth.role_add(pb::AuthRoleAddRequest { name: "root".to_owned() }).await.unwrap_err();
+    auth.role_add(pb::AuthRoleAddRequest { name: "root".into() }).await.unwrap();
+    auth.role_add(pb::AuthRoleAddRequest { name: "root".into() }).await.unwrap_err();
     let perm = holdfast_api::authpb::Permission {
         perm_type: 2,
         key: b"a".to_vec(),
         range_end: b"b".to_vec(),
     };
-    let grant = pb::AuthRoleGrantPermissionRequest { name: "root".to_owned(), perm: Some(perm) };
+    let grant = pb::AuthRoleGrantPermissionRequest { name: "root".into(), perm: Some(perm) };
     auth.role_grant_permission(grant).await.unwrap();
-    auth.role_get(pb::AuthRoleGetRequest { role: "root".to_owned() }).await.unwrap();
+    auth.role_get(pb::AuthRoleGetRequest { role: "root".into() }).await.unwrap();
     auth.role_list(pb::AuthRoleListRequest {}).await.unwrap();
     let (user, role) = ("root".to_owned(), "root".to_owned());
-    auth.user_grant_role(pb::AuthUserGrantRoleRequest { user, role }).await.unwrap();
-    auth.user_get(pb::AuthUserGetRequest { name: "root".to_owned() }).await.unwrap();
+    auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() })
+        .await
+        .unwrap();
+    auth.user_get(pb::AuthUserGetRequest { name: "root".into() }).await.unwrap();
     auth.user_list(pb::AuthUserListRequest {}).await.unwrap();
     auth.auth_status(pb::AuthStatusRequest {}).await.unwrap();
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();

@@ -49,7 +49,7 @@ async fn fall_behind(
     let (short, long) = (grant(leading, 2).await, grant(leading, 3_600).await);
     put(leading, &name, long).await;
     let options = Some(holdfast_api::authpb::UserAddOptions { no_password: true });
-    let user = pb::AuthUserAddRequest { name: name.clone(), options, ..Default::default() };
+    let user = pb::AuthUserAddRequest { name: name.clone().into(), options, ..Default::default() };
     eventually(async || match leading.client().auth().user_add(user.clone()).await {
         Err(status) if !status.message().contains("already exists") => Err(status),
         _ => Ok(()),
@@ -73,7 +73,7 @@ async fn fall_behind(
         eventually(async || Accounts::read(&following.client()).await)
             .await
             .users
-            .contains_key(&name)
+            .contains_key(name.as_bytes())
     );
     // The follower must have learned from the snapshot which key belongs to the lease.
     eventually(async || {

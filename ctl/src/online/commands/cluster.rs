@@ -1,7 +1,7 @@
 //! The table of verbs for members and their databases.
 
 use super::keys::CONSISTENCY;
-use crate::args::Kind::{Bool, Int, Text};
+use crate::args::Kind::{Bool, Int, Text, Uint};
 use crate::args::{Command, Flag, group, verb};
 use crate::offline::RESTORE_FLAGS;
 
@@ -65,7 +65,21 @@ pub(super) const ENDPOINT: Command = Command {
 
 pub(super) const DEFRAG: Command = Command {
     inherited: &[Flag::new("cluster", Bool, "false", ABOUT_MEMBERS)],
-    ..verb("defrag", "", "Defragments the members' databases, which frees disk space", &[])
+    ..verb(
+        "defrag",
+        "",
+        "Defragments the members' databases, which frees disk space",
+        &[
+            Flag::new("exclusive", Bool, "false", "take turns with other runs that have this flag"),
+            Flag::new("min-free-bytes", Uint, "0", "skip members that would free fewer bytes"),
+            Flag::new(
+                "min-free-percent",
+                Uint,
+                "0",
+                "skip members that would free a smaller share",
+            ),
+        ],
+    )
 };
 
 pub(super) const MOVE_LEADER: Command = verb(

@@ -85,6 +85,11 @@ impl ClientError {
         }
     }
 
+    /// Whether the connection failed for its TLS settings, which no further attempt changes.
+    pub fn needs_other_settings(&self) -> bool {
+        matches!(self, ClientError::Call { status, .. } if fault::is_certain(status.message()))
+    }
+
     /// Whether a later attempt or another endpoint can help.
     pub fn is_temporary(&self) -> bool {
         let ClientError::Call { status, .. } = self else { return false };

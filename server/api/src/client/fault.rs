@@ -40,6 +40,11 @@ pub(super) fn has_advice(text: &str) -> bool {
     text.contains(FLAG)
 }
 
+/// Whether a message names a cause that is certain. A member that stops closes connections too.
+pub(super) fn is_certain(text: &str) -> bool {
+    has_advice(text) && !text.contains(MAY_SPEAK_TLS) && !text.contains(MAY_BE_NO_TLS)
+}
+
 /// Why the last connection to an endpoint failed, if it did and the reason is known.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Fault(Arc<Mutex<Option<String>>>);

@@ -130,8 +130,8 @@ impl Login {
         let mut last = Status::unavailable("no endpoint");
         for route in routes {
             let request = AuthenticateRequest {
-                name: self.credentials.user.clone(),
-                password: self.credentials.password.to_string(),
+                name: self.credentials.user.clone().into(),
+                password: self.credentials.password.as_bytes().to_vec(),
             };
             let mut client = AuthClient::new(Direct(Arc::new(route.clone())));
             let call = tokio::time::timeout(LOGIN_TIMEOUT, client.authenticate(request));

@@ -9,6 +9,7 @@ use super::config::{Pem, Tls};
 use super::error::ClientError;
 use super::fault::{ClientCertificate, Fault, NoCertificate, Observed};
 use crate::anchors::{Anchors, Side};
+use crate::version1;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use std::io;
@@ -27,6 +28,7 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
@@ -75,8 +77,9 @@ pub(super) fn connector(settings: &Tls) -> Result<Connector, ClientError> {
                 pem::Error::NoItemsFound => in_file(key, "it holds no private key"),
                 why => in_file(key, why),
             })?;
-            let fits = builder.with_client_auth_cert(certs, private);
-            fits.map_err(|why| in_file(cert, format!("it does not match its key: {why}")))?
+            let pair = version1::certified_key(certs, private, &provider)
+                .map_err(|why| in_file(cert, format!("it does not match its key: {why}")))?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
         }
     };
     config.alpn_protocols = vec![HTTP_2.to_vec()];
@@ -235,7 +238,7 @@ impl ServerCertVerifier for Verifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        tokio_rustls::rustls::crypto::verify_tls12_signature(message, cert, signature, algorithms)
+        version1::verify_tls12_signature(message, cert, signature, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -245,7 +248,7 @@ impl ServerCertVerifier for Verifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        tokio_rustls::rustls::crypto::verify_tls13_signature(message, cert, signature, algorithms)
+        version1::verify_tls13_signature(message, cert, signature, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

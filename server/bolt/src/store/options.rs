@@ -61,3 +61,12 @@ impl StoreStats {
         self.size_bytes - unused * u64::from(self.page_size)
     }
 }
+
+/// How long the parts of a commit took.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CommitTimes {
+    /// Merging, splitting and encoding the nodes.
+    pub spill: std::time::Duration,
+    /// Writing and syncing the pages.
+    pub write: std::time::Duration,
+}

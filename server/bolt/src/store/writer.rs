@@ -4,12 +4,14 @@
 //! written to; a commit that fails before its meta is written changes nothing, neither on the disk
 //! nor in memory.
 
+use std::time::Instant;
+
 use super::arena::Arena;
 use super::bucket::BucketState;
 use super::context::Context;
 use super::error::StoreError;
 use super::freelist::{Freelist, Run};
-use super::options::{StoreOptions, StoreStats};
+use super::options::{CommitTimes, StoreOptions, StoreStats};
 use super::output::Output;
 use super::spill::Spill;
 use crate::disk::{DiskError, StoreDisk};
@@ -53,6 +55,7 @@ pub(super) struct Writer<D> {
     /// The size that bbolt's map would have. Small files grow to it.
     map_bytes: u64,
     poisoned: bool,
+    pub(super) times: CommitTimes,
 }
 
 impl<D: StoreDisk> Writer<D> {
@@ -70,6 +73,7 @@ impl<D: StoreDisk> Writer<D> {
             file_bytes,
             map_bytes: map_bytes(file_bytes.max(options.initial_map_bytes)),
             poisoned: false,
+            times: CommitTimes::default(),
         }
     }
 
@@ -103,8 +107,11 @@ impl<D: StoreDisk> Writer<D> {
         context: &mut Context<D::Pages>,
     ) -> Result<(Meta, D::Pages), StoreError> {
         let high_water = self.meta.high_water;
+        let began = Instant::now();
         let written = self.prepare(root, context).and_then(|(meta, list)| {
+            let spill = began.elapsed();
             let pages = self.write(&meta)?;
+            self.times = CommitTimes { spill, write: began.elapsed() - spill };
             Ok((meta, list, pages))
         });
         self.output.clear();

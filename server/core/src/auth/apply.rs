@@ -6,7 +6,7 @@ use holdfast_api::etcdserverpb::{
     AuthRoleGetRequest, AuthUserGetRequest, InternalAuthenticateRequest, InternalRaftRequest,
 };
 
-use super::{Auth, AuthError, Identity, ROOT_ROLE, ROOT_USER};
+use super::{Auth, AuthError, Identity, Name, ROOT_ROLE, ROOT_USER};
 use crate::change::BucketChange;
 
 /// The result of an entry.
@@ -33,13 +33,13 @@ pub enum Answer {
         revision: u64,
     },
     /// For `AuthUserGetResponse`: the user's roles.
-    UserRoles(Vec<String>),
+    UserRoles(Vec<Name>),
     /// For `AuthUserListResponse`.
-    Users(Vec<String>),
+    Users(Vec<Name>),
     /// For `AuthRoleGetResponse`.
     Permissions(Vec<Permission>),
     /// For `AuthRoleListResponse`.
-    Roles(Vec<String>),
+    Roles(Vec<Name>),
     /// For `AuthenticateResponse`: create a token for this identity. Every member stores a simple
     /// token; a JWT is signed by the member that responds.
     LogIn(Identity),
@@ -51,7 +51,7 @@ pub enum LoggedOut {
     /// None.
     Nobody,
     /// One user: the password was changed, or the user was deleted.
-    User(String),
+    User(Name),
     /// All users: authentication was turned off.
     Everybody,
 }

@@ -127,7 +127,7 @@ impl Jwt {
         let claims = serde_json::json!({
             "exp": unix_now.saturating_add(self.ttl.as_secs()),
             "revision": who.revision,
-            "username": who.user,
+            "username": holdfast_api::go_text(&who.user),
         });
         let mut token = Zeroizing::new(format!(
             "{}.{}",
@@ -172,9 +172,9 @@ impl Jwt {
         {
             return None;
         }
-        let user = claims.get("username")?.as_str()?.to_owned();
+        let user = claims.get("username")?.as_str()?;
         let revision = whole(claims.get("revision")?)?;
-        Some(Identity { user, revision })
+        Some(Identity { user: user.into(), revision })
     }
 }
 

@@ -32,7 +32,7 @@ pub fn effective_cost(given: u32) -> u32 {
 ///
 /// # Errors
 /// The password is longer than 72 bytes.
-pub fn hash(plain: &str, cost: u32, salt: [u8; SALT_LEN]) -> Result<Zeroizing<String>, AuthError> {
+pub fn hash(plain: &[u8], cost: u32, salt: [u8; SALT_LEN]) -> Result<Zeroizing<String>, AuthError> {
     if plain.len() > MAX_LEN {
         return Err(AuthError::PasswordTooLong);
     }
@@ -76,18 +76,22 @@ pub fn hash_password_change(
 }
 
 /// Hashes a password and returns the hash in base64. The password is wiped.
-fn take_and_hash(plain: &mut String, cost: u32, salt: [u8; SALT_LEN]) -> Result<String, AuthError> {
+fn take_and_hash(
+    plain: &mut Vec<u8>,
+    cost: u32,
+    salt: [u8; SALT_LEN],
+) -> Result<Vec<u8>, AuthError> {
     let mut plain = Zeroizing::new(std::mem::take(plain));
     let hashed = hash(&plain, cost, salt)?;
     plain.zeroize();
-    Ok(STANDARD.encode(hashed.as_bytes()))
+    Ok(STANDARD.encode(hashed.as_bytes()).into())
 }
 
 /// A salt that is the same on all members, for entries of etcd 3.4 and older that carry a password.
-pub(super) fn derived_salt(user: &str, revision: u64) -> [u8; SALT_LEN] {
+pub(super) fn derived_salt(user: &[u8], revision: u64) -> [u8; SALT_LEN] {
     let mut digest = Sha256::new();
     digest.update(revision.to_be_bytes());
-    digest.update(user.as_bytes());
+    digest.update(user);
     let mut salt = [0; SALT_LEN];
     for (to, from) in salt.iter_mut().zip(digest.finalize()) {
         *to = from;
@@ -109,7 +113,7 @@ impl Auth {
     ///
     /// # Errors
     /// Authentication is off, or the user does not exist or has no password.
-    pub fn login_check(&self, user: &str) -> Result<LoginCheck, AuthError> {
+    pub fn login_check(&self, user: &[u8]) -> Result<LoginCheck, AuthError> {
         if !self.enabled {
             return Err(AuthError::NotEnabled);
         }
@@ -127,7 +131,7 @@ impl LoginCheck {
     ///
     /// # Errors
     /// The password is wrong.
-    pub fn verify(&self, plain: &str) -> Result<u64, AuthError> {
+    pub fn verify(&self, plain: &[u8]) -> Result<u64, AuthError> {
         let hash = std::str::from_utf8(&self.hash).map_err(|_| AuthError::AuthFailed)?;
         match bcrypt::verify(plain, hash) {
             Ok(true) => Ok(self.revision),

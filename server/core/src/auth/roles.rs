@@ -9,7 +9,7 @@ use holdfast_api::etcdserverpb::{
 };
 
 use super::apply::Applied;
-use super::{Auth, AuthError, ROOT_ROLE, Role};
+use super::{Auth, AuthError, Name, ROOT_ROLE, Role};
 use crate::buckets::AUTH_ROLES;
 use crate::change::BucketChange;
 
@@ -34,8 +34,8 @@ impl Auth {
             return Err(AuthError::InvalidManagement);
         }
         self.roles.remove(&delete.role).ok_or(AuthError::RoleNotFound)?;
-        let mut changes = vec![BucketChange::delete(AUTH_ROLES, delete.role.as_str())];
-        let holders: Vec<String> = self
+        let mut changes = vec![BucketChange::delete(AUTH_ROLES, delete.role.as_slice())];
+        let holders: Vec<Name> = self
             .users
             .iter()
             .filter(|(_, user)| user.has_role(&delete.role))
@@ -94,7 +94,7 @@ impl Auth {
     }
 
     /// Stores the changed role and raises the auth revision.
-    fn role_changed(&mut self, name: &str) -> Applied {
+    fn role_changed(&mut self, name: &[u8]) -> Applied {
         for user in self.users.values_mut().filter(|user| user.has_role(name)) {
             user.merged = OnceLock::new();
         }

@@ -154,11 +154,11 @@ fn users_can_read_only_themselves_and_their_roles() {
     let root = fixture.as_root(role("root")).unwrap().answer;
     assert_eq!(root, Answer::Permissions(vec![everything]), "regardless of what is stored");
     let users = request!(auth_user_list: AuthUserListRequest {});
-    let names = ["alice", "bob", "root"].map(str::to_owned).to_vec();
+    let names = ["alice", "bob", "root"].map(Vec::from).to_vec();
     assert_eq!(fixture.as_root(users.clone()).unwrap().answer, Answer::Users(names));
     assert_eq!(fixture.apply(&alice, users), Err(AuthError::PermissionDenied));
     let roles = request!(auth_role_list: AuthRoleListRequest {});
-    let names = ["reader", "root"].map(str::to_owned).to_vec();
+    let names = ["reader", "root"].map(Vec::from).to_vec();
     assert_eq!(fixture.as_root(roles).unwrap().answer, Answer::Roles(names));
     let status = request!(auth_status: AuthStatusRequest {});
     let revision = fixture.auth.revision();

@@ -1,8 +1,8 @@
-//! Simple tokens: `<16 letters>.<index of the login's entry>`.
+//! Simple tokens: `<16 letters>.<index of the entry before the login>`.
 //!
-//! Each member keeps them in memory only. They expire five minutes after their last use. A member
-//! that receives a token first waits until it has applied that index. If it does not know the token
-//! then, the token is invalid.
+//! Each member makes the token itself when it applies the login, and keeps it in memory only. It
+//! expires five minutes after its last use. Members of the first releases of Holdfast write the
+//! login's own index; that form is accepted as well.
 //!
 //! Only digests of the tokens are kept. A token ends when it expires, when its user is deleted or
 //! gets another password, and when authentication is turned off.
@@ -13,7 +13,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-use super::{AuthError, LoggedOut};
+use super::{AuthError, LoggedOut, Name};
 
 /// How long an unused token is valid without `--auth-token-ttl`.
 pub const DEFAULT_TTL: Duration = Duration::from_secs(300);
@@ -38,7 +38,9 @@ pub struct SimpleTokens {
 
 #[derive(Debug, Clone)]
 struct Token {
-    user: String,
+    user: Name,
+    /// The index of the login's entry.
+    index: u64,
     /// The token is valid until this time since the member's start.
     until: Duration,
 }
@@ -60,8 +62,7 @@ pub fn prefix(random: u128) -> Zeroizing<String> {
     out
 }
 
-/// The log index that has to be applied before the token is looked up. `None` if it is not a simple
-/// token.
+/// The log index in a token. `None` if it is not a simple token.
 pub fn index_of(token: &str) -> Option<u64> {
     let (_, index) = token.split_once('.')?;
     let is_number = !index.is_empty() && index.bytes().all(|byte| byte.is_ascii_digit());
@@ -75,31 +76,33 @@ impl SimpleTokens {
         SimpleTokens { ttl, tokens: HashMap::new() }
     }
 
-    /// Stores the token of an applied login and returns it for the response.
+    /// Stores the token of the login at `index` and returns it for the response.
     pub fn assign(
         &mut self,
-        prefix: &str,
+        prefix: &[u8],
         index: u64,
-        user: &str,
+        user: &[u8],
         now: Duration,
     ) -> Zeroizing<String> {
-        let token = Zeroizing::new(format!("{prefix}.{index}"));
         if self.tokens.len() >= MAX_TOKENS {
             self.make_room(now);
         }
         let until = now.saturating_add(self.ttl);
-        self.tokens.insert(fingerprint(&token), Token { user: user.to_owned(), until });
-        token
+        self.tokens.insert(fingerprint(prefix), Token { user: user.to_owned(), index, until });
+        let prefix = String::from_utf8_lossy(prefix);
+        Zeroizing::new(format!("{prefix}.{}", index.saturating_sub(1)))
     }
 
-    /// The user of a token. Each use extends the token's lifetime. Call this after the index from
-    /// [`index_of`] is applied.
+    /// The user of a token. Each use extends the token's lifetime.
     ///
     /// # Errors
     /// The token is unknown or expired.
-    pub fn user_of(&mut self, token: &str, now: Duration) -> Result<&str, AuthError> {
-        let known = self.tokens.get_mut(&fingerprint(token)).ok_or(AuthError::InvalidToken)?;
-        if known.until < now {
+    pub fn user_of(&mut self, token: &str, now: Duration) -> Result<&[u8], AuthError> {
+        let (prefix, _) = token.split_once('.').ok_or(AuthError::InvalidToken)?;
+        let known = self.tokens.get_mut(&fingerprint(prefix.as_bytes()));
+        let known = known.ok_or(AuthError::InvalidToken)?;
+        let behind = index_of(token).and_then(|index| known.index.checked_sub(index));
+        if known.until < now || !matches!(behind, Some(0 | 1)) {
             return Err(AuthError::InvalidToken);
         }
         known.until = now.saturating_add(self.ttl);
@@ -142,8 +145,8 @@ impl SimpleTokens {
     }
 }
 
-fn fingerprint(token: &str) -> Fingerprint {
-    Sha256::digest(token.as_bytes()).into()
+fn fingerprint(prefix: &[u8]) -> Fingerprint {
+    Sha256::digest(prefix).into()
 }
 
 #[cfg(test)]
@@ -157,10 +160,13 @@ mod tests {
     #[test]
     fn token_expires_five_minutes_after_its_last_use() {
         let mut tokens = SimpleTokens::new(Duration::ZERO);
-        let token = tokens.assign(&prefix(7), 42, "alice", at(0));
-        assert_eq!(index_of(&token), Some(42));
-        assert_eq!(tokens.user_of(&token, at(300)), Ok("alice"));
-        assert_eq!(tokens.user_of(&token, at(600)), Ok("alice"), "each use extends it");
+        let token = tokens.assign(prefix(7).as_bytes(), 42, b"alice", at(0));
+        assert_eq!(index_of(&token), Some(41));
+        for (index, is_valid) in [("40", false), ("42", true), ("43", false)] {
+            assert_eq!(tokens.user_of(&token.replace("41", index), at(0)).is_ok(), is_valid);
+        }
+        assert_eq!(tokens.user_of(&token, at(300)), Ok(&b"alice"[..]));
+        assert_eq!(tokens.user_of(&token, at(600)), Ok(&b"alice"[..]), "each use extends it");
         assert_eq!(tokens.user_of(&token, at(901)), Err(AuthError::InvalidToken));
         tokens.sweep(at(900));
         assert_eq!(tokens.len(), 1);
@@ -172,13 +178,14 @@ mod tests {
     #[test]
     fn logout_ends_the_tokens_of_one_user_or_of_all() {
         let mut tokens = SimpleTokens::new(at(10));
-        let all = [("a", 1), ("a", 2), ("b", 3)]
-            .map(|(user, index)| tokens.assign(&prefix(u128::from(index)), index, user, at(0)));
+        let all = [(b"a", 1), (b"a", 2), (b"b", 3)].map(|(user, index)| {
+            tokens.assign(prefix(u128::from(index)).as_bytes(), index, user, at(0))
+        });
         tokens.log_out(&LoggedOut::Nobody);
         assert_eq!(tokens.len(), 3);
         tokens.log_out(&LoggedOut::User("a".into()));
         assert!(tokens.user_of(&all[0], at(1)).is_err() && tokens.user_of(&all[1], at(1)).is_err());
-        assert_eq!(tokens.user_of(&all[2], at(1)), Ok("b"));
+        assert_eq!(tokens.user_of(&all[2], at(1)), Ok(&b"b"[..]));
         tokens.log_out(&LoggedOut::Everybody);
         assert!(tokens.is_empty());
     }
@@ -201,7 +208,7 @@ mod tests {
     #[test]
     fn debug_output_hides_tokens() {
         let mut tokens = SimpleTokens::new(at(10));
-        let token = tokens.assign("SecretSecretSecr", 1, "a", at(0));
+        let token = tokens.assign(b"SecretSecretSecr", 2, b"a", at(0));
         assert!(!format!("{tokens:?}").contains("SecretSecretSecr"));
         assert_eq!(token.as_str(), "SecretSecretSecr.1");
     }

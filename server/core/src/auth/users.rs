@@ -49,7 +49,7 @@ impl Auth {
         }
         self.users.remove(&delete.name).ok_or(AuthError::UserNotFound)?;
         let changes =
-            vec![BucketChange::delete(AUTH_USERS, delete.name.as_str()), self.next_revision()];
+            vec![BucketChange::delete(AUTH_USERS, delete.name.as_slice()), self.next_revision()];
         let logged_out = LoggedOut::User(delete.name.clone());
         Ok(Applied { logged_out, ..Applied::changed(changes) })
     }
@@ -103,7 +103,7 @@ impl Auth {
     }
 
     /// Stores the changed user and raises the auth revision.
-    fn user_changed(&mut self, name: &str) -> Applied {
+    fn user_changed(&mut self, name: &[u8]) -> Applied {
         if let Some(user) = self.users.get_mut(name) {
             user.merged = OnceLock::new();
         }
@@ -116,9 +116,9 @@ impl Auth {
     /// or older. Their password is hashed here, with a salt that is the same on all members.
     fn password_hash(
         &self,
-        user: &str,
-        plain: &str,
-        hashed: &str,
+        user: &[u8],
+        plain: &[u8],
+        hashed: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, AuthError> {
         if !plain.is_empty() && hashed.is_empty() {
             let salt = password::derived_salt(user, self.revision);
@@ -126,7 +126,7 @@ impl Auth {
             return Ok(Zeroizing::new(hash.as_bytes().to_vec()));
         }
         let text: Zeroizing<Vec<u8>> =
-            Zeroizing::new(hashed.bytes().filter(|byte| !b"\r\n".contains(byte)).collect());
+            Zeroizing::new(hashed.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect());
         BASE64.decode(&text[..]).map(Zeroizing::new).map_err(|_| AuthError::NoPasswordUser)
     }
 }

@@ -12,10 +12,6 @@ use holdfast_api::etcdserverpb::{
 use super::MvccError;
 use super::range::{has_default_order, has_revision_filters};
 
-/// The deepest nesting that is accepted. Each level needs at least one of `max_txn_ops`, so etcd
-/// has a limit as well. Neither decodes messages with more than 100 levels.
-const MAX_DEPTH: usize = 128;
-
 /// Checks a range.
 ///
 /// # Errors
@@ -85,7 +81,7 @@ pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<(), MvccError> 
 fn check_steps(request: &TxnRequest, max_ops: usize, depth: usize) -> Result<(), MvccError> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = max_ops.checked_sub(ops).ok_or(MvccError::TooManyOps)?;
-    if depth > MAX_DEPTH {
+    if depth >= holdfast_api::MAX_TXN_DEPTH {
         return Err(MvccError::TooManyOps);
     }
     if request.compare.iter().any(|compare| compare.key.is_empty()) {

@@ -60,6 +60,8 @@ pub trait SyncObserver: Send {
     fn wrote(&mut self, size_bytes: usize) {
         let _ = size_bytes;
     }
+    /// A write begins.
+    fn writes(&mut self) {}
 }
 
 impl SyncObserver for () {}
@@ -234,6 +236,7 @@ impl<D: LogDisk> Wal<D> {
                 poison(&mut self.failed, tail.file.reserve(step), "reserve space in", &path)?;
                 self.reserved = step;
             }
+            self.observer.writes();
             let written = tail.file.write_at(self.encoder.bytes(), self.offset);
             poison(&mut self.failed, written, "write", &path)?;
             let size_bytes = self.encoder.bytes().len();

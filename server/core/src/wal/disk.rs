@@ -72,12 +72,6 @@ pub trait LogDisk: Clone + Send + 'static {
     /// I/O.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory and its content. Succeeds if the directory doesn't exist.
-    ///
-    /// # Errors
-    /// I/O.
-    fn remove_dir(&self, dir: &Path) -> io::Result<()>;
-
     /// Makes the names in a directory durable.
     ///
     /// # Errors
@@ -178,13 +172,6 @@ impl LogDisk for FileSystem {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
-    }
-
-    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        match fs::remove_dir_all(dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        }
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

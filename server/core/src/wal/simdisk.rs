@@ -322,13 +322,6 @@ impl LogDisk for SimDisk {
         removed.map(|_| ()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut state = self.state();
-        state.step()?;
-        state.names(dir.parent().unwrap())?.remove(&name_of(dir));
-        Ok(())
-    }
-
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.step()?;

@@ -167,7 +167,7 @@ impl Ours {
             }
             Answer::LogIn(who) => {
                 let prefix = prefix(u128::from(self.index) << 64);
-                let token = self.tokens.assign(&prefix, self.index, &who.user, NOW);
+                let token = self.tokens.assign(prefix.as_bytes(), self.index, &who.user, NOW);
                 json!({"token": token.as_str()})
             }
         }
@@ -239,7 +239,7 @@ impl Pair {
             let texts =
                 [&answer["token"], &own["token"]].map(|text| text.as_str().unwrap().to_owned());
             let [theirs, ours] = texts;
-            self.tokens.insert(login.name.clone(), (theirs, ours));
+            self.tokens.insert(holdfast_api::go_text(&login.name), (theirs, ours));
         }
         match own {
             Ok(_) => self.allowed += 1,
@@ -334,8 +334,8 @@ fn requests_have_the_same_answers_and_buckets_as_in_etcd() {
     let (restored, changes) =
         Auth::restore(entries(AUTH), entries(AUTH_USERS), entries(AUTH_ROLES)).unwrap();
     assert_eq!(changes, []);
-    let check = restored.login_check("root").unwrap();
-    assert!(check.verify("root's").is_ok() && check.verify("root").is_err());
+    let check = restored.login_check(b"root").unwrap();
+    assert!(check.verify(b"root's").is_ok() && check.verify(b"root").is_err());
 }
 
 /// A user's entry without its password hash, and the length and first bytes of the hash.

@@ -6,7 +6,7 @@
 //! - No step starts while the disk is behind. A step that cannot start is tried again later.
 //! - Requests that wait for a compaction's end are answered once its deletions are on disk.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use holdfast_core::mvcc::{CompactionBatch, CompactionProgress, MvccError};
 use serde_json::json;
@@ -27,6 +27,10 @@ pub(crate) struct CompactionSettings {
 const MAX_PENDING_CHANGES: usize = 10_000;
 /// How long to wait before trying again to start a step.
 const TRY_AGAIN: Duration = Duration::from_millis(10);
+
+const SCAN_MILLISECONDS: &str = "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds";
+const PAUSE_MILLISECONDS: &str = "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds";
+const TOTAL_MILLISECONDS: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds";
 
 /// State of the running compaction.
 #[derive(Debug, Default, Clone, Copy)]
@@ -56,9 +60,14 @@ impl ApplyThread {
             state.step = Step::Idle;
             return;
         };
+        state.compacting_since.get_or_insert_with(Instant::now);
         let (to_self, batch) = (self.to_self.clone(), self.compaction.batch);
+        let scans = self.metrics.histogram(SCAN_MILLISECONDS);
         let look = move || {
-            let _ = to_self.send(Work::Compaction(scan.run(batch)));
+            let began = Instant::now();
+            let found = scan.run(batch);
+            scans.observe(milliseconds(began));
+            let _ = to_self.send(Work::Compaction(found));
         };
         // Deletions also wait in memory for the disk, and no backpressure applies to them.
         let backend = self.machine.store.backend();
@@ -78,7 +87,9 @@ impl ApplyThread {
             return Ok(());
         }
         let batch = batch.map_err(ApplyEnd::Compaction)?;
+        let began = Instant::now();
         let progress = self.machine.store.apply_compaction(batch);
+        self.count_step(&progress, began, state);
         state.due.get_or_insert_with(|| Instant::now() + self.commit_interval);
         if let CompactionProgress::Finished { revision, .. } = progress {
             self.log_compaction(revision);
@@ -102,6 +113,22 @@ impl ApplyThread {
         Ok(())
     }
 
+    fn count_step(&self, progress: &CompactionProgress, began: Instant, state: &mut ApplyState) {
+        let (CompactionProgress::Running { deleted }
+        | CompactionProgress::Finished { deleted, .. }) = progress
+        else {
+            return;
+        };
+        self.metrics.counter("etcd_debugging_mvcc_db_compaction_keys_total").add(*deleted as u64);
+        self.metrics.histogram(PAUSE_MILLISECONDS).observe(milliseconds(began));
+        if matches!(progress, CompactionProgress::Finished { .. }) {
+            let since = state.compacting_since.take().unwrap_or(began);
+            self.metrics.histogram(TOTAL_MILLISECONDS).observe(milliseconds(since));
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64().floor();
+            self.metrics.gauge("etcd_debugging_mvcc_db_compaction_last").set(now);
+        }
+    }
+
     fn log_compaction(&self, revision: i64) {
         let at = ("compact-revision", json!(revision));
         self.logger.info("finished scheduled compaction", &[at]);
@@ -117,4 +144,8 @@ impl ApplyThread {
             );
         }
     }
+}
+
+fn milliseconds(since: Instant) -> f64 {
+    since.elapsed().as_secs_f64() * 1e3
 }

@@ -167,7 +167,8 @@ impl TestThreads {
         let backend = Backend::new(Box::new(Gated(base.clone(), gate.clone()))).unwrap();
         let logger = Logger::new(Level::Fatal, Format::Json, Vec::new());
         let ((work, to_apply), (to_raft, raft)) = (mpsc::channel(), mpsc::channel());
-        let (background, _) = BackgroundTasks::start(to_raft.clone(), logger.clone()).unwrap();
+        let (background, _) =
+            BackgroundTasks::start(to_raft.clone(), logger.clone(), Metrics::new()).unwrap();
         let (commits, orders) = mpsc::channel();
         let (tell_written, written) = mpsc::sync_channel(1);
         let defragmenting = Arc::new(AtomicBool::new(false));
@@ -185,6 +186,7 @@ impl TestThreads {
             Arc::new(Database::open(&folder.path().join("db"), StoreOptions::default()).unwrap());
         let machine = empty(&backend);
         let apply_thread = ApplyThread {
+            metrics: Metrics::new(),
             watching: WatchRegistry::start(machine.store.handle(), drop).unwrap().0,
             machine,
             cluster: Arc::new(RwLock::new(cluster())),

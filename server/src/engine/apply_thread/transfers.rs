@@ -7,7 +7,6 @@
 
 use std::sync::{Arc, mpsc};
 
-use holdfast_core::auth::LoggedOut;
 use holdfast_core::backend::BackendError;
 use holdfast_core::raft::Snapshot;
 use holdfast_core::raftpb::SnapshotMetadata;
@@ -47,15 +46,22 @@ impl ApplyThread {
         state: &mut ApplyState,
     ) -> Result<(), ApplyEnd> {
         let ReceivedSnapshot { metadata, database, state: new, .. } = received;
+        let installing = self.metrics.gauge("etcd_server_snapshot_apply_in_progress_total");
+        installing.set(1.0);
         let (done, drained) = mpsc::sync_channel(1);
         let _ = self.commits.send(CommitOrder::Drain(done));
         drained.recv().map_err(|_| BackendError::CommitFailed)?;
         self.database.replace(&database)?;
         let machine = &mut self.machine;
         // First the rights, so that no new record is read with rights that were withdrawn.
-        // Passwords may have changed too; clients log in again.
-        machine.authenticator.log_out(&LoggedOut::Everybody);
-        *write(&machine.shared.auth) = new.auth;
+        {
+            let mut auth = write(&machine.shared.auth);
+            new.auth
+                .logged_out_since(&auth)
+                .iter()
+                .for_each(|it| machine.authenticator.log_out(it));
+            *auth = new.auth;
+        }
         machine.store.replace(new.store, Box::new(database.base()))?;
         *write(&machine.shared.leases) = new.leases;
         *write(&machine.shared.alarms) = new.alarms;
@@ -73,6 +79,7 @@ impl ApplyThread {
         self.snapshots.installed(metadata.index);
         self.applied.advance_to(metadata.index);
         self.applied.skipped.notify_waiters();
+        installing.set(0.0);
         self.logger.info("applied snapshot", &[("snapshot-index", json!(metadata.index))]);
         self.commit_now(state)
     }

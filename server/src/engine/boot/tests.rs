@@ -144,13 +144,13 @@ fn proposed(parts: &Parts) -> InternalRaftRequest {
 /// Creates a user `root` with the role `root` and turns authentication on.
 fn switch_authentication_on(parts: &Parts) {
     let add = |name: &str| holdfast_api::etcdserverpb::AuthUserAddRequest {
-        name: name.to_owned(),
+        name: name.into(),
         options: Some(holdfast_api::authpb::UserAddOptions { no_password: true }),
         ..Default::default()
     };
     let grant = holdfast_api::etcdserverpb::AuthUserGrantRoleRequest {
-        user: "root".to_owned(),
-        role: "root".to_owned(),
+        user: "root".into(),
+        role: "root".into(),
     };
     let requests = [
         InternalRaftRequest { auth_user_add: Some(add("root")), ..Default::default() },
@@ -177,7 +177,7 @@ async fn member_raises_alarms_with_server_rights() {
             assert!(raising.as_mut().now_or_never().is_none(), "it must wait for the entry");
             let request = proposed(&parts);
             let (header, own) = (request.header.clone().unwrap(), parts.opened.wal.metadata());
-            assert_eq!(header.username, user);
+            assert_eq!(header.username, user.as_bytes());
             let alarm = AlarmRequest { action: 1, member_id: own.node_id, alarm: kind as i32 };
             assert_eq!(request.alarm, Some(alarm));
             let identity = Identity { user: header.username, revision: header.auth_revision };

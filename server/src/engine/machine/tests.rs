@@ -36,7 +36,7 @@ impl StateMachine {
     /// Applies a request as this user, at this auth revision.
     fn ask(&mut self, (user, revision): (&str, u64), request: InternalRaftRequest) -> Outcome {
         let (username, auth_revision) = (user.to_owned(), revision);
-        let entry = EntryRequest { id: 1, username, auth_revision, request };
+        let entry = EntryRequest { id: 1, username: username.into(), auth_revision, request };
         self.apply(&entry, 5, Duration::ZERO).unwrap()
     }
 
@@ -54,7 +54,7 @@ impl StateMachine {
     fn with_users(&mut self) -> u64 {
         for name in ["root", "guest"] {
             let options = Some(UserAddOptions { no_password: true });
-            let add = AuthUserAddRequest { name: name.to_owned(), options, ..Default::default() };
+            let add = AuthUserAddRequest { name: name.into(), options, ..Default::default() };
             let done = self.ask(
                 NOBODY,
                 InternalRaftRequest { auth_user_add: Some(add), ..Default::default() },
@@ -148,12 +148,12 @@ fn revoking_a_lease_deletes_only_its_current_keys() {
 fn changing_a_password_invalidates_tokens() {
     let mut machine = machine();
     let hash = |text: &str| {
-        let hash = password::hash(text, 4, [1; 16]).unwrap();
+        let hash = password::hash(text.as_bytes(), 4, [1; 16]).unwrap();
         base64::Engine::encode(&base64::engine::general_purpose::STANDARD, hash.as_bytes())
     };
     let add = AuthUserAddRequest {
         name: "ann".into(),
-        hashed_password: hash("old"),
+        hashed_password: hash("old").into(),
         ..Default::default()
     };
     let add = InternalRaftRequest { auth_user_add: Some(add), ..Default::default() };
@@ -172,10 +172,10 @@ fn changing_a_password_invalidates_tokens() {
         let known = machine.authenticator.identify(&headers, None, &machine.shared, Duration::ZERO);
         known.map(|identity| identity.user).map_err(|status| status.message().to_owned())
     };
-    assert_eq!(user(&machine).as_deref(), Ok("ann"));
+    assert_eq!(user(&machine).as_deref(), Ok(&b"ann"[..]));
     let change = AuthUserChangePasswordRequest {
         name: "ann".into(),
-        hashed_password: hash("new"),
+        hashed_password: hash("new").into(),
         ..Default::default()
     };
     let change =

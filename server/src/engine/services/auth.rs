@@ -51,7 +51,9 @@ impl Handle {
         sealed.await.map_err(|_| Status::from(Refusal::Stopped))?.map_err(status)
     }
 
-    async fn log_in(&self, name: String, password: Zeroizing<String>) -> Result<Answer, Status> {
+    async fn log_in(&self, name: Vec<u8>, password: Zeroizing<Vec<u8>>) -> Result<Answer, Status> {
+        // The user or the password may just have been set through another member.
+        self.wait_until_current().await?;
         for _ in 0..MAX_TRIES {
             let check = read(&self.inner.shared.auth).login_check(&name).map_err(status)?;
             let plain = password.clone();
@@ -61,7 +63,7 @@ impl Handle {
             let random = u128::from_ne_bytes(random_bytes()?);
             let login = pb::InternalAuthenticateRequest {
                 name: name.clone(),
-                simple_token: prefix(random).to_string(),
+                simple_token: prefix(random).as_bytes().to_vec(),
                 ..Default::default()
             };
             let request = Raft { authenticate: Some(login), ..Raft::default() };

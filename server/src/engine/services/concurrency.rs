@@ -15,8 +15,8 @@ use holdfast_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use holdfast_api::etcdserverpb::request_op::Request as Step;
 use holdfast_api::etcdserverpb::response_op::Response as Done;
 use holdfast_api::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, PutRequest, RangeRequest,
-    RangeResponse, ResponseHeader, TxnRequest, TxnResponse, WatchResponse,
+    DeleteRangeRequest, DeleteRangeResponse, InternalRaftRequest, LeaseGrantRequest, PutRequest,
+    RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse, WatchResponse,
 };
 use holdfast_api::mvccpb::{Event, KeyValue};
 use holdfast_api::txn::{created_at, step};
@@ -27,9 +27,13 @@ use tonic::{Extensions, Request, Status};
 use crate::engine::handle::Handle;
 use crate::engine::watching::{Item, Queue};
 use crate::grpc::Refusal;
+use crate::locks::read;
 
 /// TTL in seconds of the lease created for a caller without one: as upstream.
 const OWN_LEASE_SECONDS: i64 = 60;
+
+/// How often the key of a caller that has gone is deleted; each attempt may wait for a leader.
+const DELETE_ATTEMPTS: usize = 10;
 
 /// The caller of an RPC: its metadata and connection, and the running member.
 #[derive(Clone)]
@@ -209,9 +213,19 @@ impl Drop for QueuedKey {
         if self.kept {
             return;
         }
-        let (caller, give_up) = (self.caller.clone(), delete_if(&self.key, self.revision));
-        // If this fails, the key goes with its lease.
-        tokio::spawn(async move { caller.txn(give_up).await.map(|_| ()) });
+        let handle = self.caller.handle.clone();
+        let txn = Some(delete_if(&self.key, self.revision));
+        // With the server's rights, since the caller's login may have ended while it waited. If all
+        // attempts fail, the key goes with its lease.
+        tokio::spawn(async move {
+            for _ in 0..DELETE_ATTEMPTS {
+                let root = read(&handle.inner.shared.auth).server_identity();
+                let request = InternalRaftRequest { txn: txn.clone(), ..Default::default() };
+                if handle.propose(&root, request).await.is_ok() {
+                    return;
+                }
+            }
+        });
     }
 }
 

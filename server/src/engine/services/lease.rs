@@ -1,6 +1,7 @@
 //! The Lease service: grant, revoke, keep alive, time to live, list.
 
 use bytes::Bytes;
+use futures::stream::{BoxStream, StreamExt};
 use holdfast_api::etcdserverpb::lease_server::Lease;
 use holdfast_api::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
@@ -11,7 +12,7 @@ use holdfast_api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use holdfast_core::auth::{Access, Identity};
 use http::{Method, StatusCode};
 use prost::Message;
-use tokio_stream::wrappers::ReceiverStream;
+
 use tonic::{Request, Response, Status, Streaming};
 
 use super::kv::unexpected;
@@ -23,8 +24,8 @@ use crate::peer::Call;
 
 /// What a lease counts against the quota: as upstream.
 const LEASE_BYTES: usize = 64;
-/// Keep-alive responses that may wait for a slow client.
-const MAX_WAITING_ANSWERS: usize = 16;
+/// Keep-alives of one stream that wait for the leader at the same time.
+const MAX_CONCURRENT_KEEP_ALIVES: usize = 64;
 
 impl Handle {
     fn check_authenticated(&self, identity: &Identity) -> Result<(), Status> {
@@ -89,7 +90,7 @@ fn post(path: &'static str, request: &impl Message) -> Call<'static> {
 
 #[tonic::async_trait]
 impl Lease for Handle {
-    type LeaseKeepAliveStream = ReceiverStream<Result<LeaseKeepAliveResponse, Status>>;
+    type LeaseKeepAliveStream = BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>;
 
     async fn lease_grant(
         &self,
@@ -131,41 +132,21 @@ impl Lease for Handle {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let identity = self.identity(&request).await?;
-        let (answers, received) = tokio::sync::mpsc::channel(MAX_WAITING_ANSWERS);
-        let (handle, mut requests) = (self.clone(), request.into_inner());
-        tokio::spawn(async move {
-            loop {
-                let request = tokio::select! {
-                    request = requests.message() => request,
-                    // The stream's deadline has passed; its client may send nothing more for hours.
-                    () = answers.closed() => return,
-                };
-                let id = match request {
-                    Ok(Some(LeaseKeepAliveRequest { id })) => id,
-                    Ok(None) => return,
-                    Err(status) => {
-                        let _ = answers.send(Err(status)).await;
-                        return;
-                    }
-                };
+        let handle = self.clone();
+        let answers = request.into_inner().map(move |request| {
+            let (handle, identity) = (handle.clone(), identity.clone());
+            async move {
+                let LeaseKeepAliveRequest { id } = request?;
                 // Taken before the renewal, as upstream, so that its revision isn't above that of a
                 // deletion that follows.
                 let header = Some(handle.header());
-                let has_user = handle.check_authenticated(&identity);
-                let permitted =
-                    has_user.and_then(|()| handle.check_lease_access(&identity, id, Access::Write));
-                let answer = match permitted {
-                    Ok(()) => handle.keep_alive(id).await,
-                    Err(refusal) => Err(refusal),
-                };
-                let is_last = answer.is_err();
-                let answer = answer.map(|ttl| LeaseKeepAliveResponse { header, id, ttl });
-                if answers.send(answer).await.is_err() || is_last {
-                    return;
-                }
+                handle.check_authenticated(&identity)?;
+                handle.check_lease_access(&identity, id, Access::Write)?;
+                Ok(LeaseKeepAliveResponse { header, id, ttl: handle.keep_alive(id).await? })
             }
         });
-        Ok(Response::new(ReceiverStream::new(received)))
+        // In the order of the requests. The first error ends the call.
+        Ok(Response::new(answers.buffered(MAX_CONCURRENT_KEEP_ALIVES).boxed()))
     }
 
     async fn lease_time_to_live(

@@ -1,9 +1,12 @@
 //! The Maintenance service: status, alarms, hashes, snapshot stream, defragmentation, leader
 //! transfer, downgrade.
 
+use std::time::Instant;
+
 use aws_lc_rs::digest::{Context, SHA256};
 use holdfast_api::etcdserverpb as pb;
 use holdfast_api::etcdserverpb::maintenance_server::Maintenance;
+use holdfast_core::mvcc::KvHash;
 use holdfast_core::versions::EtcdVersion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -36,6 +39,18 @@ impl Handle {
             errors.insert(0, Refusal::NoLeader.text().to_owned());
         }
         errors
+    }
+
+    fn took(&self, histogram: &str, began: Instant) {
+        self.inner.metrics.histogram(histogram).observe_since(began);
+    }
+
+    /// HashKV at a revision, for a client or a peer.
+    pub(in crate::engine) async fn hash_records(&self, revision: i64) -> Result<KvHash, Status> {
+        let began = Instant::now();
+        let hash = corruption::hash(&self.inner.store, revision).await?;
+        self.took("etcd_mvcc_hash_rev_duration_seconds", began);
+        Ok(hash)
     }
 
     /// Sends the database as it was when the reader was opened, then its SHA-256.
@@ -92,7 +107,10 @@ impl Maintenance for Handle {
             db_size_in_use: signed(stats.in_use_bytes()),
             is_learner: read(&self.inner.cluster).is_local_learner(),
             storage_version: self.storage_version().unwrap_or_default(),
-            db_size_quota: signed(self.inner.limits.quota_bytes),
+            db_size_quota: match self.inner.limits.quota_bytes {
+                0 => -1,
+                bytes => signed(bytes),
+            },
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.enabled,
                 target_version: downgrade.target_version,
@@ -134,18 +152,19 @@ impl Maintenance for Handle {
     async fn hash(&self, request: Request<pb::HashRequest>) -> Reply<pb::HashResponse> {
         let identity = self.identity(&request).await?;
         self.check_admin(&identity)?;
-        let handle = self.clone();
+        let (handle, began) = (self.clone(), Instant::now());
         let hashed =
             tokio::task::spawn_blocking(move || handle.inner.store.reader().view().hash()).await;
         let hash = hashed.map_err(|_| Status::from(Refusal::Stopped))?;
         let hash = hash.map_err(|error| Status::internal(error.to_string()))?;
+        self.took("etcd_mvcc_hash_duration_seconds", began);
         Ok(Response::new(pb::HashResponse { header: Some(self.header()), hash }))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Reply<pb::HashKvResponse> {
         let identity = self.identity(&request).await?;
         self.check_admin(&identity)?;
-        let hash = corruption::hash(&self.inner.store, request.into_inner().revision).await?;
+        let hash = self.hash_records(request.into_inner().revision).await?;
         Ok(Response::new(pb::HashKvResponse {
             header: Some(self.header()),
             hash: hash.hash,
@@ -160,7 +179,11 @@ impl Maintenance for Handle {
         self.flush().await?;
         let (blobs, stream) = mpsc::channel(MAX_WAITING_BLOBS);
         let handle = self.clone();
-        tokio::task::spawn_blocking(move || handle.send_database(&blobs));
+        tokio::task::spawn_blocking(move || {
+            let began = Instant::now();
+            handle.send_database(&blobs);
+            handle.took("etcd_disk_backend_snapshot_duration_seconds", began);
+        });
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

@@ -88,6 +88,7 @@ impl Handle {
             peer: request.extensions().get::<Peer>().cloned(),
             watches: Mutex::default(),
         });
+        self.inner.request_metrics.watch_streams.add(1.0);
         let (requests, receiver) = (request.into_inner(), Arc::clone(&stream));
         let receiving = tokio::spawn(async move {
             receiver.receive(requests).await;
@@ -135,6 +136,7 @@ impl futures::Stream for Answers {
 
 impl Drop for Answers {
     fn drop(&mut self) {
+        self.stream.handle.inner.request_metrics.watch_streams.add(-1.0);
         self.receiving.abort();
         self.stream.end();
     }
@@ -311,6 +313,7 @@ impl Stream {
             options.had_events = true;
             *options
         };
+        self.handle.inner.request_metrics.events_sent.add(events.events().len() as u64);
         let events = if options.prev_kv {
             events.with_previous(|events| {
                 // Previous values that have been compacted are left out, as in upstream.

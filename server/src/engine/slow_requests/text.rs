@@ -3,8 +3,8 @@
 //! Invariants: of stored and compared values only the size is printed; passwords, their hashes and
 //! tokens are never printed (see [`message`]).
 
-use holdfast_api::etcdserverpb as pb;
 use holdfast_api::etcdserverpb::request_op::Request as Step;
+use holdfast_api::{etcdserverpb as pb, go_text};
 use holdfast_core::request::EntryRequest;
 
 use crate::engine::prototext::message;
@@ -27,11 +27,11 @@ pub(super) fn entry(entry: &EntryRequest) -> String {
     } else if let Some(revoke) = &request.lease_revoke {
         format!("lease_revoke:<id:{}>", hex(revoke.id))
     } else if let Some(login) = &request.authenticate {
-        format!("authenticate:<name:{}>", login.name)
+        format!("authenticate:<name:{}>", go_text(&login.name))
     } else if let Some(add) = &request.auth_user_add {
-        format!("auth_user_add:<name:{}>", add.name)
+        format!("auth_user_add:<name:{}>", go_text(&add.name))
     } else if let Some(change) = &request.auth_user_change_password {
-        format!("auth_user_change_password:<name:{}>", change.name)
+        format!("auth_user_change_password:<name:{}>", go_text(&change.name))
     } else {
         let bare = pb::InternalRaftRequest { header: None, ..request.clone() };
         message("etcdserverpb.InternalRaftRequest", &bare)
@@ -73,7 +73,7 @@ mod tests {
 
     fn request_text(request: pb::InternalRaftRequest) -> String {
         let (username, auth_revision) = ("root".to_owned(), 8);
-        entry(&EntryRequest { id: 5, username, auth_revision, request })
+        entry(&EntryRequest { id: 5, username: username.into(), auth_revision, request })
     }
 
     /// Upstream logs the token here, so everyone who can read its log can act as that user.
@@ -81,20 +81,20 @@ mod tests {
     fn passwords_tokens_and_values_are_not_logged() {
         let secret = || "hidden".to_owned();
         let login = pb::InternalAuthenticateRequest {
-            name: "u".to_owned(),
-            password: secret(),
-            simple_token: secret(),
+            name: "u".into(),
+            password: secret().into(),
+            simple_token: secret().into(),
         };
         let add = pb::AuthUserAddRequest {
-            name: "u".to_owned(),
-            password: secret(),
-            hashed_password: secret(),
+            name: "u".into(),
+            password: secret().into(),
+            hashed_password: secret().into(),
             ..Default::default()
         };
         let change = pb::AuthUserChangePasswordRequest {
-            name: "u".to_owned(),
-            password: secret(),
-            hashed_password: secret(),
+            name: "u".into(),
+            password: secret().into(),
+            hashed_password: secret().into(),
         };
         let put = pb::PutRequest { key: b"k".into(), value: secret().into(), ..Default::default() };
         let value = pb::compare::TargetUnion::Value(secret().into());

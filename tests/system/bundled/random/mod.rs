@@ -208,8 +208,8 @@ fn difficult_steps() -> Vec<(&'static str, Step)> {
     let compact = CompactionRequest { revision: 3, physical: true };
     let validate = DowngradeRequest { action: 0, version: "3.5.0".to_owned() };
     let root = AuthUserAddRequest {
-        name: "root".to_owned(),
-        password: "pw".to_owned(),
+        name: "root".into(),
+        password: "pw".into(),
         ..AuthUserAddRequest::default()
     };
     let alarm = |action: AlarmAction| {

@@ -2,7 +2,7 @@
 //! half way.
 
 use super::keys::{Generator, LEASES};
-use super::steps::{Account, Call, Contest, LAST_CAMPAIGN, OWN_MEMBER, Step, Who, since};
+use super::steps::{Account, Call, Contest, LAST_CAMPAIGN, OWN_MEMBER, Step, Who, bytes, since};
 use holdfast_api::authpb::{Permission, UserAddOptions};
 use holdfast_api::etcdserverpb::{
     AlarmRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, CompactionRequest,
@@ -11,8 +11,8 @@ use holdfast_api::etcdserverpb::{
 use holdfast_api::v3electionpb::{CampaignRequest, LeaderKey};
 use holdfast_api::v3lockpb::LockRequest;
 
-const USERS: [&str; 5] = ["root", "alice", "bob", "nobody", ""];
-const ROLES: [&str; 5] = ["root", "r1", "r2", "none", ""];
+const USERS: [&str; 6] = ["root", "alice", "zoë", "zoé", "nobody", ""];
+const ROLES: [&str; 5] = ["root", "r1", "rôle", "none", ""];
 /// The bcrypt hash of "pw", in base64.
 const HASHED: &str =
     "JDJhJDA0JHQxQ3p0cGhCMU0yeVhIUGhGRUV2dWVUWVlPQ0MxTkpXa0RpQThBSXZPUDV4ZDB5ZjFkbDdp";
@@ -60,7 +60,7 @@ fn who(generator: &mut Generator) -> Who {
     match generator.below(10) {
         0..=3 => Who::User("root"),
         4..=6 => Who::User("alice"),
-        7 | 8 => Who::User("bob"),
+        7 | 8 => Who::User("zoë"),
         _ if generator.percent(30) => Who::InvalidToken,
         _ => Who::Anonymous,
     }
@@ -69,25 +69,25 @@ fn who(generator: &mut Generator) -> Who {
 /// Steps that add users, some with limited rights, and turn authentication on.
 fn users(generator: &mut Generator) -> Vec<Step> {
     let mut calls = Vec::new();
-    for name in ["root", "alice", "bob"] {
+    for name in ["root", "alice", "zoë"] {
         calls.push(Account::UserAdd(AuthUserAddRequest {
-            name: name.to_owned(),
-            password: "pw".to_owned(),
+            name: bytes(name),
+            password: "pw".into(),
             ..AuthUserAddRequest::default()
         }));
     }
     calls.push(Account::RoleAdd("root"));
     calls.push(Account::RoleAdd("r1"));
-    calls.push(Account::RoleAdd("r2"));
+    calls.push(Account::RoleAdd("rôle"));
     calls.push(Account::UserGrant("root", "root"));
     for _ in 0..4 {
-        let role = generator.pick(&["r1", "r2"]);
+        let role = generator.pick(&["r1", "rôle"]);
         calls.push(Account::RoleGrant(role, Some(permission(generator))));
     }
     calls.push(Account::UserGrant("alice", "r1"));
-    calls.push(Account::UserGrant("bob", generator.pick(&["r1", "r2"])));
+    calls.push(Account::UserGrant("zoë", generator.pick(&["r1", "rôle"])));
     calls.push(Account::Enable);
-    for name in ["root", "alice", "bob"] {
+    for name in ["root", "alice", "zoë"] {
         calls.push(Account::Login(name, "pw"));
     }
     let step = |account| Step { who: Who::Anonymous, call: Call::Account(account) };
@@ -156,27 +156,27 @@ fn lease(generator: &mut Generator) -> Call {
 
 fn account(generator: &mut Generator) -> Account {
     let (user, role) = (generator.pick(&USERS), generator.pick(&ROLES));
-    let password = generator.pick(&["pw", "pw", "pw", "", "wrong"]);
+    let password = generator.pick(&["pw", "pw", "pw", "", "wröng"]);
     let hashed = generator.pick(&["", "", "", HASHED, "no hash"]);
     match generator.below(36) {
         0..=3 => Account::UserAdd(AuthUserAddRequest {
-            name: user.to_owned(),
-            password: password.to_owned(),
+            name: bytes(user),
+            password: bytes(password),
             options: generator.pick(&[
                 None,
                 None,
                 Some(UserAddOptions { no_password: false }),
                 Some(UserAddOptions { no_password: true }),
             ]),
-            hashed_password: hashed.to_owned(),
+            hashed_password: hashed.into(),
         }),
         4 | 5 => Account::UserGet(user),
         6 => Account::UserList,
         7 => Account::UserDelete(user),
         8 | 9 => Account::UserChange(AuthUserChangePasswordRequest {
-            name: user.to_owned(),
-            password: generator.pick(&["pw", "pw", ""]).to_owned(),
-            hashed_password: hashed.to_owned(),
+            name: bytes(user),
+            password: generator.pick(&["pw", "pw", ""]).into(),
+            hashed_password: hashed.into(),
         }),
         10..=12 => Account::UserGrant(user, role),
         13 => Account::UserRevoke(user, role),

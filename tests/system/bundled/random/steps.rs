@@ -28,6 +28,11 @@ pub fn since(distance: i64) -> i64 {
     RELATIVE + distance
 }
 
+/// A name as it is sent: in Latin-1, so that any letter beyond ASCII is not valid UTF-8.
+pub fn bytes(name: &str) -> Vec<u8> {
+    name.chars().map(|letter| u8::try_from(letter).unwrap()).collect()
+}
+
 /// The caller: without a login, a user with a login, or with an invalid token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Who {

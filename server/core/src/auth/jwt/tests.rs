@@ -62,7 +62,7 @@ fn pair(method: Method) -> Pair {
 }
 
 fn alice() -> Identity {
-    Identity { user: "alice <&> \u{e9}".to_owned(), revision: 17 }
+    Identity { user: "alice <&> \u{e9}".into(), revision: 17 }
 }
 
 #[test]

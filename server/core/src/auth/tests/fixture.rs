@@ -77,7 +77,7 @@ impl AuthFixture {
     }
 
     pub(super) fn alice(&self) -> Identity {
-        self.auth.token_identity("alice")
+        self.auth.token_identity(b"alice")
     }
 }
 
@@ -100,35 +100,42 @@ pub(super) fn disable() -> InternalRaftRequest {
 pub(super) fn user_add(name: &str) -> InternalRaftRequest {
     let hashed_password = "JDJhJA==".to_owned();
     let name = name.to_owned();
+    let (name, hashed_password) = (name.into(), hashed_password.into());
     request!(auth_user_add: AuthUserAddRequest { name, hashed_password, ..Default::default() })
 }
 
 pub(super) fn user_delete(name: &str) -> InternalRaftRequest {
-    request!(auth_user_delete: AuthUserDeleteRequest { name: name.to_owned() })
+    request!(auth_user_delete: AuthUserDeleteRequest { name: name.into() })
 }
 
 pub(super) fn change_password(name: &str) -> InternalRaftRequest {
     let (name, hashed_password) = (name.to_owned(), "JDJi".to_owned());
-    let change = AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
+    let change = AuthUserChangePasswordRequest {
+        name: name.into(),
+        hashed_password: hashed_password.into(),
+        ..Default::default()
+    };
     request!(auth_user_change_password: change)
 }
 
 pub(super) fn grant_role(user: &str, role: &str) -> InternalRaftRequest {
     let (user, role) = (user.to_owned(), role.to_owned());
+    let (user, role) = (user.into(), role.into());
     request!(auth_user_grant_role: AuthUserGrantRoleRequest { user, role })
 }
 
 pub(super) fn revoke_role(name: &str, role: &str) -> InternalRaftRequest {
     let (name, role) = (name.to_owned(), role.to_owned());
+    let (name, role) = (name.into(), role.into());
     request!(auth_user_revoke_role: AuthUserRevokeRoleRequest { name, role })
 }
 
 pub(super) fn role_add(name: &str) -> InternalRaftRequest {
-    request!(auth_role_add: AuthRoleAddRequest { name: name.to_owned() })
+    request!(auth_role_add: AuthRoleAddRequest { name: name.into() })
 }
 
 pub(super) fn role_delete(role: &str) -> InternalRaftRequest {
-    request!(auth_role_delete: AuthRoleDeleteRequest { role: role.to_owned() })
+    request!(auth_role_delete: AuthRoleDeleteRequest { role: role.into() })
 }
 
 pub(super) fn permission(kind: Type, key: &[u8], range_end: &[u8]) -> authpb::Permission {
@@ -137,10 +144,11 @@ pub(super) fn permission(kind: Type, key: &[u8], range_end: &[u8]) -> authpb::Pe
 
 pub(super) fn grant(role: &str, kind: Type, key: &[u8], range_end: &[u8]) -> InternalRaftRequest {
     let (name, perm) = (role.to_owned(), Some(permission(kind, key, range_end)));
-    request!(auth_role_grant_permission: AuthRoleGrantPermissionRequest { name, perm })
+    request!(auth_role_grant_permission: AuthRoleGrantPermissionRequest { name: name.into(), perm })
 }
 
 pub(super) fn revoke(role: &str, key: &[u8], range_end: &[u8]) -> InternalRaftRequest {
     let (role, key, range_end) = (role.to_owned(), key.to_vec(), range_end.to_vec());
-    request!(auth_role_revoke_permission: AuthRoleRevokePermissionRequest { role, key, range_end })
+    let revoke = AuthRoleRevokePermissionRequest { role: role.into(), key, range_end };
+    request!(auth_role_revoke_permission: revoke)
 }

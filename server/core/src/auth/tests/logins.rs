@@ -16,23 +16,23 @@ fn login_entries_carry_no_password_and_debug_output_hides_it() {
     assert!(add.password.is_empty() && !add.hashed_password.is_empty());
     let mut fixture = AuthFixture::new();
     fixture.as_root(request!(auth_user_add: add)).unwrap();
-    assert_eq!(fixture.auth.login_check("root").unwrap_err(), AuthError::NotEnabled);
+    assert_eq!(fixture.auth.login_check(b"root").unwrap_err(), AuthError::NotEnabled);
     fixture.as_root(grant_role("root", "root")).unwrap();
     let options = Some(UserAddOptions { no_password: true });
     let mut certified = AuthUserAddRequest { name: "cn".into(), options, ..Default::default() };
     password::hash_user_add_password(&mut certified, 4, salt).unwrap();
-    assert_eq!(certified.hashed_password, "");
+    assert_eq!(certified.hashed_password, b"");
     fixture.as_root(request!(auth_user_add: certified)).unwrap();
     fixture.as_root(enable()).unwrap();
 
     let stored = authpb::User::decode(fixture.stored.get(AUTH_USERS, b"root").unwrap()).unwrap();
     assert!(stored.password.starts_with(b"$2a$04$"), "the format of Go's bcrypt");
     assert_eq!(stored.password.len(), 60);
-    let check = fixture.auth.login_check("root").unwrap();
-    assert_eq!(check.verify("correct horse"), Ok(fixture.auth.revision()));
-    assert_eq!(check.verify("Correct horse"), Err(AuthError::AuthFailed));
-    assert_eq!(fixture.auth.login_check("mallory").unwrap_err(), AuthError::AuthFailed);
-    assert_eq!(fixture.auth.login_check("cn").unwrap_err(), AuthError::NoPasswordUser);
+    let check = fixture.auth.login_check(b"root").unwrap();
+    assert_eq!(check.verify(b"correct horse"), Ok(fixture.auth.revision()));
+    assert_eq!(check.verify(b"Correct horse"), Err(AuthError::AuthFailed));
+    assert_eq!(fixture.auth.login_check(b"mallory").unwrap_err(), AuthError::AuthFailed);
+    assert_eq!(fixture.auth.login_check(b"cn").unwrap_err(), AuthError::NoPasswordUser);
     let login = |name: &str| {
         let login = InternalAuthenticateRequest { name: name.into(), ..Default::default() };
         request!(authenticate: login)
@@ -53,11 +53,13 @@ fn login_entries_carry_no_password_and_debug_output_hides_it() {
     let applied = fixture.as_root(request!(auth_user_change_password: change)).unwrap();
     assert_eq!(applied.logged_out, LoggedOut::User("root".into()));
     assert!(
-        check.verify("correct horse").unwrap() != fixture.auth.revision(),
+        check.verify(b"correct horse").unwrap() != fixture.auth.revision(),
         "the login has to be checked again"
     );
-    let check = fixture.auth.login_check("root").unwrap();
-    assert!(check.verify("correct horse").is_err() && check.verify(&"x".repeat(72)).is_ok());
+    let check = fixture.auth.login_check(b"root").unwrap();
+    assert!(
+        check.verify(b"correct horse").is_err() && check.verify("x".repeat(72).as_bytes()).is_ok()
+    );
     for shown in [format!("{:?}", fixture.auth), format!("{check:?}"), format!("{applied:?}")] {
         assert!(!shown.contains("$2a") && !shown.contains("36, 50, 97"), "{shown}");
     }
@@ -65,7 +67,7 @@ fn login_entries_carry_no_password_and_debug_output_hides_it() {
 }
 
 fn change_of(password: String) -> AuthUserChangePasswordRequest {
-    AuthUserChangePasswordRequest { password, ..Default::default() }
+    AuthUserChangePasswordRequest { password: password.into(), ..Default::default() }
 }
 
 #[test]

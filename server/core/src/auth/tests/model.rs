@@ -54,7 +54,7 @@ proptest! {
             prop_assert_eq!(fresh.revision(), fixture.auth.revision());
             prop_assert_eq!(fresh.is_enabled(), fixture.auth.is_enabled());
             for user in ["root", "a", "b", "c"] {
-                let who = fixture.auth.token_identity(user);
+                let who = fixture.auth.token_identity(user.as_bytes());
                 prop_assert_eq!(fresh.check_admin(&who), fixture.auth.check_admin(&who));
                 for key in [&b"a"[..], b"b", b"c"] {
                     for end in [&b""[..], b"b", b"c", b"d", b"\0"] {

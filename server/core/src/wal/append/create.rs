@@ -1,9 +1,9 @@
 //! Creates a new log.
 //!
-//! Invariant: the log's directory exists completely or not at all. It is written under a temporary
-//! name, synced, and then renamed.
+//! Invariant: the first segment exists completely or not at all. It is written under a temporary
+//! name, synced, and then renamed. The directory itself stays as it is: it may be a mount point.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::error::failed;
 use super::{Resume, Segment, SyncObserver, Wal, WalOptions, WalWriteError};
@@ -11,10 +11,12 @@ use crate::raftpb::HardState;
 use crate::wal::disk::LogDisk;
 use crate::wal::{LogContents, SnapshotRecord, WalEncoder, parse_segment_name, segment_name};
 
+/// Upstream and this log both ignore files that end in `.tmp`.
+const FIRST_SEGMENT_ASIDE: &str = "first.tmp";
+
 impl<D: LogDisk> Wal<D> {
     /// Creates a new log with its first segment: the metadata, an empty snapshot record, and
-    /// `first` (the entries of a founder; nothing for a member that joins). Writes it to
-    /// `<dir>.tmp` and then renames that directory.
+    /// `first` (the entries of a founder; nothing for a member that joins).
     ///
     /// # Errors
     /// [`WalWriteError`]; also if `dir` already contains segments.
@@ -29,13 +31,9 @@ impl<D: LogDisk> Wal<D> {
         if exists(&disk, dir) {
             return Err(WalWriteError::Exists { dir: dir.to_owned() });
         }
-        let mut aside = dir.to_owned().into_os_string();
-        aside.push(".tmp");
-        let aside = PathBuf::from(aside);
-        disk.remove_dir(&aside).map_err(failed("remove", &aside))?;
-        disk.create_dir(&aside).map_err(failed("create the directory", &aside))?;
-        let path = aside.join(segment_name(0, 0));
-        let file = disk.create(&path, options.segment_bytes).map_err(failed("create", &path))?;
+        disk.create_dir(dir).map_err(failed("create the directory", dir))?;
+        let (aside, path) = (dir.join(FIRST_SEGMENT_ASIDE), dir.join(segment_name(0, 0)));
+        let file = disk.create(&aside, options.segment_bytes).map_err(failed("create", &aside))?;
         let mut encoder = WalEncoder::new(0, metadata);
         encoder.snapshot(&SnapshotRecord::default());
         entries.iter().for_each(|entry| encoder.entry(&entry.borrow()));
@@ -55,9 +53,8 @@ impl<D: LogDisk> Wal<D> {
         let mut wal = Wal::resume(disk, dir, options, observer, resume);
         wal.encoder = encoder;
         wal.flush(true)?;
-        wal.sync_dir(&aside)?;
-        wal.disk.remove_dir(dir).map_err(failed("remove", dir))?;
-        wal.disk.rename(&aside, dir).map_err(failed("rename to", dir))?;
+        wal.disk.rename(&aside, &path).map_err(failed("rename to", &path))?;
+        wal.sync_dir(dir)?;
         let parent = dir.parent().unwrap_or(dir).to_owned();
         wal.sync_dir(&parent)?;
         Ok(wal)

@@ -48,7 +48,8 @@ pub(super) fn shown(permission: &Permission) -> Value {
 pub(super) fn user_add(name: &str, password: &str) -> TestRequest {
     let body = json!({"name": name, "password": password});
     let (name, password) = (name.to_owned(), password.to_owned());
-    let add = AuthUserAddRequest { name, password, ..Default::default() };
+    let add =
+        AuthUserAddRequest { name: name.into(), password: password.into(), ..Default::default() };
     test_request!("auth/user/add", body, auth_user_add: add)
 }
 
@@ -56,24 +57,28 @@ pub(super) fn user_add_no_password(name: &str) -> TestRequest {
     let body = json!({"name": name, "options": {"no_password": true}});
     let options = Some(UserAddOptions { no_password: true });
     let name = name.to_owned();
-    let add = AuthUserAddRequest { name, options, ..Default::default() };
+    let add = AuthUserAddRequest { name: name.into(), options, ..Default::default() };
     test_request!("auth/user/add", body, auth_user_add: add)
 }
 
 pub(super) fn user_delete(name: &str) -> TestRequest {
-    let delete = AuthUserDeleteRequest { name: name.to_owned() };
+    let delete = AuthUserDeleteRequest { name: name.into() };
     test_request!("auth/user/delete", json!({"name": name}), auth_user_delete: delete)
 }
 
 pub(super) fn change_password(name: &str, password: &str) -> TestRequest {
     let body = json!({"name": name, "password": password});
     let (name, password) = (name.to_owned(), password.to_owned());
-    let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    let change = AuthUserChangePasswordRequest {
+        name: name.into(),
+        password: password.into(),
+        ..Default::default()
+    };
     test_request!("auth/user/changepw", body, auth_user_change_password: change)
 }
 
 pub(super) fn user_get(name: &str) -> TestRequest {
-    let get = AuthUserGetRequest { name: name.to_owned() };
+    let get = AuthUserGetRequest { name: name.into() };
     test_request!("auth/user/get", json!({"name": name}), auth_user_get: get)
 }
 
@@ -82,29 +87,29 @@ pub(super) fn user_list() -> TestRequest {
 }
 
 pub(super) fn grant_role(user: &str, role: &str) -> TestRequest {
-    let grant = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+    let grant = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
     let body = json!({"user": user, "role": role});
     test_request!("auth/user/grant", body, auth_user_grant_role: grant)
 }
 
 pub(super) fn revoke_role(name: &str, role: &str) -> TestRequest {
-    let revoke = AuthUserRevokeRoleRequest { name: name.to_owned(), role: role.to_owned() };
+    let revoke = AuthUserRevokeRoleRequest { name: name.into(), role: role.into() };
     let body = json!({"name": name, "role": role});
     test_request!("auth/user/revoke", body, auth_user_revoke_role: revoke)
 }
 
 pub(super) fn role_add(name: &str) -> TestRequest {
-    let add = AuthRoleAddRequest { name: name.to_owned() };
+    let add = AuthRoleAddRequest { name: name.into() };
     test_request!("auth/role/add", json!({"name": name}), auth_role_add: add)
 }
 
 pub(super) fn role_delete(role: &str) -> TestRequest {
-    let delete = AuthRoleDeleteRequest { role: role.to_owned() };
+    let delete = AuthRoleDeleteRequest { role: role.into() };
     test_request!("auth/role/delete", json!({"role": role}), auth_role_delete: delete)
 }
 
 pub(super) fn role_get(role: &str) -> TestRequest {
-    let get = AuthRoleGetRequest { role: role.to_owned() };
+    let get = AuthRoleGetRequest { role: role.into() };
     test_request!("auth/role/get", json!({"role": role}), auth_role_get: get)
 }
 
@@ -117,19 +122,19 @@ pub(super) fn grant(role: &str, perm_type: i32, key: &str, end: &str) -> TestReq
     let perm = json!({"permType": kind, "key": base64(key), "range_end": base64(end)});
     let body = json!({"name": role, "perm": perm});
     let perm = Some(Permission { perm_type, key: key.into(), range_end: end.into() });
-    let grant = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
+    let grant = AuthRoleGrantPermissionRequest { name: role.into(), perm };
     test_request!("auth/role/grant", body, auth_role_grant_permission: grant)
 }
 
 pub(super) fn grant_nothing(role: &str) -> TestRequest {
-    let grant = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: None };
+    let grant = AuthRoleGrantPermissionRequest { name: role.into(), perm: None };
     test_request!("auth/role/grant", json!({"name": role}), auth_role_grant_permission: grant)
 }
 
 pub(super) fn revoke(role: &str, key: &str, end: &str) -> TestRequest {
     let body = json!({"role": role, "key": base64(key), "range_end": base64(end)});
     let revoke = AuthRoleRevokePermissionRequest {
-        role: role.to_owned(),
+        role: role.into(),
         key: key.into(),
         range_end: end.into(),
     };
@@ -151,7 +156,11 @@ pub(super) fn status() -> TestRequest {
 pub(super) fn login(name: &str, password: &str) -> TestRequest {
     let body = json!({"name": name, "password": password});
     let (name, password) = (name.to_owned(), password.to_owned());
-    let login = InternalAuthenticateRequest { name, password, ..Default::default() };
+    let login = InternalAuthenticateRequest {
+        name: name.into(),
+        password: password.into(),
+        ..Default::default()
+    };
     test_request!("auth/authenticate", body, authenticate: login)
 }
 

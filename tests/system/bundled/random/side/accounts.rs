@@ -1,6 +1,6 @@
 //! Calls about users, roles and authentication.
 
-use super::super::steps::{Account, Who};
+use super::super::steps::{Account, Who, bytes};
 use super::Side;
 use holdfast_api::etcdserverpb as pb;
 use holdfast_api::etcdserverpb::auth_client::AuthClient;
@@ -8,7 +8,7 @@ use holdfast_api::etcdserverpb::auth_client::AuthClient;
 impl Side {
     pub(super) async fn account(&mut self, who: Who, account: &Account) -> String {
         let mut auth = AuthClient::new(self.channel.clone());
-        let owned = |text: &&str| (*text).to_owned();
+
         macro_rules! ask {
             ($method:ident, $message:expr) => {{
                 let answer = auth.$method(self.request(who, $message)).await;
@@ -20,7 +20,7 @@ impl Side {
             Account::Disable => ask!(auth_disable, pb::AuthDisableRequest {}),
             Account::Status => ask!(auth_status, pb::AuthStatusRequest {}),
             Account::Login(name, password) => {
-                let ask = pb::AuthenticateRequest { name: owned(name), password: owned(password) };
+                let ask = pb::AuthenticateRequest { name: bytes(name), password: bytes(password) };
                 let answer = auth.authenticate(self.request(who, ask)).await;
                 if let Ok(answer) = &answer {
                     self.tokens.insert(name, answer.get_ref().token.clone());
@@ -28,35 +28,41 @@ impl Side {
                 self.describe(answer, |_| {})
             }
             Account::UserAdd(add) => ask!(user_add, add.clone()),
-            Account::UserGet(name) => ask!(user_get, pb::AuthUserGetRequest { name: owned(name) }),
+            Account::UserGet(name) => {
+                ask!(user_get, pb::AuthUserGetRequest { name: bytes(name) })
+            }
             Account::UserList => ask!(user_list, pb::AuthUserListRequest {}),
             Account::UserDelete(name) => {
-                ask!(user_delete, pb::AuthUserDeleteRequest { name: owned(name) })
+                ask!(user_delete, pb::AuthUserDeleteRequest { name: bytes(name) })
             }
             Account::UserChange(change) => ask!(user_change_password, change.clone()),
             Account::UserGrant(user, role) => {
-                let message = pb::AuthUserGrantRoleRequest { user: owned(user), role: owned(role) };
+                let message = pb::AuthUserGrantRoleRequest { user: bytes(user), role: bytes(role) };
                 ask!(user_grant_role, message)
             }
             Account::UserRevoke(name, role) => {
                 let message =
-                    pb::AuthUserRevokeRoleRequest { name: owned(name), role: owned(role) };
+                    pb::AuthUserRevokeRoleRequest { name: bytes(name), role: bytes(role) };
                 ask!(user_revoke_role, message)
             }
-            Account::RoleAdd(name) => ask!(role_add, pb::AuthRoleAddRequest { name: owned(name) }),
-            Account::RoleGet(role) => ask!(role_get, pb::AuthRoleGetRequest { role: owned(role) }),
+            Account::RoleAdd(name) => {
+                ask!(role_add, pb::AuthRoleAddRequest { name: bytes(name) })
+            }
+            Account::RoleGet(role) => {
+                ask!(role_get, pb::AuthRoleGetRequest { role: bytes(role) })
+            }
             Account::RoleList => ask!(role_list, pb::AuthRoleListRequest {}),
             Account::RoleDelete(role) => {
-                ask!(role_delete, pb::AuthRoleDeleteRequest { role: owned(role) })
+                ask!(role_delete, pb::AuthRoleDeleteRequest { role: bytes(role) })
             }
             Account::RoleGrant(name, perm) => {
                 let message =
-                    pb::AuthRoleGrantPermissionRequest { name: owned(name), perm: perm.clone() };
+                    pb::AuthRoleGrantPermissionRequest { name: bytes(name), perm: perm.clone() };
                 ask!(role_grant_permission, message)
             }
             Account::RoleRevoke(role, key, range_end) => {
                 let message = pb::AuthRoleRevokePermissionRequest {
-                    role: owned(role),
+                    role: bytes(role),
                     key: key.clone(),
                     range_end: range_end.clone(),
                 };

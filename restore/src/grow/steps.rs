@@ -1,0 +1,305 @@
+//! The steps that add one member, for `grow` and for `join`.
+//!
+//! Invariants:
+//! - Each wait has a time limit and tells the narrator its reason.
+//! - An error that waiting cannot cure ends the wait at once.
+//! - If the result of a change is unknown, the member list is read before it is repeated.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_api::client::{Client, ClientError};
+use holdfast_api::etcdserverpb::{
+    Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest,
+};
+use holdfast_core::ids;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::health::{self, EqualHash, Problem, ReachableMember};
+use super::narrator::Narrator;
+use super::plan::{display_name, is_same};
+use super::{
+    ClusterQuota, GrowError, GrowEvent, GrowRequest, NewMember, Reach, StartError, members,
+};
+
+/// Pause between two requests while waiting.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long the voters may take to connect to a running member. They try once a second.
+const REACH_WITHIN: Duration = Duration::from_secs(15);
+/// How long a member may take to tell its quota.
+const STATUS_WITHIN: Duration = Duration::from_secs(3);
+
+pub(super) struct Steps<'a> {
+    pub(super) request: &'a GrowRequest,
+    pub(super) client: Client,
+    pub(super) narrator: Narrator,
+}
+
+/// A wait with its time limit.
+struct Wait<'a> {
+    narrator: &'a Narrator,
+    seconds: u64,
+    end: Instant,
+}
+
+impl Wait<'_> {
+    /// Pauses before the next attempt. False if the time is up.
+    async fn goes_on(&self, reason: String) -> bool {
+        self.narrator.waiting_for(reason);
+        sleep(PAUSE).await;
+        Instant::now() < self.end
+    }
+
+    /// Pauses because the cluster cannot take a change yet.
+    async fn for_health(&self, reason: String) -> Result<(), GrowError> {
+        let goes_on = self.goes_on(format!("a healthy cluster: {reason}")).await;
+        if goes_on { Ok(()) } else { Err(GrowError::Unhealthy { seconds: self.seconds, reason }) }
+    }
+
+    /// Pauses because a learner has yet to do `what`.
+    async fn for_member(
+        &self,
+        name: &str,
+        what: &'static str,
+        last: String,
+    ) -> Result<(), GrowError> {
+        let goes_on = self.goes_on(format!("{name} to {what}: {last}")).await;
+        let (name, seconds) = (name.to_owned(), self.seconds);
+        if goes_on { Ok(()) } else { Err(GrowError::Late { name, what, seconds, last }) }
+    }
+}
+
+/// Connects to the cluster.
+pub(super) async fn connect(
+    request: &GrowRequest,
+    narrator: &Narrator,
+) -> Result<Client, GrowError> {
+    narrator.waiting_for(format!("an answer from {}", request.client.endpoints.join(", ")));
+    Ok(Client::connect(request.client.clone()).await?)
+}
+
+impl Steps<'_> {
+    fn wait(&self, limit: Duration) -> Wait<'_> {
+        Wait { narrator: &self.narrator, seconds: limit.as_secs(), end: Instant::now() + limit }
+    }
+
+    /// The members, as a quorum confirms them.
+    pub(super) async fn members(&self) -> Result<Vec<Member>, GrowError> {
+        let wait = self.wait(self.request.deadlines.healthy);
+        loop {
+            self.narrator.waiting_for("the list of members, which needs a quorum");
+            match members(&self.client).await {
+                Ok(all) => return Ok(all),
+                Err(error) => wait.for_health(passing(error)?).await?,
+            }
+        }
+    }
+
+    /// What the voters that answer say about their databases.
+    pub(super) async fn quota(&self, all: &[Member]) -> ClusterQuota {
+        let (config, wanted) = (&self.request.client, &self.request.members);
+        let asked = all.iter().filter(|member| !member.is_learner);
+        let asked =
+            asked.map(|member| timeout(STATUS_WITHIN, health::reach(config, member, wanted)));
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        ClusterQuota::of(&answers.map(|(_, status)| status).collect::<Vec<_>>())
+    }
+
+    /// The new member's entry in the member list, and the whole list. Adds the member if necessary,
+    /// once the cluster is healthy and has no other learner. `adding` is called before that.
+    pub(super) async fn ensure_added(
+        &self,
+        wanted: &NewMember,
+        adding: impl Fn(),
+    ) -> Result<(Member, Vec<Member>), GrowError> {
+        let deadlines = self.request.deadlines;
+        let (turn, mut wait) = (self.wait(deadlines.appear), self.wait(deadlines.healthy));
+        loop {
+            let all = self.members().await?;
+            if let Some(found) = all.iter().find(|member| is_same(member, wanted)) {
+                return Ok((found.clone(), all));
+            }
+            if let Some(other) = all.iter().find(|member| member.is_learner) {
+                let (member, id) = (display_name(other), ids::hex(other.id));
+                let reason = format!(
+                    "learner {member} at {} to get its vote; if it is not joining any more, remove \
+                     it with `holdfast ctl member remove {id}`",
+                    other.peer_urls.join(", ")
+                );
+                if !turn.goes_on(reason).await {
+                    return Err(GrowError::OtherLearner { member });
+                }
+                wait = self.wait(deadlines.healthy);
+                continue;
+            }
+            self.wait_healthy().await?;
+            adding();
+            self.narrator.waiting_for("the cluster to add the learner");
+            let add = MemberAddRequest { peer_urls: wanted.peer_urls.clone(), is_learner: true };
+            let answer = self.client.cluster().member_add(add).await;
+            match self.client.check("MemberAdd", answer) {
+                Ok(answer) => {
+                    let id = ids::hex(answer.member.map_or(0, |member| member.id));
+                    self.narrator.report(GrowEvent::Added { name: wanted.name.clone(), id });
+                }
+                Err(error) => wait.for_health(passing(error)?).await?,
+            }
+        }
+    }
+
+    /// Removes the member if `may_remove` and it is a learner. Returns it if it stays.
+    pub(super) async fn remove_learner(
+        &self,
+        wanted: &NewMember,
+        may_remove: bool,
+    ) -> Result<Option<Member>, GrowError> {
+        let wait = self.wait(self.request.deadlines.healthy);
+        loop {
+            let found = self.members().await?.into_iter().find(|it| is_same(it, wanted));
+            let Some(Member { id, is_learner: true, .. }) = found.clone().filter(|_| may_remove)
+            else {
+                return Ok(found);
+            };
+            self.narrator.waiting_for("the cluster to remove the learner");
+            let answer = self.client.cluster().member_remove(MemberRemoveRequest { id }).await;
+            if let Err(error) = self.client.check("MemberRemove", answer) {
+                wait.for_health(passing(error)?).await?;
+            }
+        }
+    }
+
+    /// The member with this id, and the other voters.
+    async fn find(&self, wanted: &NewMember, id: u64) -> Result<(Member, Vec<Member>), GrowError> {
+        let mut others = self.members().await?;
+        let Some(found) = others.iter().find(|member| member.id == id).cloned() else {
+            let reason = "it was removed from the cluster meanwhile".to_owned();
+            return Err(GrowError::Wanted { name: wanted.name.clone(), reason });
+        };
+        others.retain(|member| member.id != id && !member.is_learner);
+        Ok((found, others))
+    }
+
+    /// Waits until the member has told the cluster its name. `check` fails if it has ended.
+    pub(super) async fn wait_joined(
+        &self,
+        wanted: &NewMember,
+        id: u64,
+        mut check: impl AsyncFnMut() -> Result<(), StartError>,
+    ) -> Result<(), GrowError> {
+        let (wait, name) = (self.wait(self.request.deadlines.appear), &wanted.name);
+        while self.find(wanted, id).await?.0.name.is_empty() {
+            check().await.map_err(|source| GrowError::Start { name: name.clone(), source })?;
+            let last = "it has not started, or is still receiving the database";
+            wait.for_member(name, "join", last.to_owned()).await?;
+        }
+        self.narrator.report(GrowEvent::Appeared { name: name.clone() });
+        Ok(())
+    }
+
+    /// Waits until `reach`, given a running learner and the voters, confirms its peer URL.
+    pub(super) async fn wait_reachable(
+        &self,
+        wanted: &NewMember,
+        id: u64,
+        reach: impl AsyncFn(&Member, &[Member]) -> Reach,
+    ) -> Result<(), GrowError> {
+        let (wait, name) = (self.wait(REACH_WITHIN), wanted.name.clone());
+        loop {
+            let (member, voters) = self.find(wanted, id).await?;
+            if !member.is_learner {
+                return Ok(());
+            }
+            self.narrator.waiting_for(format!("an answer at the peer URL of {name}"));
+            match reach(&member, &voters).await {
+                Reach::Confirmed => return Ok(()),
+                Reach::Unknown => break,
+                Reach::Failed(why)
+                    if wait.goes_on(format!("{name} to be reachable: {why}")).await => {}
+                Reach::Failed(reason) => return Err(GrowError::Unreachable { name, reason }),
+            }
+        }
+        self.narrator.report(GrowEvent::PeerUrlUnchecked { name });
+        Ok(())
+    }
+
+    pub(super) async fn promote(&self, wanted: &NewMember, id: u64) -> Result<(), GrowError> {
+        let (wait, name) = (self.wait(self.request.deadlines.catch_up), &wanted.name);
+        let mut reported = 0;
+        while let (learner @ Member { is_learner: true, .. }, _) = self.find(wanted, id).await? {
+            self.narrator.waiting_for(format!("the cluster to promote {name}"));
+            let answer = self.client.cluster().member_promote(MemberPromoteRequest { id }).await;
+            let Err(error) = self.client.check("MemberPromote", answer) else { break };
+            let last = passing(error)?;
+            if let Some((applied, of)) = self.progress(&learner).await
+                && applied > reported
+            {
+                reported = applied;
+                self.narrator.report(GrowEvent::CatchingUp { name: name.clone(), applied, of });
+            }
+            wait.for_member(name, "catch up", last).await?;
+        }
+        self.narrator.report(GrowEvent::Promoted { name: name.clone() });
+        Ok(())
+    }
+
+    /// The applied raft index of a learner and of the member that we are connected to.
+    async fn progress(&self, learner: &Member) -> Option<(u64, u64)> {
+        let reachable = health::reach(&self.request.client, learner, &self.request.members);
+        let learner = reachable.await.ok()?.1.raft_applied_index;
+        let ours = self.client.serving().await.ok()?.0.status().await.ok()?.raft_applied_index;
+        Some((learner, ours))
+    }
+
+    pub(super) async fn wait_healthy(&self) -> Result<Vec<ReachableMember>, GrowError> {
+        let wait = self.wait(self.request.deadlines.healthy);
+        loop {
+            let all = self.members().await?;
+            match health::check_members(self.request, &all, &self.narrator).await {
+                Ok(reachable) => return Ok(reachable),
+                Err(Problem::Passing(reason)) => wait.for_health(reason).await?,
+                Err(Problem::Lasting(reason)) => return Err(GrowError::Blocked(reason)),
+            }
+        }
+    }
+
+    /// Waits until all voters answer, and compares their data.
+    pub(super) async fn check_equal_data(&self) -> Result<EqualHash, GrowError> {
+        let wait = self.wait(self.request.deadlines.healthy);
+        loop {
+            let reachable = self.wait_healthy().await?;
+            self.narrator.waiting_for("the members to hash their data");
+            match health::compare_data(&reachable).await {
+                Ok(Ok(hash)) => {
+                    self.narrator.report(GrowEvent::Agreed { hash: hash.clone() });
+                    return Ok(hash);
+                }
+                Ok(Err(reason)) => wait.for_health(reason).await?,
+                Err(GrowError::Client(error)) => wait.for_health(passing(error)?).await?,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// The text of an error after which the call may succeed later, according to etcd's words.
+pub(super) fn passing(error: ClientError) -> Result<String, ClientError> {
+    const PASSING: [&str; 11] = [
+        "in sync with leader",
+        "unhealthy cluster",
+        "not enough started members",
+        "leader changed",
+        "no leader",
+        "re-configuration",
+        // Another join was quicker.
+        "too many learner",
+        // An earlier call did it, but its answer was lost.
+        "can only promote a learner member",
+        "member not found",
+        // The endpoint is a learner; the client chooses again.
+        "not supported for learner",
+        "has been compacted",
+    ];
+    let text = error.to_string();
+    let passes = error.is_temporary() && !error.needs_other_settings();
+    if passes || PASSING.iter().any(|part| text.contains(part)) { Ok(text) } else { Err(error) }
+}

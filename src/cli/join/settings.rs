@@ -1,0 +1,170 @@
+//! The flags of the joining server: from the options, the `ETCD_…` variables, and the settings of
+//! the unit that will start the member later.
+
+use anyhow::{Context, bail};
+use holdfast_policies::document::read_text;
+use holdfast_restore::start::{Certificate, TlsFiles};
+use holdfast_server::config::{self, Config, Mode};
+use std::path::Path;
+
+/// The file from which `holdfast-server.service` reads its variables.
+pub(super) const UNIT_SETTINGS: &str = "/etc/default/holdfast-server";
+/// The data directory of that unit, unless the file names another.
+const UNIT_DATA_DIR: &str = "/var/lib/holdfast-server";
+/// Flags that `join` only guesses, so that a variable knows better.
+const GUESSED: [&str; 2] = ["--listen-peer-urls", "--listen-client-urls"];
+/// Flags that `join` must decide, whatever a variable from the founding of the cluster says.
+const DECIDED: [&str; 2] = ["ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTER_STATE"];
+
+/// Environment variables, with their values.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Variables(pub(super) Vec<(String, String)>);
+
+fn variable_of(flag: &str) -> String {
+    format!("ETCD_{}", flag.trim_start_matches('-').to_uppercase().replace('-', "_"))
+}
+
+/// The flags of a command as variables; of repeated ones the last.
+pub(super) fn as_variables(command: &[String]) -> Variables {
+    let (mut words, mut found) = (command.iter().peekable(), Vec::<(String, String)>::new());
+    while let Some(word) = words.next() {
+        if !word.starts_with('-') {
+            continue;
+        }
+        let is_value = |next: &&String| !next.starts_with('-') || next.parse::<i64>().is_ok();
+        let (flag, value) = word
+            .split_once('=')
+            .unwrap_or_else(|| (word, words.next_if(is_value).map_or("true", String::as_str)));
+        found.retain(|(name, _)| *name != variable_of(flag));
+        found.push((variable_of(flag), value.to_owned()));
+    }
+    Variables(found)
+}
+
+impl Variables {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        let found = self.0.iter().rfind(|(known, _)| known == name);
+        found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+    }
+
+    /// The certificates that the variables name; `known` supplies a side for which there are none.
+    pub(super) fn tls(&self, known: TlsFiles) -> TlsFiles {
+        let side = |prefix: &str| {
+            let file = |name: &str| self.get(&format!("{prefix}{name}_FILE")).map(Into::into);
+            Some(Certificate {
+                cert: file("CERT")?,
+                key: file("KEY")?,
+                trusted_ca: file("TRUSTED_CA"),
+            })
+        };
+        TlsFiles { client: side("ETCD_").or(known.client), peer: side("ETCD_PEER_").or(known.peer) }
+    }
+
+    /// Replaces the values that `join` has only guessed.
+    pub(super) fn correct(&self, command: &mut [String]) {
+        for at in 1..command.len() {
+            let flag = Some(command[at - 1].as_str()).filter(|flag| GUESSED.contains(flag));
+            if let Some(value) = flag.and_then(|flag| self.get(&variable_of(flag))) {
+                value.clone_into(&mut command[at]);
+            }
+        }
+    }
+
+    /// The variables that the server takes beside this command: it refuses one that repeats a flag.
+    pub(super) fn beside(&self, command: &[String]) -> Variables {
+        let given = as_variables(command);
+        let is_free = |(name, _): &&(String, String)| given.0.iter().all(|(flag, _)| flag != name);
+        Variables(self.0.iter().filter(is_free).cloned().collect())
+    }
+
+    /// The variables that a flag of this command overrides with another value.
+    pub(super) fn overridden(&self, command: &[String]) -> Vec<(String, String)> {
+        let differs = |(name, value): &(String, String)| {
+            !DECIDED.contains(&name.as_str()) && self.get(name).is_some_and(|own| own != value)
+        };
+        as_variables(command).0.into_iter().filter(differs).collect()
+    }
+
+    /// The lines of an environment file.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let is_plain = |letter: char| letter.is_alphanumeric() || "/:.,=_-[]".contains(letter);
+        let of_etcd = self.0.iter().filter(|(name, _)| !DECIDED.contains(&name.as_str()));
+        of_etcd.map(move |(name, value)| match value.chars().all(is_plain) {
+            true => format!("{name}={value}"),
+            false => format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
+        })
+    }
+
+    /// Reads an environment file as systemd does, without its line continuations.
+    fn parse(text: &str) -> Variables {
+        let pair = |line: &str| {
+            let (name, value) = line.split_once('=').filter(|_| !line.starts_with(['#', ';']))?;
+            let value = value.trim();
+            let unquoted =
+                ['"', '\''].iter().find_map(|it| value.strip_prefix(*it)?.strip_suffix(*it));
+            Some((name.trim().to_owned(), unquoted.unwrap_or(value).to_owned()))
+        };
+        Variables(text.lines().map(str::trim_start).filter_map(pair).collect())
+    }
+
+    /// The server's configuration from a command and these variables.
+    pub(super) fn config(&self, flags: &[String]) -> anyhow::Result<Box<Config>> {
+        match config::read(flags, &self.0).mode? {
+            Mode::Member(config) => Ok(config),
+            _ => bail!("the flags after -- do not start a server; see `holdfast server --help`"),
+        }
+    }
+}
+
+/// The configuration with which the unit would start the server; `None` if it has no settings.
+pub(super) fn of_unit(path: &Path) -> anyhow::Result<Option<Box<Config>>> {
+    let read = || {
+        let mut variables = Variables::parse(&read_text(&std::fs::read(path)?)?);
+        // Of equal names the server takes the first, and systemd the last.
+        variables.0.reverse();
+        variables.0.push(("ETCD_DATA_DIR".to_owned(), UNIT_DATA_DIR.to_owned()));
+        variables.config(&[])
+    };
+    let config = path.exists().then(read).transpose();
+    config.with_context(|| format!("cannot use the settings in {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<String> {
+        line.split(' ').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn unit_has_its_own_directory_unless_its_file_names_another() {
+        let unit = include_str!("../../../systemd/holdfast-server.service");
+        assert!(unit.contains(&format!("\nEnvironment=ETCD_DATA_DIR={UNIT_DATA_DIR}\n")));
+        assert!(unit.contains(&format!("\nEnvironmentFile=-{UNIT_SETTINGS}\n")));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("settings");
+        assert!(of_unit(&path).unwrap().is_none());
+        for (text, dir) in [
+            ("# ETCD_DATA_DIR=/a\nETCD_NAME=n\n", UNIT_DATA_DIR),
+            ("\u{feff}ETCD_DATA_DIR=/a\r\n ETCD_DATA_DIR = \"/b c\"\r\n", "/b c"),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(of_unit(&path).unwrap().unwrap().data_dir, Path::new(dir));
+        }
+    }
+
+    #[test]
+    fn variables_replace_guesses_and_give_way_to_flags() {
+        let given =
+            "ETCD_LISTEN_PEER_URLS=p\nETCD_NAME=old\nETCD_INITIAL_CLUSTER=x\nETCD_MAX_WALS=9";
+        let variables = Variables::parse(given);
+        let mut command =
+            words("server --name n --listen-peer-urls q --initial-cluster y --pre-vote");
+        variables.correct(&mut command);
+        assert_eq!(variables.overridden(&command), [("ETCD_NAME".to_owned(), "n".to_owned())]);
+        assert_eq!(variables.beside(&command).lines().collect::<Vec<_>>(), ["ETCD_MAX_WALS=9"]);
+        let lines: Vec<String> = as_variables(&command).lines().collect();
+        assert_eq!(lines, ["ETCD_NAME=n", "ETCD_LISTEN_PEER_URLS=p", "ETCD_PRE_VOTE=true"]);
+    }
+}
