@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod options;
 
+use crate::delay::DelayProxy;
 use crate::pki::Pki;
 pub use clients::client_config;
 use clients::linearizable_read;
@@ -33,6 +34,7 @@ pub struct Etcd {
     version: String,
     pki: Option<Arc<Pki>>,
     _folder: TempDir,
+    _proxy: Option<DelayProxy>,
 }
 
 impl Etcd {
@@ -52,7 +54,8 @@ impl Etcd {
     }
 
     fn prepare(options: &Options, ports: Ports, initial_cluster: &str) -> Etcd {
-        let folder = TempDir::new().expect("a folder for a member");
+        let folder = options.folders.as_ref().map_or_else(TempDir::new, TempDir::new_in);
+        let folder = folder.expect("a folder for a member");
         let mut extra = options.extra.clone();
         if options.version == "3.5" {
             for flag in &mut extra {
@@ -75,7 +78,17 @@ impl Etcd {
             tls: options.pki.is_some(),
         };
         let (version, pki) = (options.version.clone(), options.pki.clone());
-        Etcd { server: None, spec, version, pki, _folder: folder }
+        Etcd { server: None, spec, version, pki, _folder: folder, _proxy: None }
+    }
+
+    /// Puts a proxy at its peer URL.
+    async fn delay_peers(&mut self, delay_ms: u64) {
+        let (url, port) = (self.peer_url(), free_ports().peer);
+        let (scheme, address) = url.split_once("://").expect("a URL");
+        let proxy = DelayProxy::start(address, format!("127.0.0.1:{port}")).await;
+        proxy.set_delay_ms(delay_ms);
+        self._proxy = Some(proxy);
+        self.spec.extra.push(format!("--listen-peer-urls={scheme}://127.0.0.1:{port}"));
     }
 
     /// Starts it again, without waiting.

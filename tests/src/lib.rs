@@ -4,6 +4,7 @@ pub mod accounts;
 pub mod azure;
 pub mod contents;
 pub mod crowd;
+pub mod delay;
 pub mod etcd;
 pub mod google;
 pub mod history;

@@ -46,6 +46,9 @@ impl Cluster {
                 )
             })
             .collect();
+        for member in members.iter_mut().filter(|_| options.peer_delay_ms > 0) {
+            member.delay_peers(options.peer_delay_ms).await;
+        }
         members.iter_mut().for_each(Etcd::spawn);
         for member in &mut members {
             member.wait_ready().await;

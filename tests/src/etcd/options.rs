@@ -9,12 +9,16 @@ use std::sync::Arc;
 /// Options for starting a member.
 #[derive(Clone)]
 pub struct Options {
-    /// `3.5`, `3.6`, `3.7`, or [`BUNDLED`].
+    /// `3.5`, `3.6`, `3.7`, [`BUNDLED`], or the absolute path of another holdfast binary.
     pub version: String,
     /// TLS for clients and peers, with client certificates required.
     pub pki: Option<Arc<Pki>>,
     /// An existing data directory. Without it, the member gets an empty one in a temporary folder.
     pub data_dir: Option<PathBuf>,
+    /// Where that folder is made, if not in the system's place for them.
+    pub folders: Option<PathBuf>,
+    /// Milliseconds that each message between the members of a cluster takes.
+    pub peer_delay_ms: u64,
     /// The member's name.
     pub name: String,
     /// The cluster's token.
@@ -30,6 +34,8 @@ impl Options {
             version: version.to_owned(),
             pki: None,
             data_dir: None,
+            folders: None,
+            peer_delay_ms: 0,
             name: "default".to_owned(),
             token: "holdfast-tests".to_owned(),
             // A killed process loses nothing that it wrote, so fsync would only slow the tests.
@@ -63,6 +69,8 @@ impl Options {
 pub(super) fn program(version: &str) -> ServerProgram {
     if version == BUNDLED {
         ServerProgram::in_holdfast(holdfast())
+    } else if version.starts_with('/') {
+        ServerProgram::in_holdfast(version)
     } else {
         peer(&format!("etcd-{version}")).into()
     }

@@ -4,7 +4,7 @@
 //! restores (compared with etcdutl), the growth of the vault (compared with the new records alone
 //! and with restic), a day of hourly backups, the bundled server under load (compared with etcd
 //! 3.6), incremental backups (compared with whole streams), restores with a long revision log, and
-//! the cost of an hour of protection. Only the part `far` has a small cluster of its own.
+//! the cost of an hour of protection. The parts `far` and `kubernetes` have data of their own.
 //!
 //! The benchmark prints results and their bounds. A result outside its bound is no failure; a
 //! program that fails is. Compared programs run alternately, and the medians count. All processes
@@ -18,6 +18,7 @@ mod far;
 mod figures;
 mod growth;
 mod idle;
+mod kubernetes;
 mod load;
 mod log;
 mod member;
@@ -77,6 +78,9 @@ struct Arguments {
     /// Share of the operations in each load test, and of the writes in a simulated hour, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 100)]
     share: u64,
+    /// The clusters for the requests of Kubernetes
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "one,three,apart")]
+    layouts: Vec<kubernetes::Layout>,
     /// Working folder, removed at the end; a folder of an earlier run is replaced
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
@@ -99,6 +103,8 @@ enum Part {
     Server,
     /// Three members of the bundled server, against three of etcd 3.6.
     Cluster,
+    /// The requests of Kubernetes on one member and on three, against etcd 3.6.
+    Kubernetes,
     /// Incremental backups of the bundled server, compared with whole streams.
     Changes,
     /// The revision log: snapshots from it, and what it costs etcd
@@ -160,7 +166,12 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         let window = Window { objects_per_hour: arguments.log_objects, hours: arguments.hours };
         far::compare(&setup, window, arguments.runs).await?;
     }
-    if arguments.only == [Part::Far] {
+    if !arguments.huge && wanted(Part::Kubernetes) {
+        let scale = Scale { runs: arguments.runs, share: arguments.share };
+        kubernetes::compare(&setup, 150 * arguments.size_mb, &arguments.layouts, scale).await?;
+    }
+    let needs_no_store = |part: &Part| matches!(part, Part::Far | Part::Kubernetes);
+    if !arguments.only.is_empty() && arguments.only.iter().all(needs_no_store) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }
     let size_mb = if arguments.huge { 8 * arguments.size_mb } else { arguments.size_mb };

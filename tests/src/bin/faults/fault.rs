@@ -4,7 +4,6 @@ use crate::machines::{Machines, address, shell, try_shell};
 use clap::ValueEnum;
 use holdfast_tests::objects::Random;
 use holdfast_tests::workload::Workload;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Prints the path of libfaketime.
@@ -92,7 +91,7 @@ impl Fault {
                     chain("output", "daddr")
                 ));
             }
-            Fault::Delay => machines.delays[at].store(20 + random.below(1_500), Ordering::Relaxed),
+            Fault::Delay => machines.delays[at].set_delay_ms(20 + random.below(1_500)),
             Fault::FullDisk => {
                 try_shell(&format!("cat /dev/zero > /run/m{at}/filler"))
                     .expect_err("the disk is finite");
@@ -116,7 +115,7 @@ impl Fault {
             Fault::Partition | Fault::PacketLoss => {
                 drop(shell(&format!("ip netns exec m{at} nft delete table ip faults")));
             }
-            Fault::Delay => machines.delays[at].store(0, Ordering::Relaxed),
+            Fault::Delay => machines.delays[at].set_delay_ms(0),
             Fault::FullDisk => {
                 machines.write_until_stopped(at).await;
                 shell(&format!("rm /run/m{at}/filler"));

@@ -2,15 +2,13 @@
 //! private `/run`. The members find each other in SRV records.
 
 use crate::fault::{FIND_FAKETIME, Fault};
-use crate::proxy;
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::PutRequest;
+use holdfast_tests::delay::DelayProxy;
 use holdfast_tests::workload::eventually;
 use std::fs::OpenOptions;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 /// The address of the clients, the proxies and the name server.
 const HUB: &str = "10.0.0.100";
@@ -69,7 +67,7 @@ pub(crate) fn make_network() {
 pub(crate) struct Machines {
     members: Vec<(Command, Child)>,
     /// Milliseconds by which each member's proxy holds bytes back.
-    pub(crate) delays: Vec<Arc<AtomicU64>>,
+    pub(crate) delays: Vec<DelayProxy>,
 }
 
 impl Machines {
@@ -95,7 +93,7 @@ impl Machines {
                  --advertise-client-urls http://{own}:2379 --snapshot-count 2000 --snapshot-catchup-entries 500 --initial-advertise-peer-urls "
             );
             if fault == Fault::Delay {
-                machines.delays.push(proxy::start(&proxy(at), format!("{own}:2380")).await);
+                machines.delays.push(DelayProxy::start(&proxy(at), format!("{own}:2380")).await);
                 let all: Vec<String> =
                     (0..count).map(|at| format!("m{at}=http://{}", proxy(at))).collect();
                 line += &format!("http://{} --initial-cluster {}", proxy(at), all.join(","));

@@ -7,7 +7,6 @@
 
 mod fault;
 mod machines;
-mod proxy;
 
 use clap::{Parser, ValueEnum};
 use fault::Fault;
