@@ -151,7 +151,7 @@ impl Launch<'_> {
 }
 
 pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
-    server::restart_with_purge_delay(0);
+    server::keep_returning_memory();
     let JoinArguments { name, peer_urls, client_urls, .. } = arguments;
     let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
     let member = NewMember { name, peer_urls, client_urls };

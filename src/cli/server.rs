@@ -6,16 +6,20 @@ use std::ffi::{CString, OsString};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 /// Called by this name, the program is the server.
 const NAME: &str = "etcd";
 /// The command that starts the server.
 const COMMAND: &str = "server";
 
-/// Milliseconds that the allocator keeps free pages. With its default of one second, a server that
-/// becomes idle keeps the memory that the load needed. The allocator reads the variable before
-/// `main` begins.
+/// Milliseconds that the allocator keeps free pages, one second by default. It reads the variable
+/// before `main` begins.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
+/// How often the allocator is made to look for pages that it has kept long enough.
+const PURGE_INTERVAL: Duration = Duration::from_millis(500);
+/// A block of this size has pages of its own, which are freed with it.
+const LARGE_BLOCK_BYTES: usize = 1 << 20;
 
 /// The program's name and the server's arguments, if the command line starts the server.
 fn server_arguments(arguments: &[String]) -> Option<Vec<String>> {
@@ -52,6 +56,17 @@ pub(super) fn restart_with_purge_delay(ms: u32) {
         .exec();
 }
 
+/// Lets an idle server return the memory that a load needed. The allocator returns old pages only
+/// when it frees others, so a thread frees some from time to time. See docs/adr/0006.
+pub(super) fn keep_returning_memory() {
+    let free_some = || loop {
+        std::thread::sleep(PURGE_INTERVAL);
+        drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BLOCK_BYTES)));
+    };
+    // Without the thread the server only keeps more memory.
+    let _ = std::thread::Builder::new().name("memory".to_owned()).spawn(free_some);
+}
+
 /// Names the process after the first argument, also if that is a link to this program.
 fn set_process_name() {
     let own_name = std::env::args_os().next().unwrap_or_default();
@@ -69,8 +84,8 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 }
 
 fn start(own: &[String]) -> ExitCode {
-    restart_with_purge_delay(0);
     set_process_name();
+    keep_returning_memory();
     holdfast_server::run::run(own, &environment(), Box::new(EngineBoot))
 }
 

@@ -145,8 +145,8 @@ struct ApplyState {
     due: Option<Instant>,
     /// Members as raft has them; stored with the next freeze.
     members: Option<ConfState>,
-    /// Requests that wait until a compaction is on disk: revision and request id.
-    physical: Vec<(i64, u64)>,
+    /// Requests that wait until a compaction is on disk, with its revision.
+    physical: Vec<(i64, oneshot::Sender<()>)>,
     step: Step,
     /// When the running compaction began.
     compacting_since: Option<Instant>,
@@ -292,7 +292,7 @@ impl ApplyThread {
             return Ok(());
         }
         let now = self.started_at.elapsed();
-        let outcome = self.machine.apply(request, entry.index, now)?;
+        let mut outcome = self.machine.apply(request, entry.index, now)?;
         let took = self.started_at.elapsed().saturating_sub(now);
         self.machine.request_metrics.record_apply(&request.request, took, outcome.answer.is_ok());
         let revision = self.machine.store.revision();
@@ -304,8 +304,9 @@ impl ApplyThread {
         if let (Some(compaction), Ok(_)) = (&request.request.compaction, &outcome.answer) {
             self.start_compaction(state);
             if compaction.physical {
-                state.physical.push((compaction.revision, request.id));
-                return Ok(());
+                let (done, on_disk) = oneshot::channel();
+                state.physical.push((compaction.revision, done));
+                outcome.answer = Ok(Answer::Compacting(on_disk));
             }
         }
         self.waiters.answer(request.id, (outcome.answer, revision));

@@ -20,6 +20,7 @@ use holdfast_core::change::BucketChange;
 use holdfast_core::lease::Leases;
 use holdfast_core::mvcc::{MvccError, Store};
 use holdfast_core::request::EntryRequest;
+use tokio::sync::oneshot;
 use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
@@ -37,6 +38,8 @@ pub(crate) enum Answer {
     Txn(TxnResponse),
     /// A compaction was accepted.
     Compaction,
+    /// The same for a caller that waits until the deletions are on disk, which the receiver tells.
+    Compacting(oneshot::Receiver<()>),
     /// A granted lease: id and TTL in seconds.
     LeaseGrant(i64, i64),
     /// The alarms that were listed, raised or cleared.

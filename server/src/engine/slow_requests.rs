@@ -201,7 +201,9 @@ fn size(answer: &Answer, header: pb::ResponseHeader) -> usize {
         Answer::Put(response) => response.encoded_len(),
         Answer::DeleteRange(response) => response.encoded_len(),
         Answer::Txn(response) => response.encoded_len(),
-        Answer::Compaction => pb::CompactionResponse { header: Some(bare) }.encoded_len(),
+        Answer::Compaction | Answer::Compacting(_) => {
+            pb::CompactionResponse { header: Some(bare) }.encoded_len()
+        }
         Answer::LeaseGrant(id, ttl) => {
             let (header, error) = (Some(header), String::new());
             pb::LeaseGrantResponse { header, id: *id, ttl: *ttl, error }.encoded_len()

@@ -19,6 +19,7 @@
 mod auto;
 mod check;
 mod compact;
+mod counts;
 mod error;
 mod hash;
 mod history;

@@ -76,7 +76,7 @@ impl Store {
     pub fn open(backend: Backend) -> Result<(Store, Restored), OpenError> {
         let (state, jobs, restored) = read(&backend)?;
         let (state, hashes) = (RwLock::new(state), Mutex::new(HashCache::default()));
-        let shared = Arc::new(Shared { backend, state, hashes });
+        let shared = Arc::new(Shared { backend, state, hashes, page_counts: Mutex::default() });
         Ok((Store { shared, jobs, broken: false }, restored))
     }
 

@@ -7,8 +7,10 @@ use holdfast_api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use holdfast_api::mvccpb::KeyValue;
 use prost::Message;
 
+use super::counts::NextPage;
 use super::index::KeyRange;
 use super::{MvccError, Reader};
+use crate::backend::{locked, shared};
 
 /// The number of keys in the first part of a stream.
 const FIRST_CHUNK_KEYS: i64 = 10;
@@ -67,8 +69,13 @@ impl Reader {
         let cuts_early = has_default_order(request) && !has_revision_filters(request);
         // One more key than requested shows whether there are more.
         let read = if cuts_early && limit > 0 { limit.saturating_add(1) } else { 0 };
-        let found = self.find(range, request.revision, read, count_all)?;
-        response.count = found.total;
+        let is_page = count_all && read > 0 && !request.range_end.is_empty();
+        let counts = || locked(&self.shared().page_counts);
+        let known =
+            is_page.then(|| counts().take(request.revision, &request.key, &request.range_end));
+        let found =
+            self.find(range, request.revision, read, count_all && known.flatten().is_none())?;
+        response.count = known.flatten().unwrap_or(found.total);
         let mut kvs = Vec::with_capacity(found.revisions.len());
         for revision in found.revisions {
             let kv = self.record(revision)?;
@@ -80,6 +87,9 @@ impl Reader {
         if limit > 0 && kvs.len() > limit {
             kvs.truncate(limit);
             response.more = true;
+            if let Some(last) = kvs.last().filter(|_| is_page) {
+                self.expect_next_page(request, &last.key, response.count - request.limit);
+            }
         }
         if request.keys_only {
             for kv in &mut kvs {
@@ -88,6 +98,17 @@ impl Reader {
         }
         response.kvs = kvs;
         Ok(response)
+    }
+
+    /// Notes the count for the page after `last_key`, which clients ask for with a zero byte added.
+    fn expect_next_page(&self, request: &RangeRequest, last_key: &[u8], count: i64) {
+        let revision = if request.revision > 0 { request.revision } else { self.revision };
+        // A transaction reads its own revision before that is finished.
+        if revision <= shared(&self.shared().state).revision {
+            let (key, range_end) = ([last_key, &[0]].concat(), request.range_end.clone());
+            locked(&self.shared().page_counts)
+                .remember(NextPage { revision, key, range_end }, count);
+        }
     }
 }
 

@@ -24,6 +24,7 @@ pub(super) struct Shared {
     pub(super) backend: Backend,
     pub(super) state: RwLock<State>,
     pub(super) hashes: Mutex<HashCache>,
+    pub(super) page_counts: Mutex<super::counts::PageCounts>,
 }
 
 /// Data that changes with each write.

@@ -126,7 +126,12 @@ fn compare_holds(reader: &Reader, compare: &Compare) -> Result<bool, MvccError> 
         return Ok(!of_value && satisfies(compare, &KeyValue::default()));
     }
     for revision in found.revisions {
-        if !satisfies(compare, &reader.record(revision)?) {
+        // Every update by Kubernetes has this condition, and the index alone answers it.
+        let kv = match compare.target == i32::from(CompareTarget::Mod) {
+            true => KeyValue { mod_revision: revision.main, ..KeyValue::default() },
+            false => reader.record(revision)?,
+        };
+        if !satisfies(compare, &kv) {
             return Ok(false);
         }
     }

@@ -12,7 +12,6 @@ use holdfast_core::mvcc::{CompactionBatch, CompactionProgress, MvccError};
 use serde_json::json;
 
 use super::{ApplyEnd, ApplyState, ApplyThread, PENDING_BYTES, Work};
-use crate::engine::machine::Answer;
 
 /// How fast compactions run.
 #[derive(Debug, Clone, Copy)]
@@ -94,16 +93,13 @@ impl ApplyThread {
         if let CompactionProgress::Finished { revision, .. } = progress {
             self.log_compaction(revision);
             self.start_step(state);
-            let done: Vec<u64> = state
-                .physical
-                .extract_if(.., |(at, _)| *at <= revision)
-                .map(|(_, id)| id)
-                .collect();
-            let (waiters, now) = (self.waiters.clone(), self.machine.store.revision());
+            let done: Vec<_> = state.physical.extract_if(.., |(at, _)| *at <= revision).collect();
             if !done.is_empty() {
                 // These requests also wait until the deletions are on disk.
                 self.snapshots.after_commit(move || {
-                    done.iter().for_each(|id| waiters.answer(*id, (Ok(Answer::Compaction), now)));
+                    for (_, waiting) in done {
+                        let _ = waiting.send(());
+                    }
                 });
                 self.freeze(state)?;
             }

@@ -186,7 +186,12 @@ impl Kv for Handle {
         self.check_admin(&identity)?;
         let request = request.into_inner();
         let request = InternalRaftRequest { compaction: Some(request), ..Default::default() };
-        let (_, revision) = self.propose(&identity, request).await?;
+        let (answer, mut revision) = self.propose(&identity, request).await?;
+        // As in upstream, only the client limits this wait: a large store takes minutes.
+        if let Answer::Compacting(on_disk) = answer {
+            on_disk.await.map_err(|_| Refusal::Timeout)?;
+            revision = self.inner.store.revision();
+        }
         Ok(Response::new(CompactionResponse { header: Some(self.header_at(revision)) }))
     }
 }

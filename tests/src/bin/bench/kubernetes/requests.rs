@@ -2,7 +2,7 @@
 //!
 //! Writers update objects of 3 kB on the condition that they have not changed. Each API server
 //! watches all of them with their previous values. A list reads one page for each hundred writes,
-//! and a compaction follows each 5,000. So every server does the same work, however fast it is.
+//! and a compaction follows each 10,000. So every server does the same work, however fast it is.
 
 use crate::cluster::SEED;
 use crate::figures::Result;
@@ -32,8 +32,9 @@ const PAGE_KEYS: i64 = 500;
 const WRITES_PER_PAGE: u64 = 100;
 /// A list takes the current revision after so many pages, so that no compaction overtakes it.
 const PAGES_PER_REVISION: usize = 20;
-/// The revisions between two compactions, and those that a compaction leaves.
-const COMPACTION_REVISIONS: i64 = 5_000;
+const WRITES_PER_COMPACTION: u64 = 10_000;
+/// The revisions that a compaction leaves.
+const KEPT_REVISIONS: i64 = 5_000;
 /// Objects in one transaction while the store is filled.
 const BATCH: u64 = 100;
 
@@ -189,10 +190,9 @@ impl Writer {
             }
             let revision = revision_of(answer.header);
             known.store(revision, Relaxed);
-            if revision % COMPACTION_REVISIONS == 0 {
-                let revision = revision - COMPACTION_REVISIONS;
-                // It is refused if the run before has compacted further.
-                let _ = kv.compact(pb::CompactionRequest { revision, physical: false }).await;
+            if turn > 0 && turn.is_multiple_of(WRITES_PER_COMPACTION) {
+                let revision = revision - KEPT_REVISIONS;
+                kv.compact(pb::CompactionRequest { revision, physical: false }).await?;
             }
         }
         Ok(times)
