@@ -18,7 +18,8 @@
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
 #   make races   100,000 seeded schedules of the vault's races
-#   make differ  1,000 seeded sequences of calls on our server and on upstream's; SEQUENCES and SEED
+#   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
+#   make upgrade     a rolling upgrade under load from the release FROM (f914213), which is built from git
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
 #   make runbooks    the commands of docs/runbooks on three nodes, in the emergency of each page
 #   make installing  the Debian package in a clean root, the container image, the Helm chart, cargo install
@@ -32,7 +33,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle
+	lifecycle upgrade
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -82,7 +83,14 @@ races:
 
 differ:
 	tests/peers/build.sh etcd-3.6
-	HOLDFAST_SEQUENCES=$(or $(SEQUENCES),1000) $(SYSTEM_TEST) random_calls
+	HOLDFAST_SEQUENCES=$(or $(SEQUENCES),1000) $(SYSTEM_TEST) random_calls random_files metrics_that_move
+
+upgrade: RELEASE = $(TARGET)/release-$(or $(FROM),f914213)
+upgrade:
+	mkdir -p $(RELEASE)
+	git archive $(or $(FROM),f914213) | tar -x -C $(RELEASE)
+	cd $(RELEASE) && $(CARGO) build --locked --bin holdfast --target-dir target
+	HOLDFAST_RELEASED=$(RELEASE)/target/debug/holdfast $(SYSTEM_TEST) rolling_upgrade_with
 
 deb:
 	etc/packages/release.sh $(TARGET)/packages

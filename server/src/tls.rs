@@ -12,6 +12,8 @@ mod peer;
 mod revoked;
 mod self_signed;
 mod server_certificate;
+#[cfg(test)]
+mod version1_tests;
 
 pub use error_text::go_error_text;
 pub(crate) use names::check_address;

@@ -2,12 +2,13 @@
 //! runs on the other's data directory, after a clean stop and after SIGKILL.
 
 mod alone;
+mod config_files;
 mod deadlines;
 mod quota;
 mod random;
 mod raw;
 mod renewals;
-mod services;
+pub(crate) mod services;
 mod sizes;
 mod slow;
 mod watching;

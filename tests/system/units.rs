@@ -4,8 +4,10 @@
 //! systemd only reads copies of them. Nothing is installed or started.
 
 use holdfast_policies::duration;
+use holdfast_tests::etcd::{BUNDLED, Etcd, run};
 use holdfast_tests::holdfast;
 use holdfast_tests::pki::Pki;
+use holdfast_tests::workload::until;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -17,6 +19,8 @@ const EXPOSURE_LIMIT: &str = "25";
 /// The path of the binary in the units. The copies use a program that exists on every machine.
 const BINARY: &str = "/usr/local/bin/holdfast";
 const STAND_IN: &str = "/bin/true";
+
+const SERVER: &str = "holdfast-server.service";
 
 struct Unit {
     name: String,
@@ -120,12 +124,15 @@ fn services_are_sandboxed_and_write_no_core_dumps() {
         for (setting, value) in [
             ("LimitCORE", "0"),
             ("NoNewPrivileges", "yes"),
-            ("CapabilityBoundingSet", ""),
             ("ProtectSystem", "strict"),
             ("UMask", "0077"),
-            ("StateDirectoryMode", "0700"),
         ] {
             assert_eq!(unit.values(setting), [value], "{}: {setting}", unit.name);
+        }
+        let modes = vec!["0700"; unit.values("StateDirectory").len()];
+        assert_eq!(unit.values("StateDirectoryMode"), modes, "{}", unit.name);
+        if unit.name != SERVER {
+            assert_eq!(unit.values("CapabilityBoundingSet"), [""], "{}", unit.name);
         }
     }
     let threshold = format!("--threshold={EXPOSURE_LIMIT}");
@@ -142,10 +149,11 @@ fn binary_has_the_commands_of_the_units() {
         assert_eq!(commands.len(), 1, "{}", unit.name);
         let mut words = commands[0].split_whitespace();
         assert_eq!(words.next(), Some(BINARY), "{}", unit.name);
-        let verb = words.next().expect("a verb");
-        let help = holdfast::succeed(&[verb, "--help"]);
+        let verb: Vec<&str> = words.clone().take_while(|word| !word.starts_with("--")).collect();
+        let help = holdfast::succeed(&[&verb[..], &["--help"]].concat());
         for flag in words.filter(|word| word.starts_with("--")) {
-            assert!(help.contains(flag), "{}: `holdfast {verb}` has no {flag}", unit.name);
+            let flag = flag.split('=').next().unwrap();
+            assert!(help.contains(flag), "{}: `holdfast {verb:?}` has no {flag}", unit.name);
         }
     }
 }
@@ -238,4 +246,34 @@ fn agent_user_can_read_renewed_certificates() {
     let errors = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && errors.contains("certificates and key"), "{errors}");
     assert!(!check(&[]).status.success(), "without the capability it must fail");
+}
+
+/// As Debian's package leaves it: owner etcd, mode 0700. That user must be able to take it back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn server_with_its_units_capabilities_takes_over_another_users_directory() {
+    let units = units();
+    let unit = units.iter().find(|unit| unit.name == SERVER).unwrap();
+    assert_eq!(unit.values("ReadWritePaths"), ["-/var/lib/etcd"]);
+    let capabilities = unit.values("CapabilityBoundingSet")[0].to_lowercase();
+    let capabilities = capabilities.replace(' ', "").replace("cap_", ",+");
+    let mut etcd = Etcd::start(BUNDLED).await;
+    etcd.stop().await;
+    run(Command::new("chown").args(["-R", "1:1"]).arg(etcd.data_dir()));
+    let [client, peer] =
+        holdfast_peers::free_ports().map(|port| format!("http://127.0.0.1:{port}"));
+    let mut server = tokio::process::Command::new("setpriv");
+    server.arg(format!("--bounding-set=-all{capabilities}")).arg(holdfast_peers::holdfast());
+    server.args(["server", "--snapshot-count=1", "--log-level=error", "--listen-peer-urls", &peer]);
+    server.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+    let mut server =
+        server.arg("--data-dir").arg(etcd.data_dir()).kill_on_drop(true).spawn().unwrap();
+    let ctl = |verb: &[&str]| holdfast::command(&[&["ctl", "--endpoints", &client], verb].concat());
+    until("it takes writes", || ctl(&["put", "k", "v"]).output().unwrap().status.success()).await;
+    run(&mut ctl(&["defrag"]));
+    let found = |test: &[&str]| run(Command::new("find").arg(etcd.data_dir()).args(test));
+    until("it has saved a snapshot", || !found(&["-name", "0*.snap"]).is_empty()).await;
+    holdfast_peers::signal("TERM", server.id().unwrap());
+    server.wait().await.unwrap();
+    assert_eq!(found(&["!", "-uid", "1"]), "");
 }

@@ -186,7 +186,9 @@ fn set(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), ConfigError
         (None, _) => texts(key, value)?.join(","),
     };
     let text = match flag.kind {
-        Kind::Urls | Kind::Origins | Kind::OneOf(_) if written.is_empty() => return Ok(()),
+        Kind::Urls | Kind::Origins | Kind::Set | Kind::OneOf(_) if written.is_empty() => {
+            return Ok(());
+        }
         Kind::Bool => switch(&written).map(|on| on.to_string()),
         Kind::Unsigned | Kind::Unsigned32 | Kind::Signed => whole_number(&written),
         // Go treats a plain number as nanoseconds.

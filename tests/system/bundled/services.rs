@@ -57,8 +57,12 @@ pub async fn post(etcd: &Etcd, path: &str, body: Value) -> (u16, Value) {
 
 /// A page of the server, with its HTTP header.
 pub async fn page(etcd: &Etcd, path: &str) -> String {
-    let address = etcd.endpoint().trim_start_matches("http://").to_owned();
-    let mut stream = TcpStream::connect(&address).await.unwrap();
+    page_at(etcd.endpoint().trim_start_matches("http://"), path).await
+}
+
+/// The same at any address.
+pub async fn page_at(address: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("GET /{path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut text = String::new();

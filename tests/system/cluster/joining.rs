@@ -11,26 +11,32 @@ use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
 
 /// A command that keeps running. Killed when dropped.
-struct Running(Child, NamedTempFile);
+pub(super) struct Running(pub(super) Child, NamedTempFile);
 
 impl Running {
-    fn start(line: &str) -> Running {
+    pub(super) fn start(line: &str) -> Running {
+        Running::of(holdfast::command(&words(line)))
+    }
+
+    pub(super) fn of(command: std::process::Command) -> Running {
         let output = NamedTempFile::new().unwrap();
         let file = || output.as_file().try_clone().unwrap();
-        let mut command = Command::from(holdfast::command(&words(line)));
+        let mut command = Command::from(command);
         Running(command.stdout(file()).stderr(file()).kill_on_drop(true).spawn().unwrap(), output)
     }
 
-    async fn prints(&self, text: &str) -> String {
+    pub(super) async fn prints(&self, text: &str) -> String {
         let printed = || std::fs::read_to_string(self.1.path()).unwrap();
-        until(text, || [text, "\nerror: ", "\"fatal\""].iter().any(|it| printed().contains(it)))
-            .await;
+        until(text, || {
+            [text, "\nerror: ", "holdfast: ", "\"fatal\""].iter().any(|it| printed().contains(it))
+        })
+        .await;
         assert!(printed().contains(text), "{}", printed());
         printed()
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub(super) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 

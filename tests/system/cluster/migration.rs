@@ -2,6 +2,7 @@
 //! on the same directories. Each member leads when it is stopped, which is the worst case.
 
 use super::options;
+use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd};
 use holdfast_tests::workload::Workload;
 use std::time::{Duration, Instant};
@@ -50,4 +51,24 @@ async fn roll(steps: &[&str]) {
 #[ignore = "needs upstream's etcd"]
 async fn rolling_migration_and_back_loses_no_write() {
     tokio::join!(roll(&["3.6", "3.6", BUNDLED, BUNDLED, "3.6"]), roll(&["3.7", BUNDLED, "3.7"]));
+}
+
+/// `make upgrade` begins with a released binary, which `HOLDFAST_RELEASED` names.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_upgrade_with_authentication_loses_no_write() {
+    let released = std::env::var("HOLDFAST_RELEASED").unwrap_or_else(|_| any_etcd().to_owned());
+    let flags = options().with_flags(&["--bcrypt-cost=4"]);
+    let mut cluster = Cluster::of(&flags, &[released.as_str(); 3]).await;
+    super::enable_authentication(&cluster.members[0], &[]).await;
+    let load = Workload::start(cluster.members.iter().map(|it| it.client_as("root", "secret")), 4);
+    for member in &mut cluster.members {
+        load.advance(300).await;
+        member.stop().await;
+        load.advance(100).await;
+        member.boot_as(BUNDLED).await;
+    }
+    load.advance(300).await;
+    let history = load.finish().await;
+    let (calls, failed) = (history.calls.len(), history.failures());
+    eprintln!("from {released}: {calls} calls, {failed} without an answer, none lost");
 }

@@ -225,11 +225,27 @@ fn proc_file(process: u32, file: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn server_returns_freed_memory_and_keeps_its_name() {
+async fn idle_server_returns_freed_memory_and_keeps_its_name() {
     let mut etcd = Etcd::start(BUNDLED).await;
-    let environment = proc_file(etcd.process(), "environ");
-    let set = environment.split(|byte| *byte == 0).any(|one| one == b"MIMALLOC_PURGE_DELAY=0");
-    assert!(set, "{}", String::from_utf8_lossy(&environment));
+    let (client, process) = (etcd.client(), etcd.process());
+    for key in 0..100 {
+        let put = holdfast_api::etcdserverpb::PutRequest {
+            key: vec![key + 1],
+            value: vec![key; 1 << 20],
+            ..Default::default()
+        };
+        client.kv().put(put).await.unwrap();
+    }
+    let (key, range_end) = (vec![0], vec![0]);
+    let all = holdfast_api::etcdserverpb::RangeRequest {
+        key,
+        range_end,
+        keys_only: true,
+        ..Default::default()
+    };
+    client.kv().range(all).await.unwrap();
+    let memory = || holdfast_tests::crowd::anonymous_bytes(process).unwrap();
+    until("the memory of the values is returned", || memory() < 50 << 20).await;
     let (name, program) = (proc_file(etcd.process(), "comm"), proc_file(etcd.process(), "cmdline"));
     let called = program.split(|byte| *byte == 0).next().unwrap();
     let called = Path::new(std::str::from_utf8(called).unwrap()).file_name().unwrap();
@@ -238,7 +254,6 @@ async fn server_returns_freed_memory_and_keeps_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
 async fn option_before_the_server_command_is_accepted() {
     for format in ["json", "text"] {
         let folder = tempfile::tempdir().unwrap();
@@ -253,16 +268,14 @@ async fn option_before_the_server_command_is_accepted() {
         ];
         let log = folder.path().join("log");
         let mut command = holdfast::command(&["--log-format", format, "server", &data]);
-        command.args(urls).env_remove("MIMALLOC_PURGE_DELAY");
+        command.args(urls);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log).unwrap());
         let mut server = Ended(command.spawn().unwrap());
         let config = holdfast_api::client::ClientConfig::new([client]);
         let lines = || std::fs::read_to_string(&log).unwrap();
         until("it is ready", || lines().contains("ready to serve client requests")).await;
         contents::revision(&Client::lazy(config).unwrap()).await.unwrap();
-        let environment = proc_file(server.0.id(), "environ");
-        let mut set = environment.split(|byte| *byte == 0);
-        assert!(set.any(|one| one == b"MIMALLOC_PURGE_DELAY=0"), "{format}");
+
         holdfast_peers::signal("TERM", server.0.id());
         server.0.wait().unwrap();
         // The server's log lines have upstream's format in any case.
@@ -295,14 +308,7 @@ fn link_named_etcd_runs_the_server() {
     let folder = tempfile::tempdir().unwrap();
     let link = folder.path().join("etcd");
     std::os::unix::fs::symlink(holdfast_peers::holdfast(), &link).unwrap();
-    for delay in [None, Some("5")] {
-        let mut command = std::process::Command::new(&link);
-        command.arg("--version").envs(delay.map(|delay| ("MIMALLOC_PURGE_DELAY", delay)));
-        let result = command.output().unwrap();
-        assert!(result.status.success(), "{result:?}");
-        assert!(
-            String::from_utf8_lossy(&result.stdout).starts_with("etcd Version: "),
-            "{result:?}"
-        );
-    }
+    let result = std::process::Command::new(&link).arg("--version").output().unwrap();
+    assert!(result.status.success(), "{result:?}");
+    assert!(String::from_utf8_lossy(&result.stdout).starts_with("etcd Version: "), "{result:?}");
 }

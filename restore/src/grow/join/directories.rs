@@ -87,6 +87,8 @@ impl Directories {
 
     /// Moves the old data aside. After a failure it is back in its place, as far as that works.
     pub(super) fn make_room(&self) -> Result<(), GrowError> {
+        // Refuses if a server has started on them while the join waited for its turn.
+        local_ids(&self.dirs)?;
         let moved = self.moves.iter().try_for_each(|(old, new)| {
             let folder = new.parent().unwrap_or(new);
             FileSystem.create_dir(folder).map_err(failed("create", folder))?;
@@ -98,8 +100,6 @@ impl Directories {
     /// After [`Directories::make_room`]: deletes what the new member has written, and puts the old
     /// data back.
     pub(super) fn undo(&self) -> Result<(), GrowError> {
-        // Refuses if another server has started on them meanwhile.
-        local_ids(&self.dirs)?;
         for file in self.separate_log() {
             fs::remove_file(&file).map_err(failed("delete", &file))?;
         }

@@ -1,11 +1,13 @@
-//! Sends the same random calls to the bundled server and to upstream, and compares all answers, all
-//! watches, and HashKV at the end.
+//! Sends the same random calls to the bundled server, alone or in a mixed cluster, and to upstream,
+//! and compares all answers, all watches, and HashKV at the end.
 //!
 //! Each seed gives a sequence of calls. `HOLDFAST_SEQUENCES` sets the number of sequences (default
-//! 12), `HOLDFAST_SEED` the first seed, and `HOLDFAST_STEPS` their length. If a sequence finds a
-//! difference, the test shortens it on new servers and prints it with both answers.
+//! 12, and 4 in clusters), `HOLDFAST_SEED` the first seed, and `HOLDFAST_STEPS` their length. If a
+//! sequence finds a difference, the test shortens it on new servers and prints it with both
+//! answers.
 
 mod keys;
+mod layout;
 mod sequence;
 mod side;
 mod steps;
@@ -17,6 +19,7 @@ use holdfast_api::etcdserverpb::{
     TxnRequest, WatchCreateRequest,
 };
 use holdfast_tests::etcd::BUNDLED;
+use layout::Layout;
 use side::Side;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -36,6 +39,7 @@ struct Difference {
 
 /// Both servers.
 struct Pair {
+    layout: Layout,
     ours: Side,
     theirs: Side,
     /// The number of calls with equal answers; `refused` of them were errors.
@@ -44,9 +48,10 @@ struct Pair {
 }
 
 impl Pair {
-    async fn start() -> Pair {
-        let (ours, theirs) = tokio::join!(Side::start(BUNDLED), Side::start("3.6"));
-        Pair { ours, theirs, calls: 0, refused: 0 }
+    async fn start(layout: Layout) -> Pair {
+        let reference = Layout::single("3.6");
+        let (ours, theirs) = tokio::join!(Side::start(&layout), Side::start(&reference));
+        Pair { layout, ours, theirs, calls: 0, refused: 0 }
     }
 
     /// Waits until the watches of both are equal. Returns the differences if they stay different.
@@ -78,6 +83,25 @@ impl Pair {
         }
     }
 
+    /// Compares the watches, and every member's records and users.
+    async fn compare_ends(&mut self) -> Result<(), (String, String)> {
+        self.wait_for_equal_watches().await?;
+        for member in 0..self.layout.versions.len() {
+            self.ours.turn_to(member).await;
+            for call in
+                [Call::Range(sequence::all()), Call::Account(Account::UserList), Call::HashKv(0)]
+            {
+                let root = Who::User("root");
+                let (ours, theirs) =
+                    tokio::join!(self.ours.make(root, &call), self.theirs.make(root, &call));
+                if ours != theirs {
+                    return Err((format!("member {member} at the end: {ours}"), theirs));
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn compare_step(&mut self, step: &Step) -> Result<(), (String, String)> {
         let now = Now { revision: self.theirs.revision, campaign: self.theirs.campaign };
         let call = now.resolve(&step.call);
@@ -91,6 +115,7 @@ impl Pair {
         if matches!(call, Call::Compact(_)) {
             self.wait_for_equal_watches().await?;
         }
+        self.ours.turn_to(self.layout.member_for(step)).await;
         let (ours, theirs) =
             tokio::join!(self.ours.make(step.who, &call), self.theirs.make(step.who, &call));
         if ours != theirs {
@@ -112,8 +137,8 @@ struct SequenceResult {
     refused: u64,
 }
 
-async fn run_sequence(steps: &[Step]) -> SequenceResult {
-    let mut pair = Pair::start().await;
+async fn run_sequence(layout: &Layout, steps: &[Step]) -> SequenceResult {
+    let mut pair = Pair::start(layout.clone()).await;
     let mut found = None;
     for (at, step) in steps.iter().enumerate() {
         if let Err((ours, theirs)) = pair.compare_step(step).await {
@@ -122,7 +147,7 @@ async fn run_sequence(steps: &[Step]) -> SequenceResult {
         }
     }
     if found.is_none()
-        && let Err((ours, theirs)) = pair.wait_for_equal_watches().await
+        && let Err((ours, theirs)) = pair.compare_ends().await
     {
         found = Some(Difference { at: steps.len() - 1, ours, theirs });
     }
@@ -132,7 +157,11 @@ async fn run_sequence(steps: &[Step]) -> SequenceResult {
 }
 
 /// Removes steps, first many at once, while there still is a difference.
-async fn shorten(mut steps: Vec<Step>, mut found: Difference) -> (Vec<Step>, Difference) {
+async fn shorten(
+    layout: &Layout,
+    mut steps: Vec<Step>,
+    mut found: Difference,
+) -> (Vec<Step>, Difference) {
     steps.truncate(found.at + 1);
     let (mut size, mut runs) = (steps.len() / 2, 0);
     while size > 0 && runs < MOST_RUNS {
@@ -141,7 +170,7 @@ async fn shorten(mut steps: Vec<Step>, mut found: Difference) -> (Vec<Step>, Dif
             let start = end.saturating_sub(size);
             let fewer: Vec<Step> = [&steps[..start], &steps[end..]].concat();
             runs += 1;
-            if let Some(still) = run_sequence(&fewer).await.difference {
+            if let Some(still) = run_sequence(layout, &fewer).await.difference {
                 steps = fewer;
                 steps.truncate(still.at + 1);
                 found = still;
@@ -155,26 +184,37 @@ async fn shorten(mut steps: Vec<Step>, mut found: Difference) -> (Vec<Step>, Dif
     (steps, found)
 }
 
-fn number(variable: &str, default: u64) -> u64 {
+pub(super) fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs upstream's etcd"]
 async fn random_calls_match_upstream() {
+    compare_sequences(12, |_| Layout::single(BUNDLED)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs upstream's etcd"]
+async fn random_calls_in_mixed_clusters_match_upstream() {
+    compare_sequences(4, Layout::mixed).await;
+}
+
+async fn compare_sequences(count: u64, layout_of: impl Fn(u64) -> Layout) {
     let first = number("HOLDFAST_SEED", 1);
     let length = usize::try_from(number("HOLDFAST_STEPS", 150)).unwrap();
     let (mut differences, mut calls, mut refused) = (0, 0, 0);
-    for seed in first..first + number("HOLDFAST_SEQUENCES", 12) {
-        let steps = sequence::sequence(seed, length);
-        let result = run_sequence(&steps).await;
+    for seed in first..first + number("HOLDFAST_SEQUENCES", count) {
+        let layout = layout_of(seed);
+        let steps = layout.comparable(sequence::sequence(seed, length));
+        let result = run_sequence(&layout, &steps).await;
         calls += result.calls;
         refused += result.refused;
         let Some(found) = result.difference else { continue };
         differences += 1;
-        println!("seed {seed}: step {} differs: {:?}", found.at, steps[found.at]);
+        println!("seed {seed}, {layout:?}: step {} differs: {:?}", found.at, steps[found.at]);
         println!("ours:   {}\ntheirs: {}\nshortened:", found.ours, found.theirs);
-        let (steps, found) = shorten(steps, found).await;
+        let (steps, found) = shorten(&layout, steps, found).await;
         for (at, step) in steps.iter().enumerate() {
             println!("  {at}: {step:?}");
         }
@@ -190,7 +230,7 @@ async fn random_calls_match_upstream() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs upstream's etcd"]
 async fn known_difficult_calls_match_upstream() {
-    let mut pair = Pair::start().await;
+    let mut pair = Pair::start(Layout::single(BUNDLED)).await;
     for (what, step) in difficult_steps() {
         if let Err((ours, theirs)) = pair.compare_step(&step).await {
             panic!("{what}: {step:?}\nours:   {ours}\ntheirs: {theirs}");

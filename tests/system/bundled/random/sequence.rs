@@ -52,7 +52,7 @@ pub fn sequence(seed: u64, length: usize) -> Vec<Step> {
     steps
 }
 
-fn all() -> RangeRequest {
+pub fn all() -> RangeRequest {
     RangeRequest { key: vec![0], range_end: vec![0], ..RangeRequest::default() }
 }
 

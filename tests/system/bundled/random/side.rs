@@ -6,18 +6,18 @@ mod answers;
 mod contests;
 mod upkeep;
 
+use super::layout::Layout;
 use super::steps::{Call, Who};
 use super::watches::Watches;
-use crate::bundled::services::until;
+use crate::bundled::services::{page, until};
 use answers::Answer;
 pub use answers::{describe_error, is_refusal};
 use holdfast_api::etcdserverpb as pb;
-use holdfast_api::etcdserverpb::cluster_client::ClusterClient;
 use holdfast_api::etcdserverpb::kv_client::KvClient;
 use holdfast_api::etcdserverpb::lease_client::LeaseClient;
 use holdfast_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use holdfast_api::etcdserverpb::watch_client::WatchClient;
-use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
@@ -29,7 +29,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const FLAGS: [&str; 3] = ["--max-txn-ops=6", "--max-request-bytes=4000", "--bcrypt-cost=4"];
 
 pub struct Side {
-    etcd: Etcd,
+    cluster: Cluster,
+    channels: Vec<Channel>,
+    /// To the member that gets the next call.
     channel: Channel,
     /// Values of this server only, and the text that replaces them.
     own: Vec<(String, &'static str)>,
@@ -52,23 +54,28 @@ async fn wait_for_version(channel: &Channel) {
 }
 
 impl Side {
-    pub async fn start(version: &str) -> Side {
-        let etcd = Etcd::start_with(Options::new(version).with_flags(&FLAGS)).await;
-        let channel = Endpoint::from_shared(etcd.endpoint()).unwrap().connect().await.unwrap();
-        let list = pb::MemberListRequest { linearizable: false };
-        let list = ClusterClient::new(channel.clone()).member_list(list).await;
-        let list = list.unwrap().into_inner();
-        let (header, member) = (list.header.unwrap(), &list.members[0]);
+    pub async fn start(layout: &Layout) -> Side {
+        let options = Options::new(BUNDLED).with_flags(&FLAGS);
+        let options = Options { peer_delay_ms: layout.peer_delay_ms, ..options };
+        let cluster = Cluster::of(&options, &layout.versions).await;
+        let connect =
+            |member: &Etcd| Endpoint::from_shared(member.endpoint()).unwrap().connect_lazy();
+        let channels: Vec<Channel> = cluster.members.iter().map(connect).collect();
+        let channel = channels[0].clone();
         wait_for_version(&channel).await;
-        let own = vec![
-            (header.cluster_id.to_string(), "CLUSTER"),
-            (header.member_id.to_string(), "MEMBER"),
-            (format!("{:x}", header.member_id), "MEMBER"),
-            (member.client_urls[0].clone(), "CLIENTS"),
-            (member.peer_urls[0].clone(), "PEERS"),
-        ];
+        if layout.is_cluster() {
+            cluster.elect(layout.leader).await;
+        }
+        let header = cluster.members[0].status().await.header.unwrap();
+        let mut own = vec![(header.cluster_id.to_string(), "CLUSTER")];
+        for member in &cluster.members {
+            let id = member.id().await;
+            own.extend([(id.to_string(), "MEMBER"), (format!("{id:x}"), "MEMBER")]);
+            own.extend([(member.endpoint(), "CLIENTS"), (member.peer_url(), "PEERS")]);
+        }
         Side {
-            etcd,
+            cluster,
+            channels,
             own,
             member: header.member_id,
             tokens: BTreeMap::new(),
@@ -79,9 +86,22 @@ impl Side {
         }
     }
 
-    /// Stops the server.
+    /// Stops the servers.
     pub async fn stop(mut self) {
-        self.etcd.kill().await;
+        for member in &mut self.cluster.members {
+            member.kill().await;
+        }
+    }
+
+    /// Sends the next calls to this member, once it has applied all that was answered so far.
+    pub async fn turn_to(&mut self, member: usize) {
+        self.channel = self.channels[member].clone();
+        let is_current = async || {
+            let asked = "readyz/linearizable_read";
+            self.channels.len() == 1
+                || page(&self.cluster.members[member], asked).await.contains(" 200 ")
+        };
+        until("the member has caught up", is_current).await;
     }
 
     /// Replaces the values that only this server has.
@@ -89,7 +109,13 @@ impl Side {
         for (own, instead) in &self.own {
             text = text.replace(own, instead);
         }
-        text
+        // A cluster has had more elections. A header without a term stays one.
+        let mut parts = text.split("raft_term: ");
+        let first = parts.next().unwrap_or_default().to_owned();
+        parts.fold(first, |text, part| match part.strip_prefix('0') {
+            Some(_) => text + part,
+            None => text + "TERM" + part.trim_start_matches(|it: char| it.is_ascii_digit()),
+        })
     }
 
     /// A request with the caller's token.

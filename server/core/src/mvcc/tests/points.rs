@@ -284,3 +284,29 @@ fn reload_switches_to_the_database_from_the_leader() {
     assert_eq!(put(&mut store, "a", "mine"), 11);
     assert_eq!(get(&leader, "a", 0).as_deref(), Some("9"));
 }
+
+/// Lists at two revisions and of two ranges take turns, with writes between their pages.
+#[test]
+fn every_page_of_a_list_has_the_count_of_the_remaining_keys() {
+    let mut store = open(&MemoryBase::new());
+    for key in 10..50 {
+        put(&mut store, &key.to_string(), "");
+    }
+    let list = |revision, range_end: &str| RangeRequest {
+        key: "1".into(),
+        range_end: range_end.into(),
+        revision,
+        limit: 3,
+        ..RangeRequest::default()
+    };
+    let mut lists = [list(41, "\0"), list(30, "\0"), list(41, "45"), list(0, "\0")];
+    for round in 0..9 {
+        put(&mut store, &format!("4{round}x"), "");
+        for request in &mut lists {
+            let page = store.handle().range(request).unwrap();
+            let counted = RangeRequest { count_only: true, ..request.clone() };
+            assert_eq!(page.count, store.handle().range(&counted).unwrap().count, "{request:?}");
+            request.key = [&page.kvs.last().unwrap().key[..], &[0]].concat();
+        }
+    }
+}
