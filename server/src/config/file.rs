@@ -108,9 +108,15 @@ fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Values, ConfigError>
     flatten(&document.root, "", &mut settings)?;
     // Upstream reads a flag that has a key of its own only there, so that key wins.
     settings.sort_by_key(|(key, _)| flag_of_key(key).is_some());
+    let mut last = BTreeMap::new();
+    for (key, value) in &settings {
+        let setting = last.entry(flag_of_key(key).unwrap_or(key)).or_insert(*value);
+        if !matches!(value, Node::Null) {
+            *setting = value;
+        }
+    }
     let mut values = Values::default();
-    for (key, value) in settings {
-        let name = flag_of_key(&key).unwrap_or(&key);
+    for (name, value) in last {
         match flags::find(name).filter(|flag| !matches!(flag.name, "version" | "config-file")) {
             Some(flag) => set(&mut values, flag, value)?,
             None if name == CLIENT_ALLOWED_CN => {
@@ -122,7 +128,7 @@ fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Values, ConfigError>
             }
             None => {
                 let text = "unknown key in the configuration file; it has no effect";
-                notices.push(Notice::new(Level::Warn, text).with("key", &key));
+                notices.push(Notice::new(Level::Warn, text).with("key", name));
             }
         }
     }

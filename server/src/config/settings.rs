@@ -194,6 +194,12 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
 }
 
+/// Raft counts heartbeats, so the rest of a timeout has no effect.
+fn whole_ticks(timeout: Duration, tick: Duration) -> Duration {
+    let ticks = timeout.as_millis() / tick.as_millis().max(1);
+    tick * u32::try_from(ticks).unwrap_or(u32::MAX)
+}
+
 impl Config {
     /// Timeout of a request: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
@@ -248,7 +254,7 @@ pub(super) fn config(values: &Values, unary: GoDuration) -> Config {
             false => 5_000,
         },
         heartbeat: millis("heartbeat-interval"),
-        election: millis("election-timeout"),
+        election: whole_ticks(millis("election-timeout"), millis("heartbeat-interval")),
         initial_election_tick_advance: values.is_on("initial-election-tick-advance"),
         listen_peer_urls: values.urls("listen-peer-urls"),
         listen_client_urls: values.urls("listen-client-urls"),
