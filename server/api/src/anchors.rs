@@ -1,17 +1,19 @@
-//! Accepts a peer's certificate that is itself one of the trusted certificates: self-signed and
-//! often a CA, as `etcd --auto-tls` makes it.
+//! The trusted certificates, and the two ways in which Go judges by them differently from our TLS
+//! library. The caller checks the names and the signature of the handshake.
 //!
-//! Our TLS library refuses a CA certificate as a client's or server's own; Go's accepts it if it is
-//! trusted itself. What must hold: a certificate is accepted only if it equals a trusted one byte
-//! by byte, is within its validity, and is allowed for that side. There is no chain to build, and
-//! no signature to check except that of the handshake, which the library checks. Accepting it is
-//! safe, since the holder of its key could also sign another certificate. The caller checks the
-//! names.
+//! - Go accepts a certificate that is itself trusted, also a CA's, as `etcd --auto-tls` makes it.
+//!   That is safe, since the holder of its key could sign another one.
+//! - Go checks the dates and the uses of every issuer. The library takes a root as a name and a
+//!   key, and does not ask whether an intermediate may sign.
 
 use tokio_rustls::rustls::CertificateError;
-use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
+use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Version};
+
+/// The most intermediate certificates that are looked at.
+const MAX_INTERMEDIATES: usize = 8;
 
 /// The side that shows the certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,14 +41,92 @@ impl Anchors {
         is_trusted && parsed().is_ok_and(|(_, parsed)| check_use(&parsed, side, now).is_ok())
     }
 
-    /// All of them.
-    pub fn certificates(&self) -> &[CertificateDer<'static>] {
-        &self.0
+    /// Checks that a certificate leads to one of them. Every certificate on the way, the root too,
+    /// must be valid now for that side, and each issuer must be a CA. Constraints on alternative
+    /// names are left to the library; a certificate of version 1 has no such names.
+    ///
+    /// # Errors
+    /// The certificate is not valid, or has no such chain.
+    pub fn verify_chain(
+        &self,
+        (certificate, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        side: Side,
+        algorithms: &WebPkiSupportedAlgorithms,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let leaf = parse(certificate).ok_or(CertificateError::BadEncoding)?;
+        check_use(&leaf, side, now)?;
+        let roots: Vec<_> = self.0.iter().filter_map(parse).collect();
+        let mut unused: Vec<_> =
+            intermediates.iter().take(MAX_INTERMEDIATES).filter_map(parse).collect();
+        // An issuer may have several certificates, so all chains of one length advance together.
+        let (mut ends, mut cas_below, mut failure) = (vec![leaf], 0, None);
+        while !ends.is_empty() {
+            let mut is_issuer = |issuer: &X509Certificate<'_>| {
+                ends.iter().any(|subject| has_signed(issuer, subject, algorithms))
+                    && check_use(issuer, side, now).map_err(|why| failure = Some(why)).is_ok()
+            };
+            // A root of version 1 cannot say that it is a CA; being trusted says it.
+            let is_ca = |it: &&X509Certificate<'_>| {
+                it.version() == X509Version::V1 || may_issue(it, cas_below)
+            };
+            if roots.iter().filter(is_ca).any(&mut is_issuer) {
+                return Ok(());
+            }
+            ends = unused.extract_if(.., |ca| may_issue(ca, cas_below) && is_issuer(ca)).collect();
+            cas_below += 1;
+        }
+        Err(failure.unwrap_or(CertificateError::UnknownIssuer))
     }
 }
 
+pub(crate) fn parse<'c>(certificate: &'c CertificateDer<'_>) -> Option<X509Certificate<'c>> {
+    let (rest, parsed) = X509Certificate::from_der(certificate).ok()?;
+    rest.is_empty().then_some(parsed)
+}
+
+/// Whether a certificate is that of a CA which may have so many other CAs below it. One that
+/// restricts subjects is not, since nothing here checks that.
+fn may_issue(ca: &X509Certificate<'_>, cas_below: u32) -> bool {
+    let Ok(Some(constraints)) = ca.basic_constraints() else { return false };
+    let restricts_subjects = |names: &NameConstraints<'_>| {
+        let mut all = names.permitted_subtrees.iter().chain(&names.excluded_subtrees).flatten();
+        all.any(|subtree| matches!(subtree.base, GeneralName::DirectoryName(_)))
+    };
+    constraints.value.ca
+        && constraints.value.path_len_constraint.is_none_or(|most| cas_below <= most)
+        && ca.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()))
+        && ca.name_constraints().is_ok_and(|it| !it.is_some_and(|it| restricts_subjects(it.value)))
+}
+
+fn has_signed(
+    issuer: &X509Certificate<'_>,
+    subject: &X509Certificate<'_>,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> bool {
+    let (signed, signature) = (subject.tbs_certificate.as_ref(), &subject.signature_value.data);
+    issuer.subject().as_raw() == subject.issuer().as_raw()
+        && is_signed(issuer.public_key(), algorithms.all, signed, signature)
+}
+
+/// Whether one of the algorithms that are for this kind of key confirms the signature.
+pub(crate) fn is_signed(
+    key: &SubjectPublicKeyInfo<'_>,
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let bits = &key.subject_public_key.data;
+    let kind = &key.raw[..key.raw.len().saturating_sub(bits.len())];
+    algorithms.iter().any(|algorithm| {
+        let wanted = algorithm.public_key_alg_id();
+        kind.windows(wanted.len()).any(|window| *window == *wanted)
+            && algorithm.verify_signature(bits, message, signature).is_ok()
+    })
+}
+
 /// Checks that a certificate is valid now for that side.
-pub(crate) fn check_use(
+fn check_use(
     parsed: &X509Certificate<'_>,
     side: Side,
     now: UnixTime,

@@ -19,7 +19,7 @@ mod transport;
 pub use config::{ClientConfig, Credentials, DEFAULT_MAX_MESSAGE_BYTES, Pem, Tls};
 pub use error::ClientError;
 pub use socket::MOST_SOCKET_PATH_BYTES;
-pub use tls::server_verifier;
+pub use tls::{check_server_name, server_verifier};
 pub use transport::Transport;
 
 use crate::etcdserverpb::auth_client::AuthClient;

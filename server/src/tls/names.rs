@@ -12,14 +12,22 @@ use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifie
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
 };
+use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The common name of a certificate.
+/// The common name of a certificate; of several the last, as Go takes it.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let name = parsed.subject().iter_common_name().next()?;
-    name.as_str().ok().map(str::to_owned)
+    let name = parsed.subject().iter_common_name().last()?;
+    match name.attr_value().tag() {
+        Tag::BmpString => {
+            let units = name.as_slice().as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair));
+            char::decode_utf16(units).collect::<Result<_, _>>().ok()
+        }
+        Tag::T61String => Some(name.as_slice().iter().copied().map(char::from).collect()),
+        _ => name.as_str().ok().map(str::to_owned),
+    }
 }
 
 /// The addresses and the host names that a certificate is for.
@@ -128,14 +136,14 @@ impl ClientCertVerifier for ClientNameVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = match version1::parse_version1(certificate) {
-            Some(old) => {
-                let roots = self.anchors.certificates();
-                let chain =
-                    version1::verify_chain(old, intermediates, roots, &self.algorithms, now);
-                chain.map(|()| ClientCertVerified::assertion()).map_err(Error::from)
-            }
+            Some(_) => Ok(ClientCertVerified::assertion()),
             None => self.inner.verify_client_cert(certificate, intermediates, now),
         };
+        let verified = verified.and_then(|verified| {
+            let chain = (certificate, intermediates);
+            self.anchors.verify_chain(chain, Side::Client, &self.algorithms, now)?;
+            Ok(verified)
+        });
         let verified = match verified {
             Err(_) if self.anchors.admit(certificate, Side::Client, now) => {
                 ClientCertVerified::assertion()
@@ -176,6 +184,23 @@ impl ClientCertVerifier for ClientNameVerifier {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn last_common_name_counts_in_any_encoding() {
+        use rcgen::{DnType, DnValue};
+        let encodings = [
+            DnValue::Utf8String("alice".to_owned()),
+            DnValue::BmpString("alice".try_into().unwrap()),
+            DnValue::TeletexString("alice".try_into().unwrap()),
+        ];
+        for last in encodings {
+            let mut params = rcgen::CertificateParams::new([]).unwrap();
+            params.distinguished_name.push(DnType::CommonName, "root");
+            params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), last);
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(common_name(certificate.der()).as_deref(), Some("alice"));
+        }
+    }
 
     #[test]
     fn certificate_names_and_addresses_are_matched() {

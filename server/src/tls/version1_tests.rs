@@ -1,4 +1,4 @@
-//! Handshakes with client certificates of X.509 version 1.
+//! Handshakes with certificates of X.509 version 1, and chains of both versions.
 
 use super::*;
 use holdfast_api::version1::certified_key;
@@ -130,24 +130,75 @@ async fn certificate_of_version_1_needs_its_key_its_dates_and_an_allowed_name() 
 async fn every_issuer_above_it_must_be_a_valid_ca() {
     type Change = fn(&mut CertificateParams);
     let key = KeyPair::generate().unwrap();
-    let cases: [(Change, Change, bool); 7] = [
+    let for_servers: Change =
+        |it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+    let for_localhost: Change = |it| {
+        let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("localhost".to_owned())];
+        let excluded_subtrees = Vec::new();
+        it.name_constraints =
+            Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees });
+    };
+    let cases: [(Change, Change, bool); 10] = [
+        (for_localhost, |_| {}, true),
+        (for_servers, |_| {}, false),
+        (|it| it.is_ca = IsCa::ExplicitNoCa, |_| {}, false),
         (|_| {}, |_| {}, true),
         (|_| {}, |it| it.is_ca = IsCa::ExplicitNoCa, false),
         (|_| {}, expire, false),
         (|_| {}, |it| it.key_usages = vec![rcgen::KeyUsagePurpose::CrlSign], false),
-        (
-            |_| {},
-            |it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth],
-            false,
-        ),
+        (|_| {}, for_servers, false),
         (expire, |_| {}, false),
         (|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), |_| {}, false),
     ];
     for (number, (of_root, of_middle, is_valid)) in cases.into_iter().enumerate() {
         let root = ca("root", None, of_root);
         let middle = ca("middle", Some(&root), of_middle);
-        let chain = [version1(&named("agent"), &key, &middle), middle.der().clone()];
-        assert_eq!(admitted(&root, &chain, &key).await.is_some(), is_valid, "case {number}");
-        assert_eq!(admitted(&root, &chain[..1], &key).await, None, "case {number}");
+        let modern = named("agent").signed_by(&key, &middle).unwrap().der().clone();
+        for leaf in [version1(&named("agent"), &key, &middle), modern] {
+            let chain = [leaf, middle.der().clone()];
+            assert_eq!(admitted(&root, &chain, &key).await.is_some(), is_valid, "case {number}");
+            assert_eq!(admitted(&root, &chain[..1], &key).await, None, "case {number}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn issuer_with_several_certificates_is_reached_by_any_of_them() {
+    let (root, other) = (ca("root", None, |_| {}), ca("other", None, |_| {}));
+    let (middle, key) = (ca("middle", Some(&root), |_| {}), KeyPair::generate().unwrap());
+    let mut again = named("middle");
+    again.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let by_other = again.signed_by(middle.key(), &other).unwrap().der().clone();
+    let chain = [version1(&named("agent"), &key, &middle), by_other, middle.der().clone()];
+    assert!(admitted(&root, &chain, &key).await.is_some());
+}
+
+#[test]
+fn server_below_an_expired_root_is_refused() {
+    for (root, is_valid) in [(ca("root", None, |_| {}), true), (ca("root", None, expire), false)] {
+        let leaf = named("server").signed_by(&KeyPair::generate().unwrap(), &root).unwrap();
+        let (roots, provider) = (vec![root.der().clone()], Arc::new(aws_lc_rs::default_provider()));
+        let verifier = holdfast_api::client::server_verifier(Some(roots), provider).unwrap();
+        let (name, now) = ("localhost".try_into().unwrap(), rustls::pki_types::UnixTime::now());
+        assert_eq!(verifier.verify_server_cert(leaf.der(), &[], &name, &[], now).is_ok(), is_valid);
+    }
+}
+
+#[tokio::test]
+async fn name_of_a_server_is_checked_without_its_ca() {
+    let (root, key) = (ca("root", None, |_| {}), KeyPair::generate().unwrap());
+    let chain = vec![named("server").signed_by(&key, &root).unwrap().der().clone()];
+    let builder =
+        rustls::ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = Arc::new(builder.with_single_cert(chain, private(&key)).unwrap());
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (host, is_right) in [("localhost", true), ("127.0.0.1", false)] {
+        let near = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accept = tokio_rustls::TlsAcceptor::from(Arc::clone(&config))
+            .accept(listener.accept().await.unwrap().0);
+        let (checked, _) =
+            tokio::join!(holdfast_api::client::check_server_name(near, host), accept);
+        assert_eq!(checked.is_ok(), is_right, "{host}");
     }
 }

@@ -8,7 +8,7 @@
 use super::config::{Pem, Tls};
 use super::error::ClientError;
 use super::fault::{ClientCertificate, Fault, NoCertificate, Observed};
-use crate::anchors::{Anchors, Side};
+use crate::anchors::{Anchors, Side, parse};
 use crate::version1;
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -123,6 +123,27 @@ pub fn server_verifier(
     Ok(Arc::new(Verifier { provider, trust }))
 }
 
+/// Checks that a server's certificate is for this host, whoever has signed it. Nothing is sent, so
+/// this trusts nobody. A self-signed one passes: members with `--peer-auto-tls` check no names.
+///
+/// # Errors
+/// It is for other hosts, or the server does not speak TLS.
+pub async fn check_server_name(stream: TcpStream, host: &str) -> io::Result<()> {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let verifier = Verifier { provider: Arc::clone(&provider), trust: ServerTrust::Named };
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(io::Error::other)?.dangerous();
+    let config = builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    let Err(error) = TlsConnector::from(Arc::new(config)).connect(name, stream).await else {
+        return Ok(());
+    };
+    // Over TLS 1.2 the server misses our certificate before the handshake ends.
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    if matches!(cause, Some(Error::AlertReceived(_))) { Ok(()) } else { Err(error) }
+}
+
 fn trusted(
     authorities: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
@@ -200,6 +221,8 @@ impl Service<Uri> for PlainConnector {
 enum ServerTrust {
     /// Those that a CA signed, and the CA certificates themselves.
     Signed { signed: Arc<WebPkiServerVerifier>, anchors: Anchors },
+    /// Those that name the host, and self-signed ones.
+    Named,
     /// All.
     Any,
 }
@@ -220,6 +243,10 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let is_self_signed = || parse(certificate).is_some_and(|it| it.subject() == it.issuer());
+        if matches!(self.trust, ServerTrust::Named) && !is_self_signed() {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        }
         let ServerTrust::Signed { signed, anchors } = &self.trust else {
             return Ok(ServerCertVerified::assertion());
         };
@@ -228,7 +255,9 @@ impl ServerCertVerifier for Verifier {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
             return Ok(ServerCertVerified::assertion());
         }
-        verdict
+        let (verified, algorithms) = (verdict?, &self.provider.signature_verification_algorithms);
+        anchors.verify_chain((certificate, intermediates), Side::Server, algorithms, now)?;
+        Ok(verified)
     }
 
     fn verify_tls12_signature(
