@@ -110,6 +110,17 @@ pub enum GrowError {
         /// What was seen.
         reason: String,
     },
+    /// A running learner does not answer clients.
+    #[error(
+        "member {name} does not answer at its client URL, so it gets no vote; check \
+         --listen-client-urls and its certificate. The attempt said: {reason}"
+    )]
+    NotServing {
+        /// Its name.
+        name: String,
+        /// What was seen.
+        reason: String,
+    },
     /// A member could not be started.
     #[error(
         "cannot start member {name}: {source}; it is already added as a learner, so run this again to \
@@ -211,7 +222,7 @@ async fn add(
 ) -> Result<EqualHash, GrowError> {
     let name = &wanted.name;
     steps.wait_healthy().await?;
-    let (member, all) = steps.ensure_added(wanted, || {}).await?;
+    let (member, all) = steps.ensure_added(wanted, |_| {}).await?;
     if member.name.is_empty() {
         let quota_bytes = steps.quota(&all).await.flag_value();
         let start = MemberStart { quota_bytes, ..MemberStart::of(wanted, member.id, &all) };
@@ -222,7 +233,11 @@ async fn add(
         steps.narrator.report(GrowEvent::Started { name: name.clone() });
     }
     steps.wait_joined(wanted, member.id, async || starter.check(name).await).await?;
-    steps.wait_reachable(wanted, member.id, peer_url::try_from_here).await?;
+    let cluster_id = steps.cluster_id().await?;
+    let reach = async |member: &Member, voters: &[Member]| {
+        peer_url::try_from_here(member, voters, cluster_id).await
+    };
+    steps.wait_reachable(wanted, member.id, reach).await?;
     steps.promote(wanted, member.id).await?;
     steps.check_equal_data().await
 }

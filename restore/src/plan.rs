@@ -181,6 +181,9 @@ pub enum PlanError {
     /// The name is missing.
     #[error("a member needs a name: give --name")]
     NoName,
+    /// The token is empty.
+    #[error("the cluster token is empty; a restored cluster needs a new, unique one")]
+    NoToken,
     /// The target version is not supported.
     #[error(transparent)]
     Version(#[from] VersionError),
@@ -373,6 +376,9 @@ fn founding(request: &RestoreRequest, host: &Host) -> Result<Founding, PlanError
         return Err(PlanError::NoName);
     }
     let token = request.token.as_ref().unwrap_or(&host.random_token);
+    if token.is_empty() {
+        return Err(PlanError::NoToken);
+    }
     Ok(Founding::single(&request.name, &request.peer_urls, token)?)
 }
 

@@ -23,6 +23,9 @@ pub struct Certificate {
     pub trusted_ca: Option<PathBuf>,
 }
 
+/// What a command has in place of the directory of certificates that are not known.
+pub const PLACEHOLDER: &str = "/PATH/TO/";
+
 /// A member's TLS files, if known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct TlsFiles {
@@ -164,9 +167,9 @@ fn listen_urls(urls: &[String], local: bool) -> String {
 
 fn tls_flags(side: &str, files: Option<&Certificate>, name: &str) -> Vec<String> {
     let unknown = || Certificate {
-        cert: format!("/PATH/TO/{name}.crt").into(),
-        key: format!("/PATH/TO/{name}.key").into(),
-        trusted_ca: Some("/PATH/TO/ca.crt".into()),
+        cert: format!("{PLACEHOLDER}{name}.crt").into(),
+        key: format!("{PLACEHOLDER}{name}.key").into(),
+        trusted_ca: Some(format!("{PLACEHOLDER}ca.crt").into()),
     };
     let Certificate { cert, key, trusted_ca } = files.cloned().unwrap_or_else(unknown);
     let file =

@@ -140,7 +140,9 @@ impl Running {
         for name in users.unwrap().users {
             let user = auth.user_get(AuthUserGetRequest { name: name.clone() }).await;
             let user = self.client.check("UserGet", user).unwrap();
-            out.push(format!("{name:?} {:?}", user.roles));
+            let roles: Vec<String> =
+                user.roles.iter().map(|it| holdfast_api::go_text(it)).collect();
+            out.push(format!("{} {roles:?}", holdfast_api::go_text(&name)));
         }
         let roles = self.client.check("RoleList", auth.role_list(AuthRoleListRequest {}).await);
         for role in roles.unwrap().roles {

@@ -117,6 +117,12 @@ pub fn read(arguments: &[String], environment: &[(String, String)]) -> Reading {
     reading
 }
 
+/// The flag that an `ETCD_…` variable sets.
+pub fn flag_of_variable(variable: &str) -> Option<&'static str> {
+    let flag = flags::all().iter().find(|flag| flag.variable() == variable)?;
+    Some(flag.name).filter(|name| *name != "version")
+}
+
 fn read_into(
     arguments: &[String],
     environment: &[(String, String)],

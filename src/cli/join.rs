@@ -16,7 +16,7 @@ use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{ClusterQuota, GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::start::TlsFiles;
+use holdfast_restore::start::{PLACEHOLDER, TlsFiles};
 use holdfast_server::config::Config;
 use holdfast_server::engine::EngineBoot;
 use holdfast_server::listen::check_ports;
@@ -102,18 +102,20 @@ impl Launch<'_> {
             command.push(format!("--wal-dir={}", wal_dir.display()));
         }
         self.variables.correct(&mut command);
-        [command, self.arguments.server_flags.clone()].concat()
+        command.extend(self.arguments.server_flags.iter().cloned());
+        self.variables.allow_auto_tls(&mut command);
+        command
     }
 
     /// Finds mistakes in the server's flags and certificates.
     fn check(&self, alone: &MemberStart) -> anyhow::Result<Box<Config>> {
-        if self.tls.missing(&alone.member.peer_urls, &alone.client_urls()).is_some() {
+        let command = self.command(alone);
+        if command.iter().any(|word| word.starts_with(PLACEHOLDER)) {
             bail!(
                 "the URLs are https, but there are no certificates in /etc/kubernetes/pki/etcd: \
                  give --cert-file, --key-file and --trusted-ca-file, and the same with --peer-"
             );
         }
-        let command = self.command(alone);
         if [&as_variables(&command), &self.variables]
             .iter()
             .any(|it| it.get("ETCD_CONFIG_FILE").is_some())
@@ -124,6 +126,13 @@ impl Launch<'_> {
             );
         }
         let config = self.variables.beside(&command).config(&command[1..])?;
+        if config.force_new_cluster || self.unit.as_ref().is_some_and(|unit| unit.force_new_cluster)
+        {
+            bail!(
+                "force-new-cluster is set by a flag, a variable or {UNIT_SETTINGS}; at its next start \
+                 the member would split the cluster"
+            );
+        }
         for tls in [&config.client_tls, &config.peer_tls].into_iter().filter(|tls| !tls.is_empty())
         {
             ServerTls::new(tls)?;
@@ -179,10 +188,15 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
         Ok((id, start)) => {
             let quota_bytes = join.quota.flag_value().filter(|_| !has_quota);
             let command = launch.command(&MemberStart { quota_bytes, ..start });
+            let (join, printed) = (Arc::clone(&join), launch.variables.completed(&command));
             let finishing =
-                Finishing { join: Arc::clone(&join), id, snap_dir: dirs.snap(), command };
-            match serve(finishing, &launch, &runtime) {
+                Finishing { join: Arc::clone(&join), id, snap_dir: dirs.snap(), printed };
+            match serve(finishing, &command, &launch, &runtime) {
                 Some(code) => return Ok(code),
+                None if join.has_vote() => bail!(
+                    "the member has its vote, but the last check has not passed; the lines above say \
+                     why. Until it runs again, the cluster lacks a voter"
+                ),
                 None => anyhow!("the member has not joined; the lines above say why"),
             }
         }
@@ -201,10 +215,10 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
 /// Runs the server. Returns its exit code, or `None` if it has ended before it had joined.
 fn serve(
     finishing: Finishing,
+    command: &[String],
     launch: &Launch<'_>,
     runtime: &tokio::runtime::Runtime,
 ) -> Option<ExitCode> {
-    let command = finishing.command.clone();
     let mut variables = launch.variables.clone();
     // The server's usual lines would push the progress off the screen.
     if std::io::stderr().is_terminal() && variables.get("ETCD_LOG_LEVEL").is_none() {
@@ -231,7 +245,7 @@ fn serve(
         drop(runtime.block_on(futures::future::select(Box::pin(finish()), cancelled)));
     });
     let boot = Box::new(JoiningMember { booted, verdict, has_joined: Arc::clone(&has_joined) });
-    let code = holdfast_server::run::run(&command, &variables.beside(&command).0, boot);
+    let code = holdfast_server::run::run(command, &variables.beside(command).0, boot);
     // No promotion may be asked for from here on.
     drop(cancel);
     let _ = thread.join();
@@ -275,7 +289,8 @@ struct Finishing {
     join: Arc<Join>,
     id: u64,
     snap_dir: PathBuf,
-    command: Vec<String>,
+    /// The command that starts the member later.
+    printed: Vec<String>,
 }
 
 impl Finishing {
@@ -289,12 +304,16 @@ impl Finishing {
             progress::hide();
             println!("  {event}");
         };
-        self.join.finish(self.id, |voter| member.is_dialled_by(voter), &mut report).await?;
-        println!("\nThe member has joined. From now on, start it with:");
-        println!("  holdfast {}", shell_line(&self.command));
-        println!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
-        as_variables(&self.command).lines().for_each(|line| println!("  {line}"));
-        Ok(())
+        let outcome =
+            self.join.finish(self.id, |voter| member.is_dialled_by(voter), &mut report).await;
+        if self.join.has_vote() {
+            let state = if outcome.is_ok() { "has joined" } else { "has its vote" };
+            println!("\nThe member {state}. From now on, start it with:");
+            println!("  holdfast {}", shell_line(&self.printed));
+            println!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
+            as_variables(&self.printed).lines().for_each(|line| println!("  {line}"));
+        }
+        outcome
     }
 }
 

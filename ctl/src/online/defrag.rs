@@ -8,12 +8,17 @@ mod lock;
 use super::session::Call;
 use crate::failure::{Failure, status_message};
 use holdfast_api::client::Client;
-use holdfast_api::etcdserverpb::{DefragmentRequest, Member, MemberListRequest, RangeRequest};
+use holdfast_api::etcdserverpb::{
+    DefragmentRequest, Member, MemberListRequest, RangeRequest, StatusResponse,
+};
 use holdfast_core::duration::GoDuration;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 
 /// How long a member may take to catch up after its defragmentation.
 const RECOVERY: Duration = Duration::from_secs(60);
+/// How long a member may take to show that it is there, whatever `--command-timeout` allows.
+const PROBE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
@@ -38,11 +43,20 @@ async fn defrag_each(call: &Call) -> Result<(), Failure> {
     let mut failed = false;
     for endpoint in endpoints {
         let client = call.client_at(&endpoint)?;
-        if let Some(why) = reason_to_skip(call, &client).await {
+        let needs_status = is_selective(call) || !voters.is_empty();
+        let status = if needs_status {
+            status_at(&client, &voters, &endpoint).await.map(Some)
+        } else {
+            Ok(None)
+        };
+        if let Some(why) = status.iter().flatten().find_map(|it| reason_to_skip(call, it)) {
             call.console.line(format!("Skipped etcd member[{endpoint}]: {why}"))?;
             continue;
         }
-        let mut outcome = check_others(call, &voters, &endpoint).await;
+        let mut outcome = match status {
+            Ok(_) => check_others(call, &voters, &endpoint).await,
+            Err(why) => Err(why),
+        };
         let start = Instant::now();
         if outcome.is_ok() {
             let answer = client.maintenance().defragment(DefragmentRequest {}).await;
@@ -71,12 +85,28 @@ fn is_selective(call: &Call) -> bool {
     call.args.uint("min-free-bytes") > 0 || call.args.uint("min-free-percent") > 0
 }
 
-/// Why a member is not worth it. One that does not answer is tried, so that the error is reported.
-async fn reason_to_skip(call: &Call, client: &Client) -> Option<String> {
-    if !is_selective(call) {
-        return None;
+/// The status of the member with this endpoint. A URL such as etcd's default can lead to another.
+async fn status_at(
+    client: &Client,
+    voters: &[Member],
+    endpoint: &String,
+) -> Result<StatusResponse, String> {
+    let answer = timeout(PROBE, client.members()[0].status()).await;
+    let status =
+        answer.map_err(|_| format!("no answer within {PROBE:?}"))?.map_err(|it| it.to_string())?;
+    let id = status.header.map_or(0, |header| header.member_id);
+    match voters.iter().find(|voter| voter.client_urls.contains(endpoint) && voter.id != id) {
+        Some(voter) => Err(format!(
+            "member {:x} advertises this URL, but it leads to member {id:x}; correct its \
+             --advertise-client-urls, or use --endpoints without --cluster",
+            voter.id
+        )),
+        None => Ok(status),
     }
-    let status = client.members()[0].status().await.ok()?;
+}
+
+/// Why a member is not worth it.
+fn reason_to_skip(call: &Call, status: &StatusResponse) -> Option<String> {
     let size = status.db_size.unsigned_abs();
     let free = size.saturating_sub(status.db_size_in_use.unsigned_abs());
     let share = size.saturating_mul(call.args.uint("min-free-percent")) / 100;
@@ -88,6 +118,7 @@ async fn check_others(call: &Call, voters: &[Member], endpoint: &String) -> Resu
     'voters: for voter in voters.iter().filter(|voter| !voter.client_urls.contains(endpoint)) {
         for url in &voter.client_urls {
             if let Ok(client) = call.client_at(url)
+                && status_at(&client, std::slice::from_ref(voter), url).await.is_ok()
                 && is_healthy(&client).await
             {
                 continue 'voters;
@@ -115,5 +146,6 @@ async fn wait_until_healthy(client: &Client) -> Result<(), String> {
 /// Whether the member answers a linearizable read. A refusal is an answer too.
 async fn is_healthy(client: &Client) -> bool {
     let request = RangeRequest { key: b"health".to_vec(), ..RangeRequest::default() };
-    !client.check("Range", client.kv().range(request).await).is_err_and(|it| it.is_temporary())
+    let answer = timeout(PROBE, client.kv().range(request)).await;
+    answer.is_ok_and(|answer| !client.check("Range", answer).is_err_and(|it| it.is_temporary()))
 }

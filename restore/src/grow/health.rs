@@ -19,7 +19,7 @@ use crate::text;
 #[derive(Debug, Clone)]
 pub struct ReachableMember {
     name: String,
-    client: Client,
+    pub(super) client: Client,
 }
 
 /// Why the cluster is not healthy.

@@ -9,6 +9,8 @@
 mod directories;
 
 use std::fmt;
+use std::fs::File;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_api::client::{Client, ClientConfig};
@@ -36,6 +38,10 @@ pub struct Join {
     has_added: AtomicBool,
     /// Whether this run has moved the old data aside.
     has_made_room: AtomicBool,
+    /// Whether the member is known to have its vote.
+    has_vote: AtomicBool,
+    /// Held from the first change on.
+    lock: OnceLock<File>,
     /// The size of the database that the member will receive, and the others' quota.
     pub quota: ClusterQuota,
 }
@@ -57,7 +63,10 @@ impl Join {
             GrowRequest { client, members: vec![member.clone()], deadlines: Default::default() };
         let refuse = |reason| GrowError::Wanted { name: member.name.clone(), reason };
         let look = async |narrator: Narrator| {
-            let client = connect(&request, &narrator).await?;
+            let client = connect(&request, &narrator).await.map_err(|error| match own {
+                Some(_) if request.client.credentials.is_some() => needed_for_login(&error, dirs),
+                _ => error,
+            })?;
             // Not linearizable: the cluster may need this very member for its quorum.
             let request_list = MemberListRequest { linearizable: false };
             let listed =
@@ -93,12 +102,23 @@ impl Join {
             Ok((client, quota, None))
         };
         let (client, quota, resumed) = narrate(report, look).await?;
-        let directories = match resumed {
-            Some(_) => Directories::in_use(dirs),
-            None => Directories::for_newcomer(dirs, quota.database_bytes, now_ms)?,
-        };
-        let (has_added, has_made_room) = Default::default();
-        Ok(Join { request, member, client, resumed, directories, has_added, has_made_room, quota })
+        let mut directories = Directories::in_use(dirs, own);
+        if resumed.is_none() {
+            directories = directories.for_newcomer(quota.database_bytes, now_ms)?;
+        }
+        let (has_added, has_made_room, has_vote, lock) = Default::default();
+        Ok(Join {
+            request,
+            member,
+            client,
+            resumed,
+            directories,
+            has_added,
+            has_made_room,
+            has_vote,
+            lock,
+            quota,
+        })
     }
 
     fn steps(&self, narrator: Narrator) -> Steps<'_> {
@@ -111,10 +131,11 @@ impl Join {
     /// # Errors
     /// See [`GrowError`].
     pub async fn add(&self, report: Report<'_>) -> Result<(u64, MemberStart), GrowError> {
+        let _ = self.lock.set(self.directories.lock()?);
         if let Some(resumed) = &self.resumed {
             return Ok(resumed.clone());
         }
-        let note = || self.has_added.store(true, Ordering::Relaxed);
+        let note = |may_have| self.has_added.store(may_have, Ordering::Relaxed);
         let add = async |narrator| self.steps(narrator).ensure_added(&self.member, note).await;
         let (added, all) = narrate(report, add).await?;
         self.directories.make_room()?;
@@ -144,9 +165,15 @@ impl Join {
             steps.wait_reachable(&self.member, id, reach).await?;
             steps.wait_joined(&self.member, id, async || Ok(())).await?;
             steps.promote(&self.member, id).await?;
+            self.has_vote.store(true, Ordering::Relaxed);
             steps.check_equal_data().await.map(drop)
         };
         narrate(report, finish).await
+    }
+
+    /// Whether the member is known to have its vote.
+    pub fn has_vote(&self) -> bool {
+        self.has_vote.load(Ordering::Relaxed)
     }
 
     /// Whether the member is known to have no vote, so that it can be stopped without harm.
@@ -161,6 +188,15 @@ impl Join {
     /// # Errors
     /// See [`GrowError`].
     pub async fn withdraw(&self, report: Report<'_>) -> Result<Option<String>, GrowError> {
+        if self.lock.get().is_none() {
+            return Ok(None);
+        }
+        let outcome = self.take_back(report).await;
+        self.directories.remove_created();
+        outcome
+    }
+
+    async fn take_back(&self, report: Report<'_>) -> Result<Option<String>, GrowError> {
         let has_added = self.has_added.load(Ordering::Relaxed);
         if !has_added && self.resumed.is_none() && !self.has_made_room.load(Ordering::Relaxed) {
             return Ok(None);
@@ -183,6 +219,15 @@ impl Join {
             None => "It is not a member of the cluster.".to_owned(),
         }))
     }
+}
+
+/// A login needs a quorum, and the quorum may need the member in these directories.
+fn needed_for_login(error: &GrowError, dirs: &MemberDirs) -> GrowError {
+    GrowError::Blocked(format!(
+        "{error}. If the member in {} has got its vote, the cluster may have no quorum without it: \
+         start it with `holdfast server`, its directories, URLs and certificates",
+        dirs.data().display()
+    ))
 }
 
 impl fmt::Display for Join {

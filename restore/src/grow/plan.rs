@@ -135,12 +135,8 @@ impl GrowPlan {
 impl MemberStart {
     /// The start of `member`, which has the given id in the member list `members`.
     pub fn of(member: &NewMember, id: u64, members: &[Member]) -> MemberStart {
-        // A server compares only the URLs, so the id can stand for a name that is not known yet.
-        let pairs = |it: &Member| {
-            it.peer_urls.iter().map(|url| format!("{}={url}", display_name(it))).collect::<Vec<_>>()
-        };
-        let mut pairs: Vec<String> =
-            members.iter().filter(|it| it.id != id).flat_map(pairs).collect();
+        let others = members.iter().filter(|it| it.id != id);
+        let mut pairs: Vec<String> = others.flat_map(|it| entries(it, members)).collect();
         pairs.extend(member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
         let (member, id, initial_cluster) = (member.clone(), ids::hex(id), pairs.join(","));
         MemberStart { member, id, initial_cluster, quota_bytes: None }
@@ -247,6 +243,14 @@ pub(super) fn display_name(member: &Member) -> String {
     if member.name.is_empty() { ids::hex(member.id) } else { member.name.clone() }
 }
 
+/// A member in `--initial-cluster`. A joining server compares only the URLs, but takes equal names
+/// for one member. So the id stands for a name that another member has too.
+fn entries(member: &Member, all: &[Member]) -> Vec<String> {
+    let is_shared = all.iter().any(|other| other.name == member.name && other.id != member.id);
+    let name = if is_shared { ids::hex(member.id) } else { display_name(member) };
+    member.peer_urls.iter().map(|url| format!("{name}={url}")).collect()
+}
+
 /// Whether a listed member is the requested one. Compares peer URLs, since a member has no name
 /// until it starts.
 pub(super) fn is_same(member: &Member, wanted: &NewMember) -> bool {
@@ -257,9 +261,7 @@ pub(super) fn is_same(member: &Member, wanted: &NewMember) -> bool {
 fn clusters(present: &[Member], steps: &[PlannedStep]) -> Vec<(String, String)> {
     let pair = |name: &str, url: &String| format!("{name}={url}");
     let started = present.iter().filter(|member| !member.name.is_empty());
-    let mut cluster: Vec<String> = started
-        .flat_map(|member| member.peer_urls.iter().map(|url| pair(&member.name, url)))
-        .collect();
+    let mut cluster: Vec<String> = started.flat_map(|member| entries(member, present)).collect();
     let waiting = steps.iter().filter(|step| matches!(step.stage, Stage::Absent | Stage::Added));
     let joined = waiting.map(|PlannedStep { member, .. }| {
         cluster.extend(member.peer_urls.iter().map(|url| pair(&member.name, url)));
@@ -416,6 +418,14 @@ mod tests {
         let flags = "--initial-cluster=a=https://10.0.0.1:2380,b=https://10.0.0.2:2380 \
                      --initial-cluster-state=existing";
         assert!(instructions.contains(flags), "{instructions}");
+    }
+
+    #[test]
+    fn members_of_one_name_are_listed_apart() {
+        let members = [present_member(1, "default", false), present_member(2, "default", false)];
+        let listed = MemberStart::of(&wanted(3, "c"), 3, &members).initial_cluster;
+        assert!(listed.starts_with("1=https://10.0.0.1:2380,2=https://10.0.0.2:2380,c="));
+        assert_eq!(GrowPlan::make(&members, &[wanted(3, "c")]).unwrap().clusters[0].1, listed);
     }
 
     #[test]

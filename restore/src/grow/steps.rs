@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::health::{self, EqualHash, Problem, ReachableMember};
 use super::narrator::Narrator;
-use super::plan::{display_name, is_same};
+use super::peer_url;
+use super::plan::{check_wanted, display_name, is_same};
 use super::{
     ClusterQuota, GrowError, GrowEvent, GrowRequest, NewMember, Reach, StartError, members,
 };
@@ -95,6 +96,16 @@ impl Steps<'_> {
         }
     }
 
+    pub(super) async fn cluster_id(&self) -> Result<u64, GrowError> {
+        let wait = self.wait(self.request.deadlines.healthy);
+        loop {
+            match self.client.serving().await {
+                Ok((_, header)) => return Ok(header.cluster_id),
+                Err(error) => wait.for_health(passing(error)?).await?,
+            }
+        }
+    }
+
     /// What the voters that answer say about their databases.
     pub(super) async fn quota(&self, all: &[Member]) -> ClusterQuota {
         let (config, wanted) = (&self.request.client, &self.request.members);
@@ -106,11 +117,12 @@ impl Steps<'_> {
     }
 
     /// The new member's entry in the member list, and the whole list. Adds the member if necessary,
-    /// once the cluster is healthy and has no other learner. `adding` is called before that.
+    /// once the cluster is healthy and has no other learner. `note` is told whenever it changes
+    /// whether this call may have added it.
     pub(super) async fn ensure_added(
         &self,
         wanted: &NewMember,
-        adding: impl Fn(),
+        note: impl Fn(bool),
     ) -> Result<(Member, Vec<Member>), GrowError> {
         let deadlines = self.request.deadlines;
         let (turn, mut wait) = (self.wait(deadlines.appear), self.wait(deadlines.healthy));
@@ -132,8 +144,9 @@ impl Steps<'_> {
                 wait = self.wait(deadlines.healthy);
                 continue;
             }
+            check_wanted(wanted, &[], &all)?;
             self.wait_healthy().await?;
-            adding();
+            note(true);
             self.narrator.waiting_for("the cluster to add the learner");
             let add = MemberAddRequest { peer_urls: wanted.peer_urls.clone(), is_learner: true };
             let answer = self.client.cluster().member_add(add).await;
@@ -142,7 +155,13 @@ impl Steps<'_> {
                     let id = ids::hex(answer.member.map_or(0, |member| member.id));
                     self.narrator.report(GrowEvent::Added { name: wanted.name.clone(), id });
                 }
-                Err(error) => wait.for_health(passing(error)?).await?,
+                Err(error) => {
+                    let text = error.to_string();
+                    note(
+                        !["too many learner", "already exists"].iter().any(|it| text.contains(it)),
+                    );
+                    wait.for_health(passing(error)?).await?;
+                }
             }
         }
     }
@@ -203,7 +222,7 @@ impl Steps<'_> {
         id: u64,
         reach: impl AsyncFn(&Member, &[Member]) -> Reach,
     ) -> Result<(), GrowError> {
-        let (wait, name) = (self.wait(REACH_WITHIN), wanted.name.clone());
+        let (mut wait, name) = (self.wait(REACH_WITHIN), wanted.name.clone());
         loop {
             let (member, voters) = self.find(wanted, id).await?;
             if !member.is_learner {
@@ -215,20 +234,65 @@ impl Steps<'_> {
                 Reach::Unknown => break,
                 Reach::Failed(why)
                     if wait.goes_on(format!("{name} to be reachable: {why}")).await => {}
-                Reach::Failed(reason) => return Err(GrowError::Unreachable { name, reason }),
+                Reach::Failed(reason) => {
+                    if health::check_members(self.request, &voters, &self.narrator).await.is_ok() {
+                        return Err(GrowError::Unreachable { name, reason });
+                    }
+                    // A voter that is down connects to nobody.
+                    self.wait_healthy().await?;
+                    wait = self.wait(REACH_WITHIN);
+                }
             }
         }
         self.narrator.report(GrowEvent::PeerUrlUnchecked { name });
         Ok(())
     }
 
+    /// Waits until a learner answers at its client URL, where its data is compared after the vote.
+    async fn wait_serving(&self, wanted: &NewMember, id: u64) -> Result<(), GrowError> {
+        let (short, long) = (self.wait(REACH_WITHIN), self.wait(self.request.deadlines.catch_up));
+        let name = wanted.name.clone();
+        while let (learner @ Member { is_learner: true, .. }, _) = self.find(wanted, id).await? {
+            self.narrator.waiting_for(format!("an answer at the client URL of {name}"));
+            let answer = health::reach(&self.request.client, &learner, &self.request.members).await;
+            let reason = match answer {
+                Ok(_) => break,
+                // Upstream's learners refuse a login.
+                Err(Problem::Passing(text)) if text.contains("not supported for learner") => break,
+                Err(Problem::Passing(reason)) => reason,
+                Err(Problem::Lasting(reason)) => {
+                    return Err(GrowError::NotServing { name, reason });
+                }
+            };
+            // A member that is still receiving the database has opened its port.
+            let urls = wanted.client_urls.iter().chain(&learner.client_urls);
+            let wait = if peer_url::any_is_open(urls).await { &long } else { &short };
+            if !wait.goes_on(format!("{name} to serve clients: {reason}")).await {
+                return Err(GrowError::NotServing { name, reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// The leader, if it can be reached. A follower cannot pass a caller's certificate on to it.
+    async fn leader(&self, voters: &[Member]) -> Option<Client> {
+        let id = self.client.serving().await.ok()?.0.status().await.ok()?.leader;
+        let leader = voters.iter().find(|voter| voter.id == id)?;
+        let reachable = health::reach(&self.request.client, leader, &self.request.members);
+        Some(reachable.await.ok()?.0.client)
+    }
+
     pub(super) async fn promote(&self, wanted: &NewMember, id: u64) -> Result<(), GrowError> {
+        self.wait_serving(wanted, id).await?;
         let (wait, name) = (self.wait(self.request.deadlines.catch_up), &wanted.name);
         let mut reported = 0;
-        while let (learner @ Member { is_learner: true, .. }, _) = self.find(wanted, id).await? {
+        while let (learner @ Member { is_learner: true, .. }, voters) =
+            self.find(wanted, id).await?
+        {
             self.narrator.waiting_for(format!("the cluster to promote {name}"));
-            let answer = self.client.cluster().member_promote(MemberPromoteRequest { id }).await;
-            let Err(error) = self.client.check("MemberPromote", answer) else { break };
+            let client = self.leader(&voters).await.unwrap_or_else(|| self.client.clone());
+            let answer = client.cluster().member_promote(MemberPromoteRequest { id }).await;
+            let Err(error) = client.check("MemberPromote", answer) else { break };
             let last = passing(error)?;
             if let Some((applied, of)) = self.progress(&learner).await
                 && applied > reported

@@ -101,9 +101,6 @@ pub enum InitialClusterError {
         /// The names in the list.
         names: Vec<String>,
     },
-    /// The token is empty.
-    #[error("the cluster token is empty; a restored cluster needs a new, unique one")]
-    NoToken,
 }
 
 impl Member {
@@ -138,7 +135,7 @@ impl Founding {
     /// A cluster with one member.
     ///
     /// # Errors
-    /// An empty name or token, or a URL that etcd refuses.
+    /// An empty name, or a URL that etcd refuses.
     pub fn single(
         name: &str,
         peer_urls: &[String],
@@ -154,9 +151,6 @@ impl Founding {
     /// # Errors
     /// See [`InitialClusterError`].
     pub fn parse(list: &str, local: &str, token: &str) -> Result<Self, InitialClusterError> {
-        if token.is_empty() {
-            return Err(InitialClusterError::NoToken);
-        }
         let mut urls_of: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut owner: BTreeMap<String, String> = BTreeMap::new();
         for piece in list.split(',').map(str::trim).filter(|piece| !piece.is_empty()) {
@@ -325,7 +319,6 @@ mod tests {
         refuses("a=http://u@a:2380", "characters");
         refuses("a=http://a:1,b=http://a:1", "have the same peer URL");
         refuses("b=http://b:1", "member \"a\" is not in the initial cluster (it has b)");
-        let no_token = Founding::parse("a=http://a:1", "a", "");
-        assert_eq!(no_token, Err(InitialClusterError::NoToken));
+        assert!(Founding::parse("a=http://a:1", "a", "").is_ok());
     }
 }

@@ -119,8 +119,7 @@ pub(crate) fn apply_environment(
         if used.contains(name) || name == "ETCD_VERSION" {
             continue;
         }
-        let flag = flags::all().iter().find(|flag| flag.variable() == *name);
-        if flag.is_some_and(|flag| values.is_set(flag.name)) {
+        if super::flag_of_variable(name).is_some_and(|flag| values.is_set(flag)) {
             return Err(ConfigError::Shadowed { variable: name.clone() });
         }
         notices.push(

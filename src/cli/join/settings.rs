@@ -3,7 +3,7 @@
 
 use anyhow::{Context, bail};
 use holdfast_policies::document::read_text;
-use holdfast_restore::start::{Certificate, TlsFiles};
+use holdfast_restore::start::{Certificate, PLACEHOLDER, TlsFiles};
 use holdfast_server::config::{self, Config, Mode};
 use std::path::Path;
 
@@ -77,6 +77,39 @@ impl Variables {
         Variables(self.0.iter().filter(is_free).cloned().collect())
     }
 
+    /// The command with the variables that count beside it as further flags, so that it starts the
+    /// same server anywhere. Discovery has no effect on a member, and has a password.
+    pub(super) fn completed(&self, command: &[String]) -> Vec<String> {
+        let as_flag = |(name, value): (String, String)| {
+            let flag = config::flag_of_variable(&name)?;
+            (!value.is_empty() && !flag.starts_with("discovery"))
+                .then(|| format!("--{flag}={value}"))
+        };
+        command
+            .iter()
+            .cloned()
+            .chain(self.beside(command).0.into_iter().filter_map(as_flag))
+            .collect()
+    }
+
+    /// Takes the placeholders for certificates out of a command where the server makes its own.
+    pub(super) fn allow_auto_tls(&self, command: &mut Vec<String>) {
+        let all = as_variables(&self.completed(command));
+        for side in ["--", "--peer-"] {
+            let is_off = |value: &str| matches!(value.to_lowercase().as_str(), "false" | "f" | "0");
+            let is_auto =
+                all.get(&variable_of(&format!("{side}auto-tls"))).is_some_and(|it| !is_off(it));
+            let is_first = |pair: &[String]| {
+                pair[0] == format!("{side}cert-file") && pair[1].starts_with(PLACEHOLDER)
+            };
+            if let Some(first) = command.windows(2).position(is_first).filter(|_| is_auto) {
+                let last = format!("{side}client-cert-auth");
+                let count = command[first..].iter().position(|word| *word == last).unwrap_or(0);
+                command.drain(first..=first + count);
+            }
+        }
+    }
+
     /// The variables that a flag of this command overrides with another value.
     pub(super) fn overridden(&self, command: &[String]) -> Vec<(String, String)> {
         let differs = |(name, value): &(String, String)| {
@@ -88,8 +121,7 @@ impl Variables {
     /// The lines of an environment file.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let is_plain = |letter: char| letter.is_alphanumeric() || "/:.,=_-[]".contains(letter);
-        let of_etcd = self.0.iter().filter(|(name, _)| !DECIDED.contains(&name.as_str()));
-        of_etcd.map(move |(name, value)| match value.chars().all(is_plain) {
+        self.0.iter().map(move |(name, value)| match value.chars().all(is_plain) {
             true => format!("{name}={value}"),
             false => format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
         })
@@ -165,6 +197,23 @@ mod tests {
         assert_eq!(variables.overridden(&command), [("ETCD_NAME".to_owned(), "n".to_owned())]);
         assert_eq!(variables.beside(&command).lines().collect::<Vec<_>>(), ["ETCD_MAX_WALS=9"]);
         let lines: Vec<String> = as_variables(&command).lines().collect();
-        assert_eq!(lines, ["ETCD_NAME=n", "ETCD_LISTEN_PEER_URLS=p", "ETCD_PRE_VOTE=true"]);
+        let cluster = "ETCD_INITIAL_CLUSTER=y";
+        assert_eq!(
+            lines,
+            ["ETCD_NAME=n", "ETCD_LISTEN_PEER_URLS=p", cluster, "ETCD_PRE_VOTE=true"]
+        );
+    }
+
+    #[test]
+    fn printed_command_has_the_variables_but_no_secret_and_no_needless_placeholder() {
+        let variables = Variables::parse(
+            "ETCD_WAL_DIR=/w\nETCD_PASSWORD=a\nETCD_DISCOVERY_PASSWORD=b\nETCD_PEER_AUTO_TLS=true",
+        );
+        let client = "server --cert-file /PATH/TO/a --client-cert-auth";
+        let mut command =
+            words(&format!("{client} --peer-cert-file /PATH/TO/b --peer-client-cert-auth"));
+        variables.allow_auto_tls(&mut command);
+        let printed = variables.completed(&command).join(" ");
+        assert_eq!(printed, format!("{client} --wal-dir=/w --peer-auto-tls=true"));
     }
 }

@@ -67,6 +67,7 @@ async fn mistakes_are_found_before_the_cluster_is_changed() {
         (format!("--listen-metrics-urls=http://{}", taken.local_addr().unwrap()), "already in use"),
         (format!("--listen-client-http-urls={}", new.peer_url), "already in use"),
         (format!("--wal-dir={}", new.path("file/wal").display()), "cannot write in"),
+        ("--force-new-cluster".to_owned(), "would split the cluster"),
     ] {
         let refusal = holdfast::refuse(&words(&format!("{line} -- {flag}")));
         assert!(refusal.contains(says) && !refusal.contains("added as"), "{refusal}");
@@ -89,6 +90,7 @@ async fn failed_join_leaves_the_cluster_and_the_directories_as_they_were() {
     let before = files(new.folder.path());
     for (flag, says) in [
         (format!("--listen-peer-urls={}", url(free_ports().peer)), "has not connected to"),
+        (format!("--listen-client-urls={}", url(free_ports().client)), "at its client URL"),
         ("--auth-token=jwt,sign-method=RS256,priv-key=/nowhere".to_owned(), "/nowhere"),
     ] {
         let refusal = holdfast::refuse(&words(&format!("{line} {flag}")));
@@ -114,6 +116,7 @@ async fn joins_take_turns_and_get_the_clusters_quota() {
         assert_eq!(printed.contains("but the cluster's is"), quota != "9000000000", "{printed}");
         let status = ["ctl", "--endpoints", &new.client_url, "endpoint", "status", "-w", "json"];
         assert!(holdfast::succeed(&status).contains(quota));
+        join.prints(&format!("ETCD_QUOTA_BACKEND_BYTES={quota}")).await;
     }
     assert!(members(&first) == 3 && other.path("named/member").exists());
 }
@@ -127,6 +130,56 @@ async fn join_names_the_member_that_it_waits_for_and_then_goes_on() {
     join.prints("member m3").await;
     holdfast_peers::signal("CONT", cluster.members[2].process());
     join.prints("The member has joined").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_join_keeps_others_out_and_spares_data_that_arrives() {
+    let (first, new) = (Etcd::start_with(options()).await, Newcomer::new());
+    let add = pb::MemberAddRequest { peer_urls: vec![url(free_ports().peer)], is_learner: true };
+    let added = first.client().cluster().member_add(add).await.unwrap().into_inner();
+    let mut join = Running::start(&new.join("new", &first));
+    join.prints("waiting for learner").await;
+    assert!(holdfast::refuse(&words(&new.join("new", &first))).contains("another join is using"));
+    std::fs::create_dir_all(new.path("data/member/snap")).unwrap();
+    std::fs::write(new.path("data/member/snap/note"), "restored").unwrap();
+    let before = files(new.folder.path());
+    first.ctl(&["member", "remove", &format!("{:x}", added.member.unwrap().id)]);
+    assert!(!join.0.wait().await.unwrap().success());
+    join.prints("has changed while the join waited").await;
+    assert_eq!((members(&first), files(new.folder.path())), (1, before));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_stays_on_the_disk_that_is_mounted_in_the_member_directory() {
+    let (first, new) = (Etcd::start_with(options()).await, Newcomer::new());
+    for dir in ["data/member", "disk"] {
+        std::fs::create_dir_all(new.path(dir)).unwrap();
+    }
+    std::fs::write(new.path("disk/old.wal"), "old").unwrap();
+    std::os::unix::fs::symlink(new.path("disk"), new.path("data/member/wal")).unwrap();
+    holdfast::succeed(&words(&format!("{} --then-stop", new.join("new", &first))));
+    assert!(new.path("disk/0000000000000000-0000000000000000.wal").exists());
+    assert!(!new.path("disk/old.wal").exists() && new.path("data/member/wal").is_symlink());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificate_of_root_is_enough_with_a_follower_as_the_endpoint() {
+    let pki = std::sync::Arc::new(holdfast_tests::pki::Pki::new());
+    let cluster = Cluster::start(options().with_tls(&pki), 2).await;
+    cluster.elect(0).await;
+    for line in ["user add root --no-password", "user grant-role root root", "auth enable"] {
+        cluster.members[0].ctl(&words(line));
+    }
+    let (mut new, root) = (Newcomer::new(), pki.client("root"));
+    for url in [&mut new.peer_url, &mut new.client_url] {
+        *url = url.replace("http", "https");
+    }
+    let (ca, mut flags) = (pki.ca(), holdfast_tests::etcd::tls_flags(&pki));
+    flags.retain(|flag| !flag.ends_with("cert-auth"));
+    let (ca, cert, key) = (ca.display(), root.cert.display(), root.key.display());
+    let line = new.join("new", &cluster.members[1]);
+    let line = format!("{line} --cacert {ca} --cert {cert} --key {key} {}", flags.join(" "));
+    Running::start(&line).prints("The member has joined").await;
 }
 
 /// A member that restarts before it has the database knows nobody, and answers the leader where

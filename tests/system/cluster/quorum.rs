@@ -128,6 +128,19 @@ async fn runs_of_the_weekly_defragmentation_take_turns_and_skip_what_frees_littl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defragmentation_notices_a_url_that_leads_to_another_member() {
+    let mut cluster = Cluster::start(options(), 2).await;
+    let first = cluster.members[0].endpoint();
+    cluster.members[1].stop().await;
+    cluster.members[1].flags().push(format!("--advertise-client-urls={first}"));
+    cluster.members[1].boot().await;
+    let is_published = || cluster.members[0].ctl(&["member", "list"]).matches(&first).count() == 2;
+    holdfast_tests::workload::until("the new URL", is_published).await;
+    let defrag = ["ctl", "--endpoints", &first, "defrag", "--cluster", "--min-free-percent=99"];
+    assert!(holdfast_tests::holdfast::refuse(&defrag).contains("but it leads to member"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn probes_and_metrics_answer_after_a_start_without_a_quorum() {
     let mut cluster = Cluster::start(options(), 3).await;
     for member in &mut cluster.members {

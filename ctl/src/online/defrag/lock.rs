@@ -3,6 +3,7 @@
 //! The lock is a lease with a fixed id, which only one caller can be granted. It has no key, so it
 //! adds no revision to the cluster's data. If its holder dies, it expires.
 
+use super::super::queue::wait_for_interrupt;
 use super::super::session::Call;
 use crate::failure::Failure;
 use holdfast_api::client::Client;
@@ -27,9 +28,10 @@ pub(super) async fn exclusively(
     let client = call.session()?.client;
     acquire(call, &client).await?;
     let outcome = tokio::select! {
-        outcome = work => outcome,
-        Err(lost) = keep(&client) => return Err(lost),
-    };
+            outcome = work => outcome,
+    () = wait_for_interrupt() => Err(Failure::error("interrupted")),
+            Err(lost) = keep(&client) => return Err(lost),
+        };
     // If this fails, the lease expires.
     let _ = client.lease().lease_revoke(LeaseRevokeRequest { id: ID }).await;
     outcome

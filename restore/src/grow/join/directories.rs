@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use holdfast_bolt::MapError;
 use holdfast_core::bootstrap::{MemberDirs, SurveyError, read_cluster_buckets, survey};
 use holdfast_core::disk::{FileSystem, MemberDisk, free_bytes};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use crate::grow::GrowError;
 use crate::text;
@@ -29,6 +30,12 @@ pub(super) struct Directories {
     dirs: MemberDirs,
     /// Old and new names.
     pub(super) moves: Vec<(PathBuf, PathBuf)>,
+    /// The name of the folders that take the old data.
+    aside: String,
+    /// The cluster and the member whose data they held when the join was planned.
+    found: Option<(u64, u64)>,
+    /// Those that did not exist then, the deepest first.
+    missing: Vec<PathBuf>,
 }
 
 fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> GrowError {
@@ -38,46 +45,78 @@ fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> GrowError {
 
 impl Directories {
     /// For a member that continues with the data in them.
-    pub(super) fn in_use(dirs: &MemberDirs) -> Directories {
-        Directories { dirs: dirs.clone(), moves: Vec::new() }
+    pub(super) fn in_use(dirs: &MemberDirs, found: Option<(u64, u64)>) -> Directories {
+        let all = dirs.wal().ancestors().chain(dirs.data().ancestors());
+        let missing = all.filter(|dir| !dir.exists()).map(Path::to_owned).collect();
+        Directories { dirs: dirs.clone(), moves: Vec::new(), aside: String::new(), found, missing }
     }
 
     /// For a new member. Checks that they can be written and have room for the database.
     pub(super) fn for_newcomer(
-        dirs: &MemberDirs,
+        mut self,
         database_bytes: u64,
         now_ms: i64,
     ) -> Result<Directories, GrowError> {
-        let mut planned = Directories::in_use(dirs);
-        let (member, aside) = (dirs.member(), format!("before-join-{}", text::file_time(now_ms)));
-        let has_own_disk = device(&member) != device(dirs.wal());
-        check_room(dirs.wal(), WAL_BYTES)?;
-        check_room(&member, database_bytes + if has_own_disk { 0 } else { WAL_BYTES })?;
+        let (snap, wal) = (self.dirs.snap(), self.dirs.wal());
+        let has_own_disk = device(&snap) != device(wal);
+        check_room(wal, WAL_BYTES)?;
+        check_room(&snap, database_bytes + if has_own_disk { 0 } else { WAL_BYTES })?;
+        self.aside = format!("before-join-{}", text::file_time(now_ms));
+        self.moves = self.needed_moves();
+        for (old, _) in &self.moves {
+            check_room(old.parent().unwrap_or(old), 0)?;
+        }
+        Ok(self)
+    }
+
+    fn needed_moves(&self) -> Vec<(PathBuf, PathBuf)> {
         let within = |path: PathBuf| {
-            let new = path.with_file_name(&aside).join(path.file_name().unwrap_or_default());
+            let new = path.with_file_name(&self.aside).join(path.file_name().unwrap_or_default());
             (path, new)
         };
-        planned.moves.extend(planned.separate_log().into_iter().map(within));
-        if member.is_symlink() || device(&member) != device(dirs.data()) {
-            planned.moves.extend(planned.member_folders().map(within).collect::<Vec<_>>());
+        let mut moves: Vec<_> = self.separate_log().into_iter().map(within).collect();
+        let member = self.dirs.member();
+        if is_mounted(&member) || self.member_folders().any(|folder| is_mounted(&folder)) {
+            moves.extend(self.member_contents().into_iter().map(within));
         } else if fs::read_dir(&member).is_ok_and(|mut entries| entries.next().is_some()) {
-            check_room(dirs.data(), 0)?;
-            planned.moves.push((member.clone(), member.with_file_name(format!("member.{aside}"))));
+            moves.push((member.clone(), member.with_file_name(format!("member.{}", self.aside))));
         }
-        Ok(planned)
+        moves
+    }
+
+    /// Keeps a second join out of the data directory for as long as the file is open.
+    pub(super) fn lock(&self) -> Result<fs::File, GrowError> {
+        let dir = self.dirs.data();
+        FileSystem.create_dir(dir).map_err(failed("create", dir))?;
+        let file = fs::File::open(dir).map_err(failed("open", dir))?;
+        match file.try_lock() {
+            Err(fs::TryLockError::WouldBlock) => {
+                Err(GrowError::Directory(format!("another join is using {}", dir.display())))
+            }
+            // Not every file system has locks.
+            _ => Ok(file),
+        }
+    }
+
+    /// Removes the directories that the join has created, if they are empty.
+    pub(super) fn remove_created(&self) {
+        self.missing.iter().for_each(|dir| drop(fs::remove_dir(dir)));
     }
 
     /// The files of a log that lies outside of the directory `member`.
     fn separate_log(&self) -> Vec<PathBuf> {
         let wal = Some(self.dirs.wal()).filter(|wal| **wal != self.dirs.member().join("wal"));
-        let entries = wal.and_then(|wal| fs::read_dir(wal).ok()).into_iter().flatten().flatten();
         let is_log = |path: &PathBuf| {
-            path.is_file()
-                && path.extension().is_some_and(|it| WAL_ENDINGS.iter().any(|end| it == *end))
+            path.extension().is_some_and(|it| WAL_ENDINGS.iter().any(|end| it == *end))
         };
-        let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(is_log).collect();
-        files.sort();
-        files
+        wal.into_iter().flat_map(files).filter(is_log).collect()
+    }
+
+    /// The folders in `member`, and in place of one that is mounted, its files.
+    fn member_contents(&self) -> Vec<PathBuf> {
+        let movable =
+            |folder: PathBuf| if is_mounted(&folder) { files(&folder) } else { vec![folder] };
+        self.member_folders().flat_map(movable).collect()
     }
 
     fn member_folders(&self) -> impl Iterator<Item = PathBuf> {
@@ -87,8 +126,10 @@ impl Directories {
 
     /// Moves the old data aside. After a failure it is back in its place, as far as that works.
     pub(super) fn make_room(&self) -> Result<(), GrowError> {
-        // Refuses if a server has started on them while the join waited for its turn.
-        local_ids(&self.dirs)?;
+        if local_ids(&self.dirs)? != self.found || self.needed_moves() != self.moves {
+            let dir = self.dirs.data().display();
+            return Err(GrowError::Directory(format!("{dir} has changed while the join waited")));
+        }
         let moved = self.moves.iter().try_for_each(|(old, new)| {
             let folder = new.parent().unwrap_or(new);
             FileSystem.create_dir(folder).map_err(failed("create", folder))?;
@@ -100,11 +141,10 @@ impl Directories {
     /// After [`Directories::make_room`]: deletes what the new member has written, and puts the old
     /// data back.
     pub(super) fn undo(&self) -> Result<(), GrowError> {
-        for file in self.separate_log() {
-            fs::remove_file(&file).map_err(failed("delete", &file))?;
-        }
-        for folder in self.member_folders() {
-            fs::remove_dir_all(&folder).map_err(failed("delete", &folder))?;
+        for path in self.separate_log().into_iter().chain(self.member_contents()) {
+            let deleted =
+                if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            deleted.map_err(failed("delete", &path))?;
         }
         // Fails for a mount point, which stays.
         let _ = fs::remove_dir(self.dirs.member());
@@ -119,6 +159,21 @@ impl Directories {
         }
         Ok(())
     }
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = entries.map(|it| it.path()).filter(|it| it.is_file()).collect();
+    files.sort();
+    files
+}
+
+/// Whether a directory is a mount point, or a link that does the same job.
+fn is_mounted(dir: &Path) -> bool {
+    let facts = statx(CWD, dir, AtFlags::empty(), StatxFlags::empty());
+    dir.is_symlink()
+        || device(dir) != dir.parent().and_then(device)
+        || facts.is_ok_and(|it| it.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 /// The directory itself, or the nearest one above it that exists.
