@@ -22,6 +22,9 @@ pub const LONGEST_BYTES: u64 = 1 << 20;
 /// The most brackets that may be open at once. Holdfast's own files need fewer than ten.
 pub const DEEPEST: usize = 100;
 
+/// The parser copies a `%TAG` prefix into each tag that uses it.
+const MAX_TAG_DIRECTIVE_BYTES: usize = 200;
+
 /// Why a file was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DocumentError {
@@ -126,9 +129,7 @@ fn first_document(text: &str) -> (serde_yaml::Deserializer<'_>, serde_yaml::Dese
 /// See [`DocumentError`].
 pub fn read_document(bytes: &[u8]) -> Result<Document, DocumentError> {
     let text = Zeroizing::new(read_text(bytes)?.into_owned());
-    if let Some(line) = brackets::line_of_excess(&text, DEEPEST) {
-        return Err(DocumentError::TooDeep { line });
-    }
+    check_limits(&text)?;
     let bytes_left = Cell::new(MAX_TREE_BYTES);
     let build = Build(&bytes_left);
     let (first, mut others) = first_document(&text);
@@ -137,6 +138,23 @@ pub fn read_document(bytes: &[u8]) -> Result<Document, DocumentError> {
         others.any(|other| !matches!(build.deserialize(other), Ok(Node::Null)));
     drop(others);
     Ok(Document { text, root, has_further_content })
+}
+
+/// Refuses what would cost the parser much time or memory.
+fn check_limits(text: &str) -> Result<(), DocumentError> {
+    // The parser also ends a line at these.
+    let mut lines = Zeroizing::new(String::with_capacity(text.len()));
+    let is_line_end = |letter| matches!(letter, '\u{85}' | '\u{2028}' | '\u{2029}');
+    lines.extend(text.chars().map(|letter| if is_line_end(letter) { '\n' } else { letter }));
+    if let Some(line) = brackets::line_of_excess(&lines, DEEPEST) {
+        return Err(DocumentError::TooDeep { line });
+    }
+    let directives = lines.lines().filter(|line| line.starts_with("%TAG"));
+    if directives.map(str::len).sum::<usize>() > MAX_TAG_DIRECTIVE_BYTES {
+        let reason = "the lines that begin with %TAG have more than 200 bytes; remove them";
+        return Err(DocumentError::Syntax { line: None, column: None, reason });
+    }
+    Ok(())
 }
 
 /// Reads the text of any other file. A converted text is allocated only once, so a caller that

@@ -51,6 +51,7 @@ impl Level {
     pub fn parse(name: &str) -> Option<Level> {
         let all =
             [Level::Debug, Level::Info, Level::Warn, Level::Error, Level::Panic, Level::Fatal];
+        let name = if name.is_empty() { Level::Info.name() } else { name };
         all.into_iter().find(|level| level.name() == name)
     }
 }

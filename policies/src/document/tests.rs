@@ -69,6 +69,18 @@ fn unclosed_brackets_are_refused_with_their_line() {
 }
 
 #[test]
+fn limits_hold_with_any_line_end_and_for_tag_directives() {
+    for end in ['\u{85}', '\u{2028}', '\u{2029}'] {
+        let error = refusal(format!("#{end}a: {}", "[".repeat(101)).as_bytes());
+        assert_eq!(error, DocumentError::TooDeep { line: 2 });
+    }
+    let tagged = |length| format!("%TAG !a! {}\n---\na: !a!b c\nd: !e f\n", "x".repeat(length));
+    assert!(refusal(tagged(200).as_bytes()).to_string().contains("%TAG"));
+    let root = read_document(tagged(9).as_bytes()).unwrap().root;
+    assert_eq!([root.field("a").scalar(), root.field("d").scalar()], [Some("c"), Some("f")]);
+}
+
+#[test]
 fn brackets_within_text_do_not_count() {
     let many = "[{".repeat(200);
     for text in [
@@ -108,7 +120,7 @@ fn parser_errors_are_explained() {
         ("- a\nb: 1\n", None, "the indentation does not match"),
         ("a: 1\n---\nb: 2\n", None, "several documents"),
         ("a: 1\u{7}\n", None, "control character"),
-        ("a: !b c\n", None, "begins with ! needs quotes"),
+        ("a: !b\n", None, "begins with ! needs quotes"),
         ("a: &a 1\nb: {<<: *a}\n", None, "<< merges a mapping"),
         ("[a]: 1\n", None, "the name of a field"),
         ("a: &a [*a]\n", None, "nested too deeply"),

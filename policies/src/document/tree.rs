@@ -4,7 +4,10 @@
 //! entry wins" that is the meaning which Go's YAML library gives it: merged entries override those
 //! before the merge key, and the first mapping of a merged list overrides the others.
 
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
+};
 use std::cell::Cell;
 use std::fmt;
 use zeroize::Zeroizing;
@@ -121,7 +124,7 @@ impl<'de> Visitor<'de> for Build<'_> {
     type Value = Node;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value without a tag")
+        f.write_str("a value")
     }
 
     fn visit_unit<E: Error>(self) -> Result<Node, E> {
@@ -158,6 +161,14 @@ impl<'de> Visitor<'de> for Build<'_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Node, E> {
         self.spend(text.len()).map(|()| Node::Text(Zeroizing::new(text.to_owned())))
+    }
+
+    /// A tag of the author's own is ignored, as in Go. Without a value it was meant as text.
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
+        match tagged.variant::<IgnoredAny>()?.1.newtype_variant_seed(self)? {
+            Node::Null => Err(A::Error::custom("a tag without a value")),
+            node => Ok(node),
+        }
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {

@@ -138,6 +138,7 @@ pub(super) fn logging(values: &Values) -> Result<LogConfig, ConfigError> {
 
 /// Checks everything else.
 pub(super) fn check(values: &Values, notices: &mut Vec<Notice>) -> Result<(), ConfigError> {
+    check_directories(values)?;
     urls(values, notices)?;
     bootstrap(values)?;
     check_timeouts(values)?;
@@ -232,6 +233,16 @@ fn bootstrap(values: &Values) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// Arguments and variables arrive with U+FFFD for bytes that are not UTF-8. That would name another
+/// directory, and the member would begin an empty cluster in it.
+fn check_directories(values: &Values) -> Result<(), ConfigError> {
+    let names_data_dir = if values.text("data-dir").is_empty() { "name" } else { "data-dir" };
+    let is_damaged = |flag: &&str| values.text(flag).contains(char::REPLACEMENT_CHARACTER);
+    [names_data_dir, "wal-dir"].into_iter().find(is_damaged).map_or(Ok(()), |flag| {
+        invalid(format!("--{flag} gives a directory whose name is not UTF-8; rename the directory"))
+    })
+}
+
 fn check_timeouts(values: &Values) -> Result<(), ConfigError> {
     let heartbeat = values.number("heartbeat-interval", u64::MAX);
     let election = values.number("election-timeout", u64::MAX);
@@ -292,4 +303,19 @@ pub(super) fn unary_warning(values: &Values) -> Result<GoDuration, ConfigError> 
 pub(super) fn joined(urls: &[MemberUrl]) -> String {
     let texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
     texts.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn directory_with_a_lost_byte_is_refused_and_empty_values_are_taken() {
+        let is_taken = |flags: &str| {
+            let words: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+            crate::config::read(&words, &[]).mode.is_ok()
+        };
+        for flag in ["--data-dir", "--wal-dir", "--name"] {
+            assert!(!is_taken(&format!("{flag}=a\u{fffd}")), "{flag}");
+        }
+        assert!(is_taken("--name=a\u{fffd} --data-dir=a --log-level= --initial-cluster-token="));
+    }
 }

@@ -61,7 +61,9 @@ pub(super) const CLIENT_ALLOWED_CN: &str = "client-cert-allowed-cn";
 const DISCOVERY_CLIENT: &str = "discovery-config.client";
 /// Go fields that upstream fills from the file although it documents other keys for them. They
 /// decide who can connect, so a warning would not do.
-const REFUSED_KEYS: [&str; 7] = [
+const REFUSED_KEYS: [&str; 9] = [
+    "clienttlsinfo.",
+    "peertlsinfo.",
     "listenpeerurls",
     "listenclienturls",
     "listenclienthttpurls",
@@ -122,7 +124,7 @@ fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Values, ConfigError>
             None if name == CLIENT_ALLOWED_CN => {
                 values.put(CLIENT_ALLOWED_CN, Value::Texts(texts(name, value)?));
             }
-            None if REFUSED_KEYS.contains(&name) => {
+            None if REFUSED_KEYS.iter().any(|refused| name.starts_with(refused)) => {
                 let why = format!("{name} is not supported in the file; use the flag's name");
                 return Err(ConfigError::Invalid(why));
             }
@@ -149,7 +151,8 @@ fn flatten<'n>(
     let sorted: BTreeMap<&str, &Node> =
         entries.iter().map(|entry| (entry.key.as_str(), &entry.value)).collect();
     for (key, value) in sorted {
-        let key = format!("{prefix}{}", key.to_lowercase());
+        // A dot in a key does not name a group.
+        let key = format!("{prefix}{}", key.to_lowercase().replace('.', "\\."));
         let inner = match key.as_str() {
             DISCOVERY_CLIENT => prefix.to_owned(),
             _ => format!("{key}."),
@@ -275,7 +278,7 @@ peer-transport-security:
             "Client-Transport-Security: {Client-Cert-Auth: Y, ALLOWED-CN: [7, 'a,b']}",
             "<<: {client-transport-security: {client-cert-auth: true, allowed-cn: [7, 'a,b']}}",
             "client-transport-security: {client-cert-auth: yes, allowed-cn: [7, 'a,b']}\n\
-             client-cert-auth: false",
+             client-cert-auth: false\nclient-transport-security.client-cert-auth: false",
         ] {
             let values = parse(text).unwrap();
             assert!(values.is_on("client-cert-auth"), "{text}");
@@ -313,6 +316,7 @@ peer-transport-security:
             "unexpected error setting up listen-peer-urls: URL scheme must be http, https, unix, or unixs: foo"
         );
         assert!(error_text("- a\n- b").contains("must be a mapping"));
+        assert!(error_text("PeerTLSInfo: {AllowedCN: a}").contains("is not supported"));
         assert!(error_text("name: [").starts_with("error unmarshaling YAML"));
         assert!(error_text("snapshot-count: x").contains("snapshot-count"));
         assert_eq!(

@@ -61,7 +61,7 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
     let pending = gauge("etcd_server_proposals_pending");
     let applied = gauge("etcd_server_proposals_applied_total");
     let committed = gauge("etcd_server_proposals_committed_total");
-    let quota = gauge("etcd_server_quota_backend_bytes");
+
     let size = gauge("etcd_mvcc_db_total_size_in_bytes");
     let in_use = gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
     let revision = gauge("etcd_debugging_mvcc_current_revision");
@@ -95,7 +95,7 @@ pub(crate) fn register_gauges(handle: &Handle, metrics: &Metrics) {
         pending.set(inner.waiters.count() as f64);
         applied.set(inner.applied.index() as f64);
         committed.set(inner.view.committed() as f64);
-        quota.set(inner.limits.quota_bytes as f64);
+
         let stats = inner.database.stats();
         size.set(stats.size_bytes as f64);
         in_use.set(stats.in_use_bytes() as f64);

@@ -69,7 +69,8 @@ impl Reader {
         let cuts_early = has_default_order(request) && !has_revision_filters(request);
         // One more key than requested shows whether there are more.
         let read = if cuts_early && limit > 0 { limit.saturating_add(1) } else { 0 };
-        let is_page = count_all && read > 0 && !request.range_end.is_empty();
+        let is_by_key = request.sort_target() == SortTarget::Key;
+        let is_page = count_all && read > 0 && is_by_key && !request.range_end.is_empty();
         let counts = || locked(&self.shared().page_counts);
         let known =
             is_page.then(|| counts().take(request.revision, &request.key, &request.range_end));

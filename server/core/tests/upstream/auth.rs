@@ -155,13 +155,16 @@ impl Ours {
     }
 
     fn shown(&mut self, answer: Answer) -> Value {
+        let texts = |names: Vec<Vec<u8>>| -> Vec<String> {
+            names.iter().map(|name| holdfast_api::go_text(name)).collect()
+        };
         match answer {
             Answer::Done => Value::Null,
             Answer::Status { enabled, revision } => {
                 json!({"enabled": enabled, "revision": revision.to_string()})
             }
-            Answer::UserRoles(names) | Answer::Roles(names) => json!({"roles": names}),
-            Answer::Users(names) => json!({"users": names}),
+            Answer::UserRoles(names) | Answer::Roles(names) => json!({"roles": texts(names)}),
+            Answer::Users(names) => json!({"users": texts(names)}),
             Answer::Permissions(all) => {
                 json!({"perm": all.iter().map(requests::shown).collect::<Vec<_>>()})
             }

@@ -273,6 +273,17 @@ impl TestThreads {
         self.last
     }
 
+    /// Starts a compaction. The receiver tells when its deletions are on disk.
+    fn compact_physically(&mut self) -> oneshot::Receiver<()> {
+        let waiting = self.waiters.register(self.last + 1);
+        self.compact(true);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        match runtime.block_on(waiting.answer()) {
+            Some((Ok(Answer::Compacting(on_disk)), _)) => on_disk,
+            _ => panic!("the compaction is not accepted"),
+        }
+    }
+
     fn wait_for_index(&self, index: u64) {
         let deadline = Instant::now() + TIMEOUT;
         while self.applied.index() < index {
@@ -349,13 +360,12 @@ fn compaction_deletes_one_batch_then_pauses() {
     threads.gate.open();
     threads.put_records(50);
     assert_eq!(threads.records(), 50);
-    let id = threads.compact(true);
-    let _waiting = threads.waiters.register(id);
+    let mut on_disk = threads.compact_physically();
     assert_eq!(threads.records_after(50), 50 - 7);
     // Without the pause, the next step would have been submitted by now.
     threads.finish_background_tasks();
     assert_eq!(threads.records(), 50 - 7);
-    assert!(threads.waiters.has_waiter(id), "the compaction has not ended");
+    assert_eq!(on_disk.try_recv(), Err(oneshot::error::TryRecvError::Empty));
     threads.put_records(3);
     assert_eq!(threads.records(), 50 - 7 + 3, "puts continue meanwhile");
 }
@@ -370,11 +380,7 @@ fn compaction_continues_after_each_pause() {
     threads.put_records(50);
     assert_eq!(threads.records(), 50);
     let began = Instant::now();
-    let waiting = threads.waiters.register(threads.last + 1);
-    let id = threads.compact(true);
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let answered = runtime.block_on(waiting.answer());
-    assert!(matches!(answered, Some((Ok(Answer::Compaction), 51))), "of entry {id}");
+    threads.compact_physically().blocking_recv().unwrap();
     // Eight steps have seven pauses between them.
     assert!(began.elapsed() >= 7 * pause, "{:?}", began.elapsed());
     assert_eq!(threads.records(), 1);

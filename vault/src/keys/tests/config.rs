@@ -210,7 +210,7 @@ fn mistakes_outside_of_the_providers_are_reported() {
         ("a: [\n".into(), "line 2, column 1: a value is missing here, or a bracket"),
         ("a:\n\tb: c\n".into(), "line 2, column 1: the line is indented with a tab"),
         ("[".repeat(100_000), "line 1, column 1: more than 100 brackets"),
-        ("a: !secret x\n".into(), "begins with ! needs quotes"),
+        ("a: !secret\n".into(), "begins with ! needs quotes"),
         (format!("{good}---\n{good}"), "several documents"),
     ];
     for (text, wanted) in cases {

@@ -290,7 +290,7 @@ fn reload_switches_to_the_database_from_the_leader() {
 fn every_page_of_a_list_has_the_count_of_the_remaining_keys() {
     let mut store = open(&MemoryBase::new());
     for key in 10..50 {
-        put(&mut store, &key.to_string(), "");
+        put(&mut store, &key.to_string(), &(99 - key).to_string());
     }
     let list = |revision, range_end: &str| RangeRequest {
         key: "1".into(),
@@ -299,7 +299,8 @@ fn every_page_of_a_list_has_the_count_of_the_remaining_keys() {
         limit: 3,
         ..RangeRequest::default()
     };
-    let mut lists = [list(41, "\0"), list(30, "\0"), list(41, "45"), list(0, "\0")];
+    let by_value = RangeRequest { sort_target: 4, ..list(40, "\0") };
+    let mut lists = [list(41, "\0"), list(30, "\0"), list(41, "45"), list(0, "\0"), by_value];
     for round in 0..9 {
         put(&mut store, &format!("4{round}x"), "");
         for request in &mut lists {
