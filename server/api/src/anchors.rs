@@ -1,14 +1,15 @@
-//! The trusted certificates, and the two ways in which Go judges by them differently from our TLS
+//! The trusted certificates, and the ways in which Go judges by them differently from our TLS
 //! library. The caller checks the names and the signature of the handshake.
 //!
 //! - Go accepts a certificate that is itself trusted, also a CA's, as `etcd --auto-tls` makes it.
 //!   That is safe, since the holder of its key could sign another one.
+//! - Go accepts a CA's certificate as a peer's own, and the extended key usage "any".
 //! - Go checks the dates and the uses of every issuer. The library takes a root as a name and a
 //!   key, and does not ask whether an intermediate may sign.
 
-use tokio_rustls::rustls::CertificateError;
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use tokio_rustls::rustls::{CertificateError, Error};
 use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Version};
 
@@ -24,6 +25,12 @@ pub enum Side {
     Client,
 }
 
+/// Whether a CA of a chain limits the names below it.
+enum Names {
+    Free,
+    Constrained,
+}
+
 /// The trusted certificates.
 #[derive(Debug)]
 pub struct Anchors(Vec<CertificateDer<'static>>);
@@ -35,25 +42,43 @@ impl Anchors {
     }
 
     /// Whether the certificate is one of them, and valid now for that side.
-    pub fn admit(&self, certificate: &CertificateDer<'_>, side: Side, now: UnixTime) -> bool {
+    fn admit(&self, certificate: &CertificateDer<'_>, side: Side, now: UnixTime) -> bool {
         let is_trusted = self.0.iter().any(|anchor| anchor.as_ref() == certificate.as_ref());
         let parsed = || X509Certificate::from_der(certificate);
         is_trusted && parsed().is_ok_and(|(_, parsed)| check_use(&parsed, side, now).is_ok())
     }
 
-    /// Checks that a certificate leads to one of them. Every certificate on the way, the root too,
-    /// must be valid now for that side, and each issuer must be a CA. Constraints on alternative
-    /// names are left to the library; a certificate of version 1 has no such names.
+    /// Accepts a certificate that is one of them, or leads to one. `of_library` is the verdict of
+    /// our TLS library, which decides wherever a CA constrains names, and words the errors.
     ///
     /// # Errors
     /// The certificate is not valid, or has no such chain.
-    pub fn verify_chain(
+    pub fn verify(
+        &self,
+        chain: (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        (side, now): (Side, UnixTime),
+        algorithms: &WebPkiSupportedAlgorithms,
+        of_library: Result<(), Error>,
+    ) -> Result<(), Error> {
+        if self.admit(chain.0, side, now) {
+            return Ok(());
+        }
+        match self.find_chain(chain, side, algorithms, now) {
+            Ok(Names::Free) => Ok(()),
+            Ok(Names::Constrained) => of_library,
+            Err(why) => of_library.and(Err(why.into())),
+        }
+    }
+
+    /// Every certificate on the way to a root, the root too, must be valid now for that side, and
+    /// each issuer must be a CA.
+    fn find_chain(
         &self,
         (certificate, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
         side: Side,
         algorithms: &WebPkiSupportedAlgorithms,
         now: UnixTime,
-    ) -> Result<(), CertificateError> {
+    ) -> Result<Names, CertificateError> {
         let leaf = parse(certificate).ok_or(CertificateError::BadEncoding)?;
         check_use(&leaf, side, now)?;
         let roots: Vec<_> = self.0.iter().filter_map(parse).collect();
@@ -61,17 +86,20 @@ impl Anchors {
             intermediates.iter().take(MAX_INTERMEDIATES).filter_map(parse).collect();
         // An issuer may have several certificates, so all chains of one length advance together.
         let (mut ends, mut cas_below, mut failure) = (vec![leaf], 0, None);
+        let mut is_constrained = false;
         while !ends.is_empty() {
             let mut is_issuer = |issuer: &X509Certificate<'_>| {
-                ends.iter().any(|subject| has_signed(issuer, subject, algorithms))
-                    && check_use(issuer, side, now).map_err(|why| failure = Some(why)).is_ok()
+                let is_it = ends.iter().any(|subject| has_signed(issuer, subject, algorithms))
+                    && check_use(issuer, side, now).map_err(|why| failure = Some(why)).is_ok();
+                is_constrained |= is_it && !matches!(issuer.name_constraints(), Ok(None));
+                is_it
             };
             // A root of version 1 cannot say that it is a CA; being trusted says it.
             let is_ca = |it: &&X509Certificate<'_>| {
                 it.version() == X509Version::V1 || may_issue(it, cas_below)
             };
             if roots.iter().filter(is_ca).any(&mut is_issuer) {
-                return Ok(());
+                return Ok(if is_constrained { Names::Constrained } else { Names::Free });
             }
             ends = unused.extract_if(.., |ca| may_issue(ca, cas_below) && is_issuer(ca)).collect();
             cas_below += 1;
@@ -99,7 +127,7 @@ fn may_issue(ca: &X509Certificate<'_>, cas_below: u32) -> bool {
         && ca.name_constraints().is_ok_and(|it| !it.is_some_and(|it| restricts_subjects(it.value)))
 }
 
-fn has_signed(
+pub(crate) fn has_signed(
     issuer: &X509Certificate<'_>,
     subject: &X509Certificate<'_>,
     algorithms: &WebPkiSupportedAlgorithms,

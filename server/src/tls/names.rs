@@ -135,23 +135,15 @@ impl ClientCertVerifier for ClientNameVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = match version1::parse_version1(certificate) {
-            Some(_) => Ok(ClientCertVerified::assertion()),
-            None => self.inner.verify_client_cert(certificate, intermediates, now),
+        // The library cannot read version 1, which has no names that a CA could constrain.
+        let of_library = match version1::parse_version1(certificate) {
+            Some(_) => Ok(()),
+            None => self.inner.verify_client_cert(certificate, intermediates, now).map(drop),
         };
-        let verified = verified.and_then(|verified| {
-            let chain = (certificate, intermediates);
-            self.anchors.verify_chain(chain, Side::Client, &self.algorithms, now)?;
-            Ok(verified)
-        });
-        let verified = match verified {
-            Err(_) if self.anchors.admit(certificate, Side::Client, now) => {
-                ClientCertVerified::assertion()
-            }
-            verified => verified?,
-        };
+        let chain = (certificate, intermediates);
+        self.anchors.verify(chain, (Side::Client, now), &self.algorithms, of_library)?;
         if is_allowed(certificate, &self.cns, &self.hostnames) {
-            Ok(verified)
+            Ok(ClientCertVerified::assertion())
         } else {
             // As with Go's server, the client gets the alert "bad certificate".
             Err(Error::InvalidCertificate(CertificateError::NotValidForName))

@@ -173,21 +173,53 @@ async fn issuer_with_several_certificates_is_reached_by_any_of_them() {
     assert!(admitted(&root, &chain, &key).await.is_some());
 }
 
-#[test]
-fn server_below_an_expired_root_is_refused() {
-    for (root, is_valid) in [(ca("root", None, |_| {}), true), (ca("root", None, expire), false)] {
-        let leaf = named("server").signed_by(&KeyPair::generate().unwrap(), &root).unwrap();
-        let (roots, provider) = (vec![root.der().clone()], Arc::new(aws_lc_rs::default_provider()));
-        let verifier = holdfast_api::client::server_verifier(Some(roots), provider).unwrap();
-        let (name, now) = ("localhost".try_into().unwrap(), rustls::pki_types::UnixTime::now());
-        assert_eq!(verifier.verify_server_cert(leaf.der(), &[], &name, &[], now).is_ok(), is_valid);
+#[tokio::test]
+async fn servers_and_clients_are_judged_alike() {
+    type Change = fn(&mut CertificateParams);
+    let elsewhere: Change = |it| {
+        let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("other".to_owned())];
+        let excluded_subtrees = Vec::new();
+        it.name_constraints =
+            Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees });
+    };
+    let as_ca: Change = |it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let cases: [(Change, Change, bool); 7] = [
+        (|_| {}, |_| {}, true),
+        (|_| {}, as_ca, true),
+        (|_| {}, |it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::Any], true),
+        (|_| {}, expire, false),
+        (expire, |_| {}, false),
+        (elsewhere, |_| {}, false),
+        (elsewhere, as_ca, false),
+    ];
+    for (number, (of_root, of_leaf, is_valid)) in cases.into_iter().enumerate() {
+        let (root, key, mut params) =
+            (ca("root", None, of_root), KeyPair::generate().unwrap(), named("agent"));
+        of_leaf(&mut params);
+        let leaf = [params.signed_by(&key, &root).unwrap().der().clone()];
+        assert_eq!(admitted(&root, &leaf, &key).await.is_some(), is_valid, "case {number}");
+        assert_eq!(is_server(root.der(), &leaf[0], "localhost"), is_valid, "case {number}");
+        assert!(!is_server(root.der(), &leaf[0], "other"), "case {number}");
     }
+    let own = ca("agent", None, |it| it.is_ca = IsCa::ExplicitNoCa);
+    assert!(admitted(&own, &[own.der().clone()], own.key()).await.is_some());
+    assert!(
+        is_server(own.der(), own.der(), "localhost") && !is_server(own.der(), own.der(), "other")
+    );
+}
+
+fn is_server(root: &CertificateDer<'static>, leaf: &CertificateDer<'_>, host: &str) -> bool {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let verifier = holdfast_api::client::server_verifier(Some(vec![root.clone()]), provider);
+    let (name, now) = (host.try_into().unwrap(), rustls::pki_types::UnixTime::now());
+    verifier.unwrap().verify_server_cert(leaf, &[], &name, &[], now).is_ok()
 }
 
 #[tokio::test]
 async fn name_of_a_server_is_checked_without_its_ca() {
     let (root, key) = (ca("root", None, |_| {}), KeyPair::generate().unwrap());
-    let chain = vec![named("server").signed_by(&key, &root).unwrap().der().clone()];
+    // With its CA's subject it is still not self-signed.
+    let chain = vec![named("root").signed_by(&key, &root).unwrap().der().clone()];
     let builder =
         rustls::ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();

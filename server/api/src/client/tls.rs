@@ -8,7 +8,7 @@
 use super::config::{Pem, Tls};
 use super::error::ClientError;
 use super::fault::{ClientCertificate, Fault, NoCertificate, Observed};
-use crate::anchors::{Anchors, Side, parse};
+use crate::anchors::{Anchors, Side, has_signed, parse};
 use crate::version1;
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -243,7 +243,9 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let is_self_signed = || parse(certificate).is_some_and(|it| it.subject() == it.issuer());
+        let algorithms = &self.provider.signature_verification_algorithms;
+        let is_self_signed =
+            || parse(certificate).is_some_and(|it| has_signed(&it, &it, algorithms));
         if matches!(self.trust, ServerTrust::Named) && !is_self_signed() {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }
@@ -251,13 +253,10 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
         let verdict = signed.verify_server_cert(certificate, intermediates, name, ocsp, now);
-        if verdict.is_err() && anchors.admit(certificate, Side::Server, now) {
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-            return Ok(ServerCertVerified::assertion());
-        }
-        let (verified, algorithms) = (verdict?, &self.provider.signature_verification_algorithms);
-        anchors.verify_chain((certificate, intermediates), Side::Server, algorithms, now)?;
-        Ok(verified)
+        let chain = (certificate, intermediates);
+        anchors.verify(chain, (Side::Server, now), algorithms, verdict.map(drop))?;
+        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
