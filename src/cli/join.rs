@@ -25,7 +25,7 @@ use holdfast_server::member::Member;
 use holdfast_server::metrics::Metrics;
 use holdfast_server::run::{Boot, Started};
 use holdfast_server::tls::ServerTls;
-use settings::{UNIT_SETTINGS, Variables, as_variables};
+use settings::{UNIT_SETTINGS, Variables, as_variables, with_absolute_paths};
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -175,7 +175,13 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     let dirs = MemberDirs::new(&config.data_dir, config.wal_dir.as_deref());
     let (runtime, has_quota) = (runtime()?, config.quota_backend_bytes != 0);
     let report = &mut |event| println!("  {event}");
-    let plan = Join::plan(arguments.etcd.config()?, member, (&dirs, has_quota), now_ms(), report);
+    let client = arguments.etcd.config()?;
+    if client.tls.is_none()
+        && config.advertise_client_urls.iter().all(|url| url.to_string().starts_with("https:"))
+    {
+        bail!("the member's client URL is https, so comparing its data needs --cacert");
+    }
+    let plan = Join::plan(client, member, (&dirs, has_quota), now_ms(), report);
     let join = Arc::new(runtime.block_on(plan)?);
     runtime.block_on(check_ports(&config)).context("the member could not open its ports")?;
     println!("{join}\n  data directory: {}\n", dirs.data().display());
@@ -188,9 +194,13 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
         Ok((id, start)) => {
             let quota_bytes = join.quota.flag_value().filter(|_| !has_quota);
             let command = launch.command(&MemberStart { quota_bytes, ..start });
-            let (join, printed) = (Arc::clone(&join), launch.variables.completed(&command));
-            let finishing =
-                Finishing { join: Arc::clone(&join), id, snap_dir: dirs.snap(), printed };
+            let finishing = Finishing {
+                join: Arc::clone(&join),
+                id,
+                snap_dir: dirs.snap(),
+                printed: with_absolute_paths(launch.variables.completed(&command)),
+                has_variables: launch.variables.repeat_flags(),
+            };
             match serve(finishing, &command, &launch, &runtime) {
                 Some(code) => return Ok(code),
                 None if join.has_vote() => bail!(
@@ -291,6 +301,8 @@ struct Finishing {
     snap_dir: PathBuf,
     /// The command that starts the member later.
     printed: Vec<String>,
+    /// Whether the environment has variables that this command repeats.
+    has_variables: bool,
 }
 
 impl Finishing {
@@ -310,6 +322,9 @@ impl Finishing {
             let state = if outcome.is_ok() { "has joined" } else { "has its vote" };
             println!("\nThe member {state}. From now on, start it with:");
             println!("  holdfast {}", shell_line(&self.printed));
+            if self.has_variables {
+                println!("  (without the ETCD_… variables of this shell: the flags repeat them)");
+            }
             println!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
             as_variables(&self.printed).lines().for_each(|line| println!("  {line}"));
         }

@@ -24,6 +24,24 @@ fn variable_of(flag: &str) -> String {
     format!("ETCD_{}", flag.trim_start_matches('-').to_uppercase().replace('-', "_"))
 }
 
+/// The command with paths that mean the same in any working directory.
+pub(super) fn with_absolute_paths(mut command: Vec<String>) -> Vec<String> {
+    let is_path = |flag: &str| {
+        flag.starts_with('-') && ["-dir", "-file"].iter().any(|end| flag.ends_with(end))
+    };
+    let absolute = |path: &str| {
+        std::path::absolute(path).map_or_else(|_| path.to_owned(), |it| it.display().to_string())
+    };
+    for at in 1..command.len() {
+        if is_path(&command[at - 1]) && !command[at - 1].contains('=') {
+            command[at] = absolute(&command[at]);
+        } else if let Some((flag, path)) = command[at].split_once('=').filter(|it| is_path(it.0)) {
+            command[at] = format!("{flag}={}", absolute(path));
+        }
+    }
+    command
+}
+
 /// The flags of a command as variables; of repeated ones the last.
 pub(super) fn as_variables(command: &[String]) -> Variables {
     let (mut words, mut found) = (command.iter().peekable(), Vec::<(String, String)>::new());
@@ -90,6 +108,11 @@ impl Variables {
             .cloned()
             .chain(self.beside(command).0.into_iter().filter_map(as_flag))
             .collect()
+    }
+
+    /// Whether the server refuses a completed command in this environment.
+    pub(super) fn repeat_flags(&self) -> bool {
+        self.0.iter().any(|(name, _)| config::flag_of_variable(name).is_some())
     }
 
     /// Takes the placeholders for certificates out of a command where the server makes its own.
@@ -201,6 +224,16 @@ mod tests {
         assert_eq!(
             lines,
             ["ETCD_NAME=n", "ETCD_LISTEN_PEER_URLS=p", cluster, "ETCD_PRE_VOTE=true"]
+        );
+    }
+
+    #[test]
+    fn paths_become_absolute() {
+        let here = std::env::current_dir().unwrap().display().to_string();
+        let command = with_absolute_paths(words("server --wal-dir=w-dir --data-dir d --name n"));
+        assert_eq!(
+            command.join(" "),
+            format!("server --wal-dir={here}/w-dir --data-dir {here}/d --name n")
         );
     }
 

@@ -67,6 +67,7 @@ async fn mistakes_are_found_before_the_cluster_is_changed() {
         (format!("--listen-metrics-urls=http://{}", taken.local_addr().unwrap()), "already in use"),
         (format!("--listen-client-http-urls={}", new.peer_url), "already in use"),
         (format!("--wal-dir={}", new.path("file/wal").display()), "cannot write in"),
+        ("--auto-tls --advertise-client-urls=https://127.0.0.1:1".to_owned(), "needs --cacert"),
         ("--force-new-cluster".to_owned(), "would split the cluster"),
     ] {
         let refusal = holdfast::refuse(&words(&format!("{line} -- {flag}")));
@@ -106,7 +107,7 @@ async fn joins_take_turns_and_get_the_clusters_quota() {
     let first = Etcd::start_with(options().with_flags(&["--quota-backend-bytes=9000000000"])).await;
     let (one, other) = (Newcomer::new(), Newcomer::new());
     let mut from_variables = holdfast::command(&["join", "--endpoint", &first.endpoint()]);
-    from_variables.env("ETCD_NAME", "other").env("ETCD_DATA_DIR", other.path("named"));
+    from_variables.env("ETCD_NAME", "other").env("ETCD_DATA_DIR", other.path("named/too"));
     from_variables.env("ETCD_INITIAL_ADVERTISE_PEER_URLS", &other.peer_url);
     from_variables.env("ETCD_ADVERTISE_CLIENT_URLS", &other.client_url);
     from_variables.env("ETCD_QUOTA_BACKEND_BYTES", "8000000000");
@@ -118,7 +119,7 @@ async fn joins_take_turns_and_get_the_clusters_quota() {
         assert!(holdfast::succeed(&status).contains(quota));
         join.prints(&format!("ETCD_QUOTA_BACKEND_BYTES={quota}")).await;
     }
-    assert!(members(&first) == 3 && other.path("named/member").exists());
+    assert!(members(&first) == 3 && other.path("named/too/member").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,6 +21,8 @@ use crate::text;
 const WAL_BYTES: u64 = 2 * 64_000_000;
 /// What a member keeps in the directory `member`.
 const MEMBER_FOLDERS: [&str; 2] = ["snap", "wal"];
+/// Where `--auto-tls` keeps its certificates, in the data directory.
+const AUTO_TLS_FOLDER: &str = "fixtures";
 /// The endings of what it keeps in the directory of the log.
 const WAL_ENDINGS: [&str; 3] = ["wal", "tmp", "broken"];
 
@@ -46,7 +48,8 @@ fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> GrowError {
 impl Directories {
     /// For a member that continues with the data in them.
     pub(super) fn in_use(dirs: &MemberDirs, found: Option<(u64, u64)>) -> Directories {
-        let all = dirs.wal().ancestors().chain(dirs.data().ancestors());
+        let certificates = dirs.data().join(AUTO_TLS_FOLDER);
+        let all = dirs.wal().ancestors().chain(certificates.ancestors());
         let missing = all.filter(|dir| !dir.exists()).map(Path::to_owned).collect();
         Directories { dirs: dirs.clone(), moves: Vec::new(), aside: String::new(), found, missing }
     }
@@ -87,7 +90,10 @@ impl Directories {
     /// Keeps a second join out of the data directory for as long as the file is open.
     pub(super) fn lock(&self) -> Result<fs::File, GrowError> {
         let dir = self.dirs.data();
-        FileSystem.create_dir(dir).map_err(failed("create", dir))?;
+        let missing = dir.ancestors().filter(|it| !it.as_os_str().is_empty() && !it.exists());
+        for new in missing.collect::<Vec<_>>().into_iter().rev() {
+            FileSystem.create_dir(new).map_err(failed("create", new))?;
+        }
         let file = fs::File::open(dir).map_err(failed("open", dir))?;
         match file.try_lock() {
             Err(fs::TryLockError::WouldBlock) => {
@@ -141,7 +147,11 @@ impl Directories {
     /// After [`Directories::make_room`]: deletes what the new member has written, and puts the old
     /// data back.
     pub(super) fn undo(&self) -> Result<(), GrowError> {
-        for path in self.separate_log().into_iter().chain(self.member_contents()) {
+        let certificates = Some(self.dirs.data().join(AUTO_TLS_FOLDER));
+        let certificates = certificates.filter(|it| it.exists() && self.missing.contains(it));
+        for path in
+            self.separate_log().into_iter().chain(self.member_contents()).chain(certificates)
+        {
             let deleted =
                 if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             deleted.map_err(failed("delete", &path))?;
