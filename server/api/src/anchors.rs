@@ -7,11 +7,15 @@
 //! - Go checks the dates and the uses of every issuer. The library takes a root as a name and a
 //!   key, and does not ask whether an intermediate may sign.
 
-use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
-use tokio_rustls::rustls::{CertificateError, Error};
+use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Version};
+
+use crate::version1::parse_version1;
 
 /// The most intermediate certificates that are looked at.
 const MAX_INTERMEDIATES: usize = 8;
@@ -25,10 +29,45 @@ pub enum Side {
     Client,
 }
 
-/// Whether a CA of a chain limits the names below it.
-enum Names {
-    Free,
-    Constrained,
+/// The issuers that have passed all checks but those of names.
+#[derive(Default)]
+struct Issuers {
+    roots: Vec<CertificateDer<'static>>,
+    intermediates: Vec<CertificateDer<'static>>,
+    constrain_names: bool,
+}
+
+impl Issuers {
+    fn add(&mut self, issuers: &[X509Certificate<'_>], are_roots: bool) {
+        self.constrain_names |= issuers.iter().any(|it| !matches!(it.name_constraints(), Ok(None)));
+        let list = if are_roots { &mut self.roots } else { &mut self.intermediates };
+        list.extend(issuers.iter().map(|it| CertificateDer::from(it.as_raw().to_vec())));
+    }
+
+    /// Lets the library check the names. It sees no other issuers, which could evade a constraint.
+    fn check_names(
+        self,
+        leaf: &CertificateDer<'_>,
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let (mut roots, provider) = (RootCertStore::empty(), aws_lc_rs::default_provider());
+        roots.add_parsable_certificates(self.roots);
+        if side == Side::Server {
+            let (leaf, algorithms) =
+                (leaf.try_into()?, provider.signature_verification_algorithms.all);
+            return verify_server_cert_signed_by_trust_anchor(
+                &leaf,
+                &roots,
+                &self.intermediates,
+                now,
+                algorithms,
+            );
+        }
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into());
+        let verifier = verifier.build().map_err(|_| CertificateError::UnknownIssuer)?;
+        verifier.verify_client_cert(leaf, &self.intermediates, now).map(drop)
+    }
 }
 
 /// The trusted certificates.
@@ -49,7 +88,7 @@ impl Anchors {
     }
 
     /// Accepts a certificate that is one of them, or leads to one. `of_library` is the verdict of
-    /// our TLS library, which decides wherever a CA constrains names, and words the errors.
+    /// our TLS library, whose errors say more.
     ///
     /// # Errors
     /// The certificate is not valid, or has no such chain.
@@ -58,15 +97,16 @@ impl Anchors {
         chain: (&CertificateDer<'_>, &[CertificateDer<'_>]),
         (side, now): (Side, UnixTime),
         algorithms: &WebPkiSupportedAlgorithms,
-        of_library: Result<(), Error>,
+        of_library: impl FnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
         if self.admit(chain.0, side, now) {
             return Ok(());
         }
         match self.find_chain(chain, side, algorithms, now) {
-            Ok(Names::Free) => Ok(()),
-            Ok(Names::Constrained) => of_library,
-            Err(why) => of_library.and(Err(why.into())),
+            // Version 1 has no names that a CA could constrain.
+            Ok(issuers) if !issuers.constrain_names || parse_version1(chain.0).is_some() => Ok(()),
+            Ok(issuers) => issuers.check_names(chain.0, side, now),
+            Err(why) => of_library().and(Err(why.into())),
         }
     }
 
@@ -78,30 +118,32 @@ impl Anchors {
         side: Side,
         algorithms: &WebPkiSupportedAlgorithms,
         now: UnixTime,
-    ) -> Result<Names, CertificateError> {
+    ) -> Result<Issuers, CertificateError> {
         let leaf = parse(certificate).ok_or(CertificateError::BadEncoding)?;
         check_use(&leaf, side, now)?;
-        let roots: Vec<_> = self.0.iter().filter_map(parse).collect();
+        let mut roots: Vec<_> = self.0.iter().filter_map(parse).collect();
         let mut unused: Vec<_> =
             intermediates.iter().take(MAX_INTERMEDIATES).filter_map(parse).collect();
         // An issuer may have several certificates, so all chains of one length advance together.
         let (mut ends, mut cas_below, mut failure) = (vec![leaf], 0, None);
-        let mut is_constrained = false;
+        let mut issuers = Issuers::default();
         while !ends.is_empty() {
             let mut is_issuer = |issuer: &X509Certificate<'_>| {
-                let is_it = ends.iter().any(|subject| has_signed(issuer, subject, algorithms))
-                    && check_use(issuer, side, now).map_err(|why| failure = Some(why)).is_ok();
-                is_constrained |= is_it && !matches!(issuer.name_constraints(), Ok(None));
-                is_it
+                ends.iter().any(|subject| has_signed(issuer, subject, algorithms))
+                    && check_use(issuer, side, now).map_err(|why| failure = Some(why)).is_ok()
             };
             // A root of version 1 cannot say that it is a CA; being trusted says it.
-            let is_ca = |it: &&X509Certificate<'_>| {
+            let is_ca = |it: &X509Certificate<'_>| {
                 it.version() == X509Version::V1 || may_issue(it, cas_below)
             };
-            if roots.iter().filter(is_ca).any(&mut is_issuer) {
-                return Ok(if is_constrained { Names::Constrained } else { Names::Free });
+            let reached: Vec<_> =
+                roots.extract_if(.., |root| is_ca(root) && is_issuer(root)).collect();
+            if !reached.is_empty() {
+                issuers.add(&reached, true);
+                return Ok(issuers);
             }
             ends = unused.extract_if(.., |ca| may_issue(ca, cas_below) && is_issuer(ca)).collect();
+            issuers.add(&ends, false);
             cas_below += 1;
         }
         Err(failure.unwrap_or(CertificateError::UnknownIssuer))
@@ -166,12 +208,18 @@ fn check_use(
     if now > validity.not_after.timestamp() {
         return Err(CertificateError::Expired);
     }
-    // A critical extension that isn't understood could forbid the use.
+    // A critical extension that nothing here checks could forbid the use.
     let is_understood = parsed.extensions().iter().all(|extension| {
         !extension.critical
-            || !matches!(
+            || matches!(
                 extension.parsed_extension(),
-                ParsedExtension::UnsupportedExtension { .. } | ParsedExtension::ParseError { .. }
+                ParsedExtension::BasicConstraints(_)
+                    | ParsedExtension::CertificatePolicies(_)
+                    | ParsedExtension::CRLDistributionPoints(_)
+                    | ParsedExtension::ExtendedKeyUsage(_)
+                    | ParsedExtension::KeyUsage(_)
+                    | ParsedExtension::NameConstraints(_)
+                    | ParsedExtension::SubjectAlternativeName(_)
             )
     });
     let usage = parsed.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;

@@ -135,8 +135,8 @@ impl ClientCertVerifier for ClientNameVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // The library cannot read version 1, which has no names that a CA could constrain.
-        let of_library = match version1::parse_version1(certificate) {
+        // The library cannot read version 1.
+        let of_library = || match version1::parse_version1(certificate) {
             Some(_) => Ok(()),
             None => self.inner.verify_client_cert(certificate, intermediates, now).map(drop),
         };

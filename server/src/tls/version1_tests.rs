@@ -138,7 +138,15 @@ async fn every_issuer_above_it_must_be_a_valid_ca() {
         it.name_constraints =
             Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees });
     };
-    let cases: [(Change, Change, bool); 10] = [
+    let with_policy: Change = |it| {
+        let content = vec![0x30, 3, 0x80, 1, 0];
+        let mut explicit_policy =
+            rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 36], content);
+        explicit_policy.set_criticality(true);
+        it.custom_extensions.push(explicit_policy);
+    };
+    let cases: [(Change, Change, bool); 11] = [
+        (|_| {}, with_policy, false),
         (for_localhost, |_| {}, true),
         (for_servers, |_| {}, false),
         (|it| it.is_ca = IsCa::ExplicitNoCa, |_| {}, false),
@@ -201,6 +209,15 @@ async fn servers_and_clients_are_judged_alike() {
         assert_eq!(is_server(root.der(), &leaf[0], "localhost"), is_valid, "case {number}");
         assert!(!is_server(root.der(), &leaf[0], "other"), "case {number}");
     }
+    let (root, key, mut twin) =
+        (ca("root", None, |_| {}), KeyPair::generate().unwrap(), named("middle"));
+    let middle = ca("middle", Some(&root), elsewhere);
+    as_ca(&mut twin);
+    twin.key_usages = vec![rcgen::KeyUsagePurpose::CrlSign];
+    let [leaf, twin] =
+        [named("agent").signed_by(&key, &middle), twin.signed_by(middle.key(), &root)]
+            .map(|it| it.unwrap().der().clone());
+    assert_eq!(admitted(&root, &[leaf, twin, middle.der().clone()], &key).await, None);
     let own = ca("agent", None, |it| it.is_ca = IsCa::ExplicitNoCa);
     assert!(admitted(&own, &[own.der().clone()], own.key()).await.is_some());
     assert!(

@@ -252,9 +252,10 @@ impl ServerCertVerifier for Verifier {
         let ServerTrust::Signed { signed, anchors } = &self.trust else {
             return Ok(ServerCertVerified::assertion());
         };
-        let verdict = signed.verify_server_cert(certificate, intermediates, name, ocsp, now);
+        let of_library =
+            || signed.verify_server_cert(certificate, intermediates, name, ocsp, now).map(drop);
         let chain = (certificate, intermediates);
-        anchors.verify(chain, (Side::Server, now), algorithms, verdict.map(drop))?;
+        anchors.verify(chain, (Side::Server, now), algorithms, of_library)?;
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
