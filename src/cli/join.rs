@@ -199,7 +199,7 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
                 id,
                 snap_dir: dirs.snap(),
                 printed: with_absolute_paths(launch.variables.completed(&command)),
-                has_variables: launch.variables.repeat_flags(),
+                has_variables: launch.variables.set_any_flag(),
             };
             match serve(finishing, &command, &launch, &runtime) {
                 Some(code) => return Ok(code),

@@ -86,21 +86,24 @@ impl Steps<'_> {
 
     /// The members, as a quorum confirms them.
     pub(super) async fn members(&self) -> Result<Vec<Member>, GrowError> {
-        let wait = self.wait(self.request.deadlines.healthy);
-        loop {
-            self.narrator.waiting_for("the list of members, which needs a quorum");
-            match members(&self.client).await {
-                Ok(all) => return Ok(all),
-                Err(error) => wait.for_health(passing(error)?).await?,
-            }
-        }
+        self.ask("the list of members, which needs a quorum", || members(&self.client)).await
     }
 
     pub(super) async fn cluster_id(&self) -> Result<u64, GrowError> {
+        Ok(self.ask("a member that serves", || self.client.serving()).await?.1.cluster_id)
+    }
+
+    /// Repeats a call until the cluster answers it.
+    async fn ask<T, Answer: Future<Output = Result<T, ClientError>>>(
+        &self,
+        what: &str,
+        call: impl Fn() -> Answer,
+    ) -> Result<T, GrowError> {
         let wait = self.wait(self.request.deadlines.healthy);
         loop {
-            match self.client.serving().await {
-                Ok((_, header)) => return Ok(header.cluster_id),
+            self.narrator.waiting_for(what);
+            match call().await {
+                Ok(answer) => return Ok(answer),
                 Err(error) => wait.for_health(passing(error)?).await?,
             }
         }
@@ -117,12 +120,12 @@ impl Steps<'_> {
     }
 
     /// The new member's entry in the member list, and the whole list. Adds the member if necessary,
-    /// once the cluster is healthy and has no other learner. `note` is told whenever it changes
-    /// whether this call may have added it.
+    /// once the cluster is healthy and has no other learner. `may_have_added` is called with true
+    /// before each attempt, and with false if the cluster has certainly refused it.
     pub(super) async fn ensure_added(
         &self,
         wanted: &NewMember,
-        note: impl Fn(bool),
+        may_have_added: impl Fn(bool),
     ) -> Result<(Member, Vec<Member>), GrowError> {
         let deadlines = self.request.deadlines;
         let (turn, mut wait) = (self.wait(deadlines.appear), self.wait(deadlines.healthy));
@@ -146,7 +149,7 @@ impl Steps<'_> {
             }
             check_wanted(wanted, &[], &all)?;
             self.wait_healthy().await?;
-            note(true);
+            may_have_added(true);
             self.narrator.waiting_for("the cluster to add the learner");
             let add = MemberAddRequest { peer_urls: wanted.peer_urls.clone(), is_learner: true };
             let answer = self.client.cluster().member_add(add).await;
@@ -157,7 +160,7 @@ impl Steps<'_> {
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    note(
+                    may_have_added(
                         !["too many learner", "already exists"].iter().any(|it| text.contains(it)),
                     );
                     wait.for_health(passing(error)?).await?;
@@ -223,6 +226,7 @@ impl Steps<'_> {
         reach: impl AsyncFn(&Member, &[Member]) -> Reach,
     ) -> Result<(), GrowError> {
         let (mut wait, name) = (self.wait(REACH_WITHIN), wanted.name.clone());
+        let end = wait.end + self.request.deadlines.appear;
         loop {
             let (member, voters) = self.find(wanted, id).await?;
             if !member.is_learner {
@@ -235,7 +239,8 @@ impl Steps<'_> {
                 Reach::Failed(why)
                     if wait.goes_on(format!("{name} to be reachable: {why}")).await => {}
                 Reach::Failed(reason) => {
-                    if health::check_members(self.request, &voters, &self.narrator).await.is_ok() {
+                    let all_up = health::check_members(self.request, &voters, &self.narrator);
+                    if Instant::now() >= end || all_up.await.is_ok() {
                         return Err(GrowError::Unreachable { name, reason });
                     }
                     // A voter that is down connects to nobody.

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
-use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension};
+use x509_parser::extensions::{GeneralName, NameConstraints, ParsedExtension, X509Extension};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Version};
 
 use crate::version1::parse_version1;
@@ -83,8 +83,7 @@ impl Anchors {
     /// Whether the certificate is one of them, and valid now for that side.
     fn admit(&self, certificate: &CertificateDer<'_>, side: Side, now: UnixTime) -> bool {
         let is_trusted = self.0.iter().any(|anchor| anchor.as_ref() == certificate.as_ref());
-        let parsed = || X509Certificate::from_der(certificate);
-        is_trusted && parsed().is_ok_and(|(_, parsed)| check_use(&parsed, side, now).is_ok())
+        is_trusted && parse(certificate).is_some_and(|it| check_use(&it, side, now).is_ok())
     }
 
     /// Accepts a certificate that is one of them, or leads to one. `of_library` is the verdict of
@@ -195,6 +194,24 @@ pub(crate) fn is_signed(
     })
 }
 
+/// Whether an extension is checked here, or cannot forbid a use. Policies forbid nothing as long as
+/// no CA requires one.
+fn is_known(extension: &X509Extension<'_>) -> bool {
+    match extension.parsed_extension() {
+        ParsedExtension::PolicyConstraints(it) => it.require_explicit_policy.is_none(),
+        ParsedExtension::BasicConstraints(_)
+        | ParsedExtension::CertificatePolicies(_)
+        | ParsedExtension::CRLDistributionPoints(_)
+        | ParsedExtension::ExtendedKeyUsage(_)
+        | ParsedExtension::InhibitAnyPolicy(_)
+        | ParsedExtension::KeyUsage(_)
+        | ParsedExtension::NameConstraints(_)
+        | ParsedExtension::PolicyMappings(_)
+        | ParsedExtension::SubjectAlternativeName(_) => true,
+        _ => false,
+    }
+}
+
 /// Checks that a certificate is valid now for that side.
 fn check_use(
     parsed: &X509Certificate<'_>,
@@ -209,19 +226,7 @@ fn check_use(
         return Err(CertificateError::Expired);
     }
     // A critical extension that nothing here checks could forbid the use.
-    let is_understood = parsed.extensions().iter().all(|extension| {
-        !extension.critical
-            || matches!(
-                extension.parsed_extension(),
-                ParsedExtension::BasicConstraints(_)
-                    | ParsedExtension::CertificatePolicies(_)
-                    | ParsedExtension::CRLDistributionPoints(_)
-                    | ParsedExtension::ExtendedKeyUsage(_)
-                    | ParsedExtension::KeyUsage(_)
-                    | ParsedExtension::NameConstraints(_)
-                    | ParsedExtension::SubjectAlternativeName(_)
-            )
-    });
+    let is_understood = parsed.extensions().iter().all(|it| !it.critical || is_known(it));
     let usage = parsed.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
     let is_for_use = usage.is_none_or(|usage| {
         let named = match side {
@@ -252,6 +257,25 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2030, 1, 1);
         change(&mut params);
         params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    #[test]
+    fn critical_policy_extensions_pass_unless_they_require_a_policy() {
+        let mapping = [0x30, 8, 0x30, 6, 6, 1, 42, 6, 1, 43];
+        for (oid, content, passes) in [
+            (54, &[2, 1, 0][..], true),
+            (33, &mapping, true),
+            (36, &[0x30, 3, 0x81, 1, 0], true),
+            (36, &[0x30, 3, 0x80, 1, 0], false),
+        ] {
+            let ca = made(|params| {
+                let mut it = CustomExtension::from_oid_content(&[2, 5, 29, oid], content.to_vec());
+                it.set_criticality(true);
+                params.custom_extensions.push(it);
+            });
+            let verdict = check_use(&parse(&ca).unwrap(), Side::Client, at(NOW));
+            assert_eq!(verdict.is_ok(), passes, "{oid} {content:?}");
+        }
     }
 
     #[test]

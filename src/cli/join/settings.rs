@@ -110,8 +110,8 @@ impl Variables {
             .collect()
     }
 
-    /// Whether the server refuses a completed command in this environment.
-    pub(super) fn repeat_flags(&self) -> bool {
+    /// Whether one of them stands for a flag, so that the server refuses a completed command.
+    pub(super) fn set_any_flag(&self) -> bool {
         self.0.iter().any(|(name, _)| config::flag_of_variable(name).is_some())
     }
 
