@@ -161,8 +161,17 @@ async fn keep_alives_of_one_stream_do_not_wait_for_each_other() {
     let cluster = Cluster::start(Options { peer_delay_ms: 100, ..options() }, 3).await;
     cluster.elect(0).await;
     let (ids, client) = (1..=500, cluster.members[0].client());
-    let grant = async |id| client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl: 60 }).await;
-    futures::future::try_join_all(ids.clone().map(grant)).await.unwrap();
+    // On a busy machine an election can make a grant fail, with or without its effect.
+    let grant = async |id| {
+        for _ in 0..10 {
+            match client.lease().lease_grant(pb::LeaseGrantRequest { id, ttl: 60 }).await {
+                Err(error) if !error.message().contains("already exists") => eprintln!("{error}"),
+                _ => return,
+            }
+        }
+        panic!("lease {id} is not granted");
+    };
+    futures::future::join_all(ids.clone().map(grant)).await;
     for member in &cluster.members[..2] {
         let requests =
             futures::stream::iter(ids.clone().map(|id| pb::LeaseKeepAliveRequest { id }));
