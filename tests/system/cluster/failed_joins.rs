@@ -98,6 +98,10 @@ async fn failed_join_leaves_the_cluster_and_the_directories_as_they_were() {
         assert!(refusal.contains(says) && refusal.contains("learner is removed"), "{refusal}");
         assert_eq!((members(&first), &files(new.folder.path())), (1, &before));
     }
+    let fresh = Newcomer::new();
+    let unreadable = "-- --auth-token=jwt,sign-method=RS256,priv-key=/nowhere";
+    holdfast::refuse(&words(&format!("{} {unreadable}", fresh.join("fresh", &first))));
+    assert!(!fresh.path("data").exists(), "the join has created it");
     Running::start(&line).prints("The member has joined").await;
     assert!(new.path("disk/lost+found/1").exists() && !new.path("disk/old.wal").exists());
 }

@@ -303,6 +303,7 @@ fn every_page_of_a_list_has_the_count_of_the_remaining_keys() {
     let mut lists = [list(41, "\0"), list(30, "\0"), list(41, "45"), list(0, "\0"), by_value];
     for round in 0..9 {
         put(&mut store, &format!("4{round}x"), "");
+        lists.reverse();
         for request in &mut lists {
             let page = store.handle().range(request).unwrap();
             let counted = RangeRequest { count_only: true, ..request.clone() };
