@@ -13,12 +13,14 @@ mod explain;
 mod fields;
 mod hooks;
 pub mod machine;
+mod object_lock;
 mod revision_log;
 mod sections;
 mod size;
 mod values;
 
-pub use hooks::{Command, HooksConfig};
+pub use hooks::{Command, Format, HooksConfig, Receiver};
+pub use object_lock::ObjectLockConfig;
 pub use revision_log::RevisionLogConfig;
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
@@ -30,6 +32,7 @@ pub use values::{Crontab, RecoveryRecipient};
 use holdfast_policies::document::{Document, LONGEST_BYTES, read_document};
 use holdfast_policies::retention::RetentionPolicy;
 use holdfast_policies::schedule::Schedule;
+use holdfast_policies::zone::Zone;
 use holdfast_vault::prune::AgentPolicy;
 use sections::defaults;
 use serde::Deserialize;
@@ -183,7 +186,17 @@ impl Config {
             retention: self.retention.clone().unwrap_or_default(),
             zone: self.schedule.time_zone.clone(),
             grace: self.prune.grace,
+            interval: self.interval(),
         }
+    }
+
+    /// The shortest time between two rounds.
+    fn interval(&self) -> Option<Duration> {
+        let schedule = self.schedule.rounds.schedule(&Zone::utc());
+        let first = schedule.next_after(jiff::Timestamp::UNIX_EPOCH);
+        let ticks: Vec<_> =
+            std::iter::successors(first, |tick| schedule.next_after(*tick)).take(64).collect();
+        ticks.windows(2).map(|pair| pair[1].duration_since(pair[0]).unsigned_abs()).min()
     }
 
     /// How far back the revision log is kept, if there is one.

@@ -7,6 +7,7 @@ pub mod drill;
 pub mod jobs;
 mod main_loop;
 pub mod preflight;
+pub mod reload;
 pub mod run;
 pub mod socket;
 mod summary;

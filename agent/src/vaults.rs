@@ -8,13 +8,14 @@ pub mod damage;
 pub mod drills;
 pub mod verify;
 
-use crate::config::credentials;
+use crate::config::credentials::Credentials;
 use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
 
 use holdfast_policies::document;
 use holdfast_vault::access::{AccessError, sha256};
 use holdfast_vault::chain::{ChainError, Witness};
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
+use holdfast_vault::hidden::{self, Hidden};
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::keys::{
     EncryptionConfig, KeyService, KmsConfig, ProviderConfig, Providers, Recipient, RecoveryKey,
@@ -111,7 +112,28 @@ pub struct KeyFiles {
     pub sealing: Sealing,
 }
 
+/// What is wrong with a key file that every user of this machine can read.
+pub fn exposure(path: &Path) -> Option<String> {
+    use std::os::unix::fs::PermissionsExt;
+    let grants =
+        |path: &Path, bit: u32| path.metadata().is_ok_and(|it| it.permissions().mode() & bit != 0);
+    let real = path.canonicalize().ok().filter(|real| real.is_file())?;
+    let is_open =
+        grants(&real, 0o004) && real.ancestors().skip(1).all(|folder| grants(folder, 0o001));
+    is_open.then(|| {
+        format!("every user of this machine can read {}; run chmod o-r on it", path.display())
+    })
+}
+
 impl KeyFiles {
+    /// The [`exposure`] of each file.
+    pub fn exposures(&self) -> impl Iterator<Item = String> {
+        [&self.encryption_config, &self.recovery_key]
+            .into_iter()
+            .flatten()
+            .filter_map(|path| exposure(path))
+    }
+
     /// Reads them.
     ///
     /// # Errors
@@ -199,8 +221,8 @@ pub struct VaultPlace {
     pub cluster: Option<String>,
     /// The upload limit in bytes per second.
     pub upload_limit: Option<u64>,
-    /// The directory of the configuration, which may have the credentials of S3.
-    pub folder: Option<PathBuf>,
+    /// Where the store's credentials come from.
+    pub credentials: Credentials,
     /// 0 for the vault itself, from 1 for its replicas, which can have credentials of their own.
     pub store_number: usize,
 }
@@ -216,7 +238,7 @@ impl VaultPlace {
             providers: key_files(config).providers(connect)?,
             cluster: config.cluster_id.clone(),
             upload_limit: config.upload_limit.map(Size::bytes),
-            folder: Some(config.folder.clone()),
+            credentials: config.credentials.clone(),
             store_number: 0,
         })
     }
@@ -248,8 +270,25 @@ impl VaultPlace {
     pub fn store(&self, create: bool) -> Result<Store, StoreError> {
         let upload_bytes_per_second = self.upload_limit;
         let options = StoreOptions { create, upload_bytes_per_second, ..StoreOptions::default() };
-        let environment = credentials::environment(self.folder.as_deref());
-        Store::at(&self.address, &environment.for_replica(self.store_number), options)
+        let (credentials, number) = (self.credentials.clone(), self.store_number);
+        let settings = move || credentials.environment().for_replica(number);
+        Store::following(&self.address, Box::new(settings), options)
+    }
+
+    /// What a versioned bucket hides of a vault that does not open whole in `store`.
+    pub async fn hidden(&self, store: &Store) -> Option<Hidden> {
+        let open =
+            async |past| Some(Vault::open(past, self.options().ok()?).await.ok()?.into_chain());
+        hidden::search(store, open).await
+    }
+
+    /// The same, if a deletion can explain `error`.
+    pub async fn hidden_by(&self, store: &Store, error: &VaultError) -> Option<Hidden> {
+        match error {
+            VaultError::Chain(ChainError::Store(error)) if !error.is_loss() => None,
+            error if key_service_away(error).is_some() => None,
+            _ => self.hidden(store).await,
+        }
     }
 
     /// The options for opening it.

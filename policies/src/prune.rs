@@ -258,7 +258,10 @@ fn decide(
     let wait = match (needed, locked_ms) {
         (Some(snapshot), _) => Some(WaitReason::Needed { snapshot }),
         (None, _) if object.removed.is_none() => Some(WaitReason::InLiveSet),
-        (None, _) if due_ms > now_ms => Some(WaitReason::Grace { left_ms: due_ms - now_ms }),
+        // No grace needs no clock: that of a bucket has whole seconds.
+        (None, _) if grace_ms > 0 && due_ms > now_ms => {
+            Some(WaitReason::Grace { left_ms: due_ms - now_ms })
+        }
         (None, Some(until_ms)) => Some(WaitReason::Locked { until_ms }),
         (None, None) => None,
     };

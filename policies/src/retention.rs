@@ -16,9 +16,11 @@
 //!   forgotten one back.
 //! - The rules with a count keep at most the sum of their counts.
 
+mod flood;
 mod policy;
 mod reasons;
 
+pub use flood::keep_through_flood;
 pub use policy::{LINEAGES, PolicyError, RetentionPolicy};
 pub use reasons::{ForgetReason, KeepReason, Outcome, RetentionDecision, Rule};
 

@@ -15,6 +15,8 @@ use holdfast_vault::Vault;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
+use holdfast_vault::hidden::LogSearch;
+use holdfast_vault::locks::Locks;
 use holdfast_vault::log::Log;
 use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
@@ -55,7 +57,7 @@ pub struct Findings {
     pub status: Option<Status>,
     /// Why the agent's status is unknown.
     pub status_unknown: String,
-    /// Missing parts of the chain, and seeds without a wrap.
+    /// Missing parts of the chain, hidden objects, and seeds without a wrap.
     pub gaps: Vec<String>,
     /// See [`Vault::recovery_key_problem`].
     pub recovery_key_problem: Option<String>,
@@ -83,6 +85,8 @@ pub struct Holdings {
     pub intervals: Vec<Interval>,
     /// The bytes of the revision log.
     pub log_bytes: u64,
+    /// The weakest object locks under its newest state.
+    pub locks: Locks,
 }
 
 impl Holdings {
@@ -95,7 +99,8 @@ impl Holdings {
         found.check_keys(chain).await?;
         let (point, intervals, log_bytes) =
             (found.recovery_point(), found.intervals(), found.log.bytes());
-        Ok(Holdings { point, problem: found.problem, intervals, log_bytes })
+        let locks = chain.weakest_locks(found.newest.as_ref().map(|span| &span.route)).await?;
+        Ok(Holdings { point, problem: found.problem, intervals, log_bytes, locks })
     }
 }
 
@@ -103,6 +108,35 @@ impl StorePoint {
     /// Its newest state, if that is known.
     pub fn known(&self) -> Option<RecoveryPoint> {
         self.holdings.as_ref().ok()?.point
+    }
+
+    /// A lock that the agent should have extended by now.
+    fn lock_problem(&self, now_ms: i64, status: &Status) -> Option<String> {
+        let locks = &self
+            .holdings
+            .as_ref()
+            .ok()
+            .filter(|_| status.locked_stores.contains(&self.address))?
+            .locks;
+        let both = [(&locks.snapshot, status.lock_margin_ms), (&locks.log, 0)].into_iter();
+        let mut weakest =
+            both.filter_map(|(weakest, margin_ms)| Some((weakest.as_ref()?, margin_ms)));
+        let (weak, _) = weakest.find(|(it, margin_ms)| {
+            it.lock.is_none_or(|lock| lock.until_ms < now_ms + margin_ms)
+        })?;
+        let (address, name) = (&self.address, &weak.name);
+        Some(match weak.lock {
+            Some(lock) => {
+                let verb = if lock.until_ms > now_ms { "ends" } else { "ended" };
+                format!(
+                    "in {address}, the object lock of {name} was not extended: it {verb} {}",
+                    text::time(lock.until_ms)
+                )
+            }
+            None => format!(
+                "in {address}, {name} has no object lock, or these credentials lack s3:GetObjectRetention"
+            ),
+        })
     }
 
     /// `limit_ms`: how old the state may be; 0: no limit.
@@ -168,8 +202,9 @@ impl Findings {
             ..Findings::default()
         };
         let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };
-        let (lost, holdings, unreadable, reports, status, ()) = futures::join!(
+        let (lost, hidden, holdings, unreadable, reports, status, ()) = futures::join!(
             chain.lost_head(),
+            chain.hidden(LogSearch::Missing),
             Holdings::find(chain, suspects),
             view,
             last_reports(vault),
@@ -177,6 +212,12 @@ impl Findings {
             findings.try_keys(vault)
         );
         findings.gaps.extend(lost.map(|gap| format!("{}: {}", gap.name, gap.detail)));
+        match hidden {
+            Ok(hidden) => findings
+                .gaps
+                .extend(hidden.filter(|_| chain.gaps().is_empty()).map(|it| it.to_string())),
+            Err(error) => findings.gaps.push(format!("cannot search for deleted objects: {error}")),
+        }
         findings.space_bytes += holdings.as_ref().map_or(0, |holdings| holdings.log_bytes);
         let (address, holdings) =
             (vault.store().address().to_owned(), holdings.map_err(|error| error.to_string()));
@@ -293,6 +334,8 @@ impl Findings {
             .skip(usize::from(self.newest_is_locked || self.unreadable.is_some()))
             .filter_map(|store| store.problem(now_ms, limit_ms))
             .for_each(|text| add(text, 0));
+        let lock_problem = |store: &StorePoint| store.lock_problem(now_ms, self.status.as_ref()?);
+        self.stores.iter().filter_map(lock_problem).for_each(|text| add(text, 0));
         let reported = || self.status.iter().flat_map(|status| &status.problems);
         if let Some(text) = &self.recovery_key_problem
             && !reported().any(|problem| problem.text.ends_with(text))

@@ -333,7 +333,8 @@ fn absolute(path: &Path) -> Result<PathBuf, ServerError> {
 fn clean_environment(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if text.starts_with("ETCD_") && text != "ETCD_UNSUPPORTED_ARCH" {
+        let is_setting = text.starts_with("ETCD_") && text != "ETCD_UNSUPPORTED_ARCH";
+        if is_setting || holdfast_vault::store::Environment::may_hold_secret(&text) {
             command.env_remove(&name);
         }
     }

@@ -6,14 +6,18 @@
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
+use holdfast_agent::config::credentials::Credentials;
 use holdfast_agent::config::{Config, ConfigError, VaultConfig};
 use holdfast_agent::report::notes;
 use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
+use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::Sealing;
 use holdfast_vault::relief::{Relief, reliefs};
 use holdfast_vault::store::{Address, locate};
-use holdfast_vault::vault::Vault;
+use holdfast_vault::{Store, Vault, VaultError};
+use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,11 +31,38 @@ const VAULT: &str = "Vault and keys";
 /// The vault's address and keys.
 #[derive(Args)]
 pub(crate) struct VaultArguments {
-    /// The vault's address: file:///path or s3://bucket/prefix (credentials from AWS_* variables)
+    /// The vault's address: file:///path, s3://bucket/prefix, az://container/prefix or
+    /// gs://bucket/prefix
     #[arg(long, help_heading = VAULT, value_name = "URL", env = "HOLDFAST_FROM")]
     from: Option<OsString>,
+    /// Read an S3 bucket with versions as it was at this time, such as "2027-01-31 14:00" or
+    /// "2 hours ago": for a vault that was deleted or overwritten
+    #[arg(long, help_heading = VAULT, value_name = "TIME", value_parser = parse_past_time)]
+    as_of: Option<Timestamp>,
     #[command(flatten)]
     keys: KeyArguments,
+}
+
+/// The file with the store's credentials.
+#[derive(Args)]
+pub(crate) struct CredentialsArgument {
+    /// File with the store's AWS_*, AZURE_* or GOOGLE_* variables as NAME=value lines [default: the
+    /// environment, else agent.env beside the agent's configuration]
+    #[arg(long, help_heading = VAULT, value_name = "FILE", env = "HOLDFAST_CREDENTIALS")]
+    credentials: Option<PathBuf>,
+}
+
+impl CredentialsArgument {
+    /// Those in the file, or else `usual`.
+    pub(crate) fn or(&self, usual: Credentials) -> anyhow::Result<Credentials> {
+        Ok(self.credentials.as_deref().map_or(Ok(usual), Credentials::named)?)
+    }
+}
+
+/// Milliseconds count here, so a time in the form of RFC 3339 is taken as it is.
+fn parse_past_time(text: &str) -> Result<Timestamp, MomentError> {
+    let moment = || Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Back);
+    text.parse().or_else(|_| moment().map(|moment| moment.timestamp()))
 }
 
 /// The keys that open a vault.
@@ -55,6 +86,8 @@ pub(crate) struct KeyArguments {
     /// Open a vault that was created without encryption
     #[arg(long, help_heading = VAULT)]
     unsealed: bool,
+    #[command(flatten)]
+    credentials: CredentialsArgument,
 }
 
 /// The vault that a command works on.
@@ -67,12 +100,18 @@ pub(crate) struct VaultPlace {
     pub(crate) configured: Option<VaultConfig>,
     /// The configuration file that supplied what no flag gave.
     config_file: Option<PathBuf>,
+    as_of: Option<Timestamp>,
 }
 
 impl VaultArguments {
     /// Finds the vault and reads its keys.
     pub(crate) fn resolve(&self) -> anyhow::Result<VaultPlace> {
-        self.keys.resolve(self.from.as_deref())
+        let mut place = self.keys.resolve(self.from.as_deref())?;
+        if self.as_of.is_some() {
+            // The agent's notes and its replicas are about the present.
+            (place.as_of, place.config) = (self.as_of, None);
+        }
+        Ok(place)
     }
 }
 
@@ -118,6 +157,8 @@ impl KeyArguments {
             recovery_key: self.recovery_key_file.clone(),
             ..files
         };
+        files.exposures().for_each(|text| eprintln!("Warning: {text}"));
+        let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
         let place = vaults::VaultPlace {
             store_number: vault
@@ -128,13 +169,14 @@ impl KeyArguments {
             providers: files.providers(&connect())?,
             cluster: self.cluster.clone().or(configured),
             upload_limit: None,
-            folder: vault.as_ref().map(|vault| vault.folder.clone()),
+            credentials: self.credentials.or(usual)?,
         };
         Ok(VaultPlace {
             place,
             config,
             config_file: config_file.filter(|_| vault.is_some()),
             configured: vault,
+            as_of: None,
         })
     }
 }
@@ -169,8 +211,33 @@ impl VaultPlace {
         self.open_with(|_| {}).await
     }
 
+    /// Whether the bucket is read as it was earlier.
+    pub(crate) fn is_past(&self) -> bool {
+        self.as_of.is_some()
+    }
+
+    /// Prints the way out if a versioned bucket hides objects of `vault`; whether it does.
+    pub(crate) async fn warn_of_hidden(vault: &Vault, search: LogSearch) -> bool {
+        // With a gap, it was printed when the vault was opened.
+        if !vault.chain().gaps().is_empty() {
+            return false;
+        }
+        match vault.chain().hidden(search).await {
+            Ok(hidden) => hidden.inspect(|hidden| eprintln!("Warning: {hidden}")).is_some(),
+            Err(error) => {
+                eprintln!("Warning: cannot search for deleted objects: {error}");
+                false
+            }
+        }
+    }
+
     /// Opens the vault for a command that commits.
     pub(crate) async fn open_to_write(&self) -> anyhow::Result<Vault> {
+        if self.is_past() {
+            bail!(
+                "with --as-of a vault is only read; copy it to another place with `holdfast vault copy`"
+            );
+        }
         let vault = self.open().await?;
         if self.is_replica(&vault).await? {
             bail!(
@@ -212,9 +279,16 @@ impl VaultPlace {
     ) -> anyhow::Result<Vault> {
         let mut options = self.place.options()?;
         configure(&mut options);
-        let store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
+        let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
+        if let Some(time) = self.as_of {
+            store = store.as_of(time.as_millisecond()).await?;
+            eprintln!("Reading {} as it was at {time}.", store.address());
+        }
         let (opened, reliefs) = tokio::join!(Vault::open(store.clone(), options), reliefs(&store));
-        let vault = opened.map_err(|error| self.with_source(error.into()))?;
+        let vault = match opened {
+            Ok(vault) => vault,
+            Err(error) => return Err(self.explain(&store, error).await),
+        };
         for gap in vault.chain().gaps() {
             eprintln!("Warning: {}: {}", gap.name, gap.detail);
         }
@@ -223,6 +297,7 @@ impl VaultPlace {
                 "The vault's chain of commits has a gap. Holdfast reads what is left and does not \
                  write to this vault. `holdfast vault check` lists the snapshots that are sound."
             );
+            self.place.hidden(&store).await.inspect(|hidden| eprintln!("Warning: {hidden}"));
         }
         if self.place.cluster.is_none() {
             print_relief_chains(&vault, &reliefs?);
@@ -232,6 +307,22 @@ impl VaultPlace {
 }
 
 impl VaultPlace {
+    /// Why the vault does not open. If it is hidden, the advice for a lost one would do harm.
+    pub(crate) async fn explain(&self, store: &Store, error: VaultError) -> anyhow::Error {
+        let address = store.address();
+        match (self.place.hidden_by(store, &error).await, self.as_of) {
+            (Some(hidden), _) => anyhow!("the vault at {address} does not open: {hidden}"),
+            (None, Some(time))
+                if matches!(error, VaultError::NoVault { .. } | VaultError::RootMissing { .. }) =>
+            {
+                anyhow!(
+                    "{address} has no vault as of {time}: it was created later, or its old versions are gone"
+                )
+            }
+            (None, _) => self.with_source(error.into()),
+        }
+    }
+
     /// Adds the configuration file that the address or the keys came from, since a wrong vault is
     /// often a matter of configuration.
     fn with_source(&self, error: anyhow::Error) -> anyhow::Error {

@@ -1,9 +1,13 @@
 //! `holdfast agent`: the backup daemon, or a single round.
 
+use super::access::CredentialsArgument;
 use super::logging::{self, LogArguments};
 use super::progress::Progress;
 use anyhow::bail;
 use clap::Args;
+use holdfast_agent::config::ConfigError;
+use holdfast_agent::daemon::reload::Reload;
+use holdfast_agent::daemon::socket::{self, Answer, Request};
 use holdfast_agent::etcd::progress::stream_progress;
 use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::AgentState;
@@ -12,6 +16,7 @@ use holdfast_agent::{Config, Mode, Outcome, Parts};
 use holdfast_restore::text;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 /// Arguments of `holdfast agent`.
 #[derive(Args)]
@@ -32,18 +37,57 @@ pub(crate) struct AgentArguments {
     /// another one, or another one still writes it. The old history stays restorable
     #[arg(long, requires = "once")]
     take_over: bool,
-    /// Send a test message to the webhook and the command in `hooks:` and exit, with 0 if all
+    /// Send a test message to the webhooks and the command in `hooks:` and exit, with 0 if all
     /// accepted it
     #[arg(long, conflicts_with = "once")]
     test_hooks: bool,
+    /// Make the running agent read its configuration again, and exit with 0 if that is in force. If
+    /// it is wrong, the agent goes on with the old one
+    #[arg(long, conflicts_with_all = ["once", "test_hooks"])]
+    reload: bool,
+    #[command(flatten)]
+    credentials: CredentialsArgument,
+}
+
+/// The daemon's configuration file, and the flags that take precedence over it.
+struct ConfigFile {
+    path: PathBuf,
+    log: LogArguments,
+}
+
+impl Reload for ConfigFile {
+    fn read(&self) -> Result<Config, ConfigError> {
+        Config::load(&self.path)
+    }
+
+    fn apply(&self, config: &Config) {
+        logging::start(&self.log, Some(&config.log));
+    }
+}
+
+fn reload(config: &Config) -> anyhow::Result<ExitCode> {
+    let directory = &config.state_directory;
+    match super::runtime()?.block_on(socket::ask(directory, &Request::Reload)) {
+        Ok(Answer::Noted) => println!("The agent runs with the new configuration."),
+        Ok(Answer::Refused(reason)) => bail!("the agent keeps its old configuration: {reason}"),
+        Ok(_) => bail!("the agent gave an answer that is none to this request"),
+        Err(error) => {
+            bail!("{}: {error}; a changed stateDirectory needs a restart", directory.display())
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
     if !arguments.once {
         super::server::restart_with_purge_delay(0);
     }
-    let config = Config::load(&arguments.config)?;
+    let mut config = Config::load(&arguments.config)?;
+    config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     logging::start(log, Some(&config.log));
+    if arguments.reload {
+        return reload(&config);
+    }
     if arguments.test_hooks {
         return test_hooks(&config, &arguments.config);
     }
@@ -52,7 +96,8 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
         (true, false) => Mode::Once,
         (true, true) => Mode::TakeOver,
     };
-    let parts = Parts::new(super::access::connect());
+    let file = ConfigFile { path: arguments.config.clone(), log: log.clone() };
+    let parts = Parts { reload: Some(Arc::new(file)), ..Parts::new(super::access::connect()) };
     let progress = arguments.once.then(|| Progress::start("Receiving", stream_progress));
     let outcome = holdfast_agent::run(config, mode, parts);
     drop(progress);
@@ -81,6 +126,9 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
             }
             Err(error) => println!("{}: FAILED: {error}", result.hook),
         }
+    }
+    if config.hooks.as_ref().is_some_and(|hooks| hooks.heartbeat().is_some()) {
+        println!("heartbeat: not tested, because a call means that the cluster is protected");
     }
     let all_accepted = results.iter().all(|result| result.answer.is_ok());
     Ok(if all_accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE })

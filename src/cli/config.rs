@@ -1,6 +1,6 @@
 //! `holdfast config …`: checks the agent's configuration.
 
-use super::access::{DEFAULT_CONFIG, connect};
+use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
 use super::store::Output;
 use super::{runtime, table::table};
 use clap::{Args, Subcommand};
@@ -28,6 +28,8 @@ pub(crate) struct CheckArguments {
     /// objects below doctor/
     #[arg(long)]
     connect: bool,
+    #[command(flatten)]
+    credentials: CredentialsArgument,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -35,7 +37,8 @@ pub(crate) struct CheckArguments {
 
 pub(crate) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     let ConfigCommand::Check(arguments) = command;
-    let config = Config::load(&arguments.file)?;
+    let mut config = Config::load(&arguments.file)?;
+    config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     let token = super::random_token()?;
     let findings = runtime()?.block_on(async {
         let mut findings = on_this_machine(&config);

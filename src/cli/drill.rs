@@ -1,6 +1,6 @@
 //! `holdfast drill`: tests a snapshot by restoring it.
 
-use super::access::VaultArguments;
+use super::access::{VaultArguments, VaultPlace};
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
@@ -13,6 +13,7 @@ use holdfast_restore::drill::{DrillRequest, Recorded, drill};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
+use holdfast_vault::hidden::LogSearch;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -52,7 +53,10 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let agent = place.config.as_ref().map(|config| config.state_directory.clone());
         let mut vault = place.open().await?;
         let is_replica = place.is_replica(&vault).await?;
-        let selected = arguments.which.select(vault.chain()).await;
+        let (selected, _) = tokio::join!(
+            arguments.which.select(vault.chain()),
+            VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
+        );
         if selected.is_err() {
             report_damage(&mut vault, None, agent.as_deref()).await;
         }
@@ -66,7 +70,7 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
             selected,
             sample: arguments.sample,
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
-            record: !arguments.no_record && !is_replica,
+            record: !arguments.no_record && !is_replica && !place.is_past(),
             is_of_older_state: !is_newest,
             ..DrillRequest::new(number, server, &parent)
         };

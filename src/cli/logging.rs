@@ -6,10 +6,14 @@
 use clap::{Args, ValueEnum};
 use holdfast_agent::config::{LogConfig, LogFormat};
 use std::io::IsTerminal;
-use tracing_subscriber::EnvFilter;
+use std::sync::OnceLock;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
+
+type Lines = Box<dyn Layer<Registry> + Send + Sync>;
 
 /// Log level and format.
-#[derive(Args)]
+#[derive(Clone, Args)]
 #[command(next_help_heading = "Logging")]
 pub(crate) struct LogArguments {
     /// Format of log lines [default: as in the agent's configuration, else text]
@@ -27,8 +31,9 @@ enum Format {
 }
 
 /// Starts logging. An invalid filter is replaced by `info`, with a warning. `configured` comes from
-/// the agent's configuration.
+/// the agent's configuration; only then may it be called again.
 pub(crate) fn start(arguments: &LogArguments, configured: Option<&LogConfig>) {
+    static RUNNING: OnceLock<reload::Handle<Lines, Registry>> = OnceLock::new();
     let default = configured.map_or("warn", |config| &config.level);
     let wanted = arguments.log_level.as_deref().unwrap_or(default);
     let (filter, complaint) = match EnvFilter::try_new(wanted) {
@@ -39,13 +44,22 @@ pub(crate) fn start(arguments: &LogArguments, configured: Option<&LogConfig>) {
         Some(LogFormat::Json) => Format::Json,
         Some(LogFormat::Text) | None => Format::Text,
     });
-    let lines =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(super::progress::log_writer);
+    let lines = tracing_subscriber::fmt::layer().with_writer(super::progress::log_writer);
     // In a file or a log collector, colour codes would stand between a field's name and its value.
     let lines = lines.with_ansi(std::io::stderr().is_terminal());
-    match format {
-        Format::Text => lines.with_target(false).init(),
-        Format::Json => lines.json().flatten_event(true).init(),
+    let lines = match format {
+        Format::Text => lines.with_target(false).and_then(filter).boxed(),
+        Format::Json => lines.json().flatten_event(true).and_then(filter).boxed(),
+    };
+    if let Some(running) = RUNNING.get() {
+        // It fails only if there is no log any more.
+        let _ = running.reload(lines);
+    } else if configured.is_some() {
+        let (lines, running) = reload::Layer::new(lines);
+        tracing_subscriber::registry().with(lines).init();
+        RUNNING.get_or_init(|| running);
+    } else {
+        tracing_subscriber::registry().with(lines).init();
     }
     if let Some(complaint) = complaint {
         tracing::warn!(filter = wanted, %complaint, "invalid log filter; using `info`");

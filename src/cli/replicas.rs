@@ -14,7 +14,7 @@ pub(super) fn of(place: &VaultPlace) -> anyhow::Result<Vec<vaults::VaultPlace>> 
     let own = place
         .configured
         .as_ref()
-        .filter(|vault| vault.store_number(&place.place.address) == Some(0));
+        .filter(|vault| !place.is_past() && vault.store_number(&place.place.address) == Some(0));
     Ok(own.map(|vault| place.place.replicas(vault)).transpose()?.unwrap_or_default())
 }
 

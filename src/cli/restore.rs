@@ -20,6 +20,7 @@ use holdfast_restore::swap::{self, DurableOps, Place};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, ChainError, Witness};
+use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::snapshot::ReadOptions;
 use member::{Member, MemberArguments};
 use std::path::{Path, PathBuf};
@@ -134,20 +135,15 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         let place = arguments.vault.resolve()?;
         let (fingerprint, elsewhere) = (arguments.fingerprint.clone(), Elsewhere::of(&place)?);
         let mut vault = place.open_with(|options| options.fingerprint = fingerprint).await?;
-        if arguments.fingerprint.is_none() {
-            eprintln!(
-                "No --fingerprint was given, so only the keys show that this is your vault. Its \
-                 fingerprint is {}",
-                vault.fingerprint()
-            );
-        }
+        explain_fingerprint(&vault, arguments.fingerprint.as_deref());
         if let Some(at_least) = &arguments.at_least {
             at_least.check(vault.chain()).await?;
         }
         eprintln!("{}", head(&vault, now_ms()));
         let which = &arguments.which;
-        let (selected, newer) =
-            tokio::join!(which.select(vault.chain()), elsewhere.warn(&vault, which));
+        let hidden = super::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Whole);
+        let (selected, newer, _) =
+            tokio::join!(which.select(vault.chain()), elsewhere.warn(&vault, which), hidden);
         let mut selected = selected?;
         selected.notes.extend(newer.into_iter().chain(member.warnings.iter().cloned()));
         let state = StateReader::open(&mut vault, &selected).await?;
@@ -224,6 +220,25 @@ pub(crate) fn undo(arguments: &UndoArguments) -> anyhow::Result<ExitCode> {
     let undone = swap::undo(&place, &mut DurableOps, now_ms())?;
     println!("{undone}");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says what is not proven about a vault that `given` has not refused.
+fn explain_fingerprint(vault: &holdfast_vault::Vault, given: Option<&str>) {
+    let own = vault.fingerprint();
+    match given {
+        None => eprintln!(
+            "No --fingerprint was given, so only the keys show that this is your vault. Its \
+             fingerprint is {own}"
+        ),
+        Some(given) if given.trim() != own => eprintln!(
+            "This fingerprint is that of the vault's id. It rules out a mix-up, but a forger can \
+             copy the id. If you trust this vault, write down its full fingerprint: {own}"
+        ),
+        Some(_) if vault.is_unsealed() => eprintln!(
+            "This vault is not encrypted, so its fingerprint rules out a mix-up, but no forgery."
+        ),
+        Some(_) => {}
+    }
 }
 
 #[cfg(test)]

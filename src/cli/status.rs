@@ -9,6 +9,7 @@ use futures::future::join_all;
 use holdfast_restore::readiness::{Findings, Holdings, Readiness, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
+use holdfast_vault::locks::WeakestLock;
 
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -100,6 +101,10 @@ fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) 
             "error": store.holdings.as_ref().err(),
             "restorable": store.holdings.as_ref().ok().map(|found| intervals::as_json(&found.intervals)),
             "log_bytes": store.holdings.as_ref().ok().map(|found| found.log_bytes),
+            "object_lock": store.holdings.as_ref().ok().map(|found| json!({
+                "snapshot": found.locks.snapshot.as_ref().and_then(lock_as_json),
+                "log": found.locks.log.as_ref().and_then(lock_as_json),
+            })),
         })).collect::<Vec<_>>(),
         "snapshots": findings.snapshots,
         "space_bytes": findings.space_bytes,
@@ -109,6 +114,33 @@ fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) 
         "cluster": witness.cluster,
         "cluster_name": vault.cluster_name(),
     })
+}
+
+fn lock_as_json(weakest: &WeakestLock) -> Option<Value> {
+    weakest
+        .lock
+        .map(|lock| json!({"object": weakest.name, "until_ms": lock.until_ms, "mode": lock.mode}))
+}
+
+/// A line for each store on S3.
+fn locks(findings: &Findings, now: i64) -> Vec<String> {
+    let describe = |weakest: &WeakestLock| match weakest.lock {
+        Some(lock) if lock.until_ms > now => format!(
+            "{} until {} ({} left)",
+            lock.mode,
+            text::time(lock.until_ms),
+            text::span(lock.until_ms - now)
+        ),
+        Some(lock) => format!("ended {}", text::time(lock.until_ms)),
+        None => "none".to_owned(),
+    };
+    let line = |store: &StorePoint| {
+        let locks = &store.holdings.as_ref().ok()?.locks;
+        let log = locks.log.as_ref().map(|log| format!("; revision log: {}", describe(log)));
+        let place = (findings.stores.len() > 1).then(|| format!(", in {}", store.address));
+        Some([Some(describe(locks.snapshot.as_ref()?)), log, place].into_iter().flatten().collect())
+    };
+    findings.stores.iter().filter_map(line).collect()
 }
 
 /// The whole report, at most as wide as the terminal.
@@ -132,6 +164,7 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
     }
     let own = findings.stores.first().and_then(|own| own.holdings.as_ref().ok());
     out.fields("Restorable", &own.map(|own| intervals::lines(&own.intervals)).unwrap_or_default());
+    out.fields("Object lock", &locks(findings, now));
     out.field("Next backup", &next_backup(findings, now));
     out.field(
         "Proven restore",

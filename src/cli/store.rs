@@ -1,9 +1,10 @@
 //! `holdfast store doctor`: checks an object store with the same conformance suite as the tests.
 
-use super::{access::DEFAULT_CONFIG, runtime, table::table};
+use super::access::{CredentialsArgument, DEFAULT_CONFIG};
+use super::{runtime, table::table};
 use clap::{Args, Subcommand, ValueEnum};
 use comfy_table::Cell;
-use holdfast_agent::config::credentials;
+use holdfast_agent::config::credentials::Credentials;
 use holdfast_vault::store::doctor::{self, DoctorReport, Verdict};
 use holdfast_vault::{Store, StoreOptions};
 use std::ffi::OsString;
@@ -20,8 +21,11 @@ pub(crate) enum StoreCommand {
 
 #[derive(Args)]
 pub(crate) struct DoctorArguments {
-    /// The store's address: file:///path or s3://bucket/prefix (credentials from AWS_* variables)
+    /// The store's address: file:///path, s3://bucket/prefix, az://container/prefix or
+    /// gs://bucket/prefix
     url: OsString,
+    #[command(flatten)]
+    credentials: CredentialsArgument,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -40,11 +44,8 @@ pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let StoreCommand::Doctor(arguments) = command;
     let options = StoreOptions { create: true, ..StoreOptions::default() };
     let address = super::access::given(&arguments.url)?;
-    let store = Store::at(
-        &address,
-        &credentials::environment(Path::new(DEFAULT_CONFIG).parent()),
-        options,
-    )?;
+    let usual = Path::new(DEFAULT_CONFIG).parent().map(Credentials::beside).unwrap_or_default();
+    let store = Store::at(&address, &arguments.credentials.or(usual)?.environment(), options)?;
     let token = super::random_token()?;
     let now = super::now_ms();
     let report = runtime()?.block_on(doctor::examine(&store, &token, now));

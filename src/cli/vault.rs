@@ -6,10 +6,12 @@ mod export;
 mod keys;
 mod prune;
 
-use super::access::{KeyArguments, VaultArguments};
+use super::access::{KeyArguments, VaultArguments, VaultPlace};
 use super::runtime;
 use clap::{Args, Subcommand};
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_vault::format::ROOT_NAME;
+use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::vault::Vault;
 use jiff::{Timestamp, tz::TimeZone};
@@ -29,7 +31,7 @@ pub(crate) enum VaultCommand {
     Pin(PinArguments),
     /// Remove a pin
     Unpin(UnpinArguments),
-    /// Create a recovery key: print its secret half, to be kept on paper, and its public half for
+    /// Create a recovery key: print its secret half, to be kept on paper, and its recipient for
     /// agent.yaml
     RecoveryKey,
     /// List the keys and how much data each opens
@@ -65,8 +67,8 @@ pub(crate) fn run(command: VaultCommand) -> anyhow::Result<ExitCode> {
 /// Arguments of `holdfast vault init`.
 #[derive(Args)]
 pub(crate) struct InitArguments {
-    /// The vault's address: file:///path or s3://bucket/prefix [default: from the agent's
-    /// configuration]
+    /// The vault's address: file:///path, s3://bucket/prefix, az://container/prefix or
+    /// gs://bucket/prefix [default: from the agent's configuration]
     url: Option<OsString>,
     /// Create and print a recovery key; kept on paper, it opens the vault if all other keys are
     /// lost
@@ -90,7 +92,9 @@ async fn rebuild_root(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let place = arguments.keys.resolve(arguments.url.as_deref())?.place;
     let vault = Vault::rebuild_root(place.store(false)?, place.options()?).await?;
     println!("Wrote the root object at {} again.", vault.store().address());
+    VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
     println!("  fingerprint  {}: compare it with your copy", vault.fingerprint());
+    println!("  An older copy may have that of the id alone: {}", vault.id_fingerprint());
     Ok(ExitCode::SUCCESS)
 }
 
@@ -114,7 +118,13 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         println!("Added a cluster to the vault at {}", vault.store().address());
         vault
     } else {
-        let vault = Vault::init(place.store(true)?, options).await?;
+        let store = place.store(true)?;
+        if !store.exists(ROOT_NAME).await?
+            && let Some(hidden) = place.hidden(&store).await
+        {
+            eprintln!("Warning: there was a vault here before: {hidden}");
+        }
+        let vault = Vault::init(store, options).await?;
         println!("Created a vault at {}", vault.store().address());
         vault
     };

@@ -22,6 +22,7 @@ use crate::format::{ClusterId, Entropy, ObjectId, SeedId, VaultId, WrapId, Write
 use crate::keys::{IndexSeed, Keyring, Providers, Recipient, Seed, WrapOwner};
 use crate::proto::{AgentPolicy, Commit, ObjectRef, WrapRef};
 use crate::store::Store;
+use bytes::Bytes;
 use sha2::Digest as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -40,8 +41,10 @@ pub struct Access {
     providers: Providers,
     recipient: RwLock<Option<Recipient>>,
     opened: Mutex<BTreeMap<SeedId, String>>,
-    /// Wraps by seed, as the head lists them; those in use come before condemned ones.
-    known_wraps: RwLock<BTreeMap<SeedId, Vec<WrapId>>>,
+    /// The head's wraps with their digests, by seed; those in use come before condemned ones.
+    known_wraps: RwLock<BTreeMap<SeedId, Vec<(WrapId, Bytes)>>>,
+    /// The digest of the wrap of each seed that the recovery key has opened.
+    recovered: Mutex<BTreeMap<SeedId, Digest>>,
     unsealed: bool,
     limits: ChainLimits,
     agent_policy: Option<AgentPolicy>,
@@ -92,6 +95,7 @@ impl Access {
             recipient: RwLock::new(parts.providers.recipient()),
             opened: Mutex::default(),
             known_wraps: RwLock::default(),
+            recovered: Mutex::default(),
             providers: parts.providers,
             unsealed: parts.unsealed,
             limits: parts.limits,

@@ -307,6 +307,15 @@ impl Chain {
     }
 }
 
+/// Reads one commit, without checking its place in the chain.
+pub(crate) async fn read_commit(
+    access: &Access,
+    era: u64,
+    number: u64,
+) -> Result<Commit, ChainError> {
+    Ok(load::read(access, era, number).await?.commit)
+}
+
 /// A commit with the SHA-256 of its stored bytes.
 #[derive(Debug, Clone)]
 struct StoredCommit {

@@ -12,7 +12,7 @@ use crate::format::{ClusterId, MAX_COMMIT_BYTES, SystemEntropy};
 use crate::init::{VaultError, VaultOptions, begin_chain, check_store_is_safe, make_access};
 use crate::keys::Providers;
 use crate::proto::VaultIdentity;
-use crate::root::{check_fingerprint, read_root};
+use crate::root::read_root;
 use crate::store::{Store, StoreError};
 use crate::vault::Vault;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl Vault {
     pub async fn add_cluster(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
         let root = read_root(&store).await?;
         let address = store.address().to_owned();
-        check_fingerprint(&address, &root, options.fingerprint.as_deref())?;
+
         let unsealed = options.providers.unsealed();
         options.providers.check_wraps(unsealed).map_err(AccessError::from)?;
         if root.unsealed != unsealed {

@@ -8,16 +8,17 @@ mod transfer;
 
 use crate::chain::{Chain, ChainError};
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
+use crate::inventory::{Item, commits, objects};
 use crate::log::Log;
 use crate::prune::unnamed;
-use crate::status::STATUS_LIMIT_BYTES;
-use crate::store::{ObjectInfo, Store, StoreError};
+use crate::status;
+use crate::store::{Deletions, ObjectInfo, Store, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
 use futures::StreamExt;
 use std::collections::BTreeMap;
+use transfer::Transferred;
 pub use transfer::has_digest;
-use transfer::{Item, Proof, Transferred};
 
 const MAX_NAMES: usize = 8_000_000;
 
@@ -93,7 +94,7 @@ impl Vault {
         let listed = target.list_all(&self.access().names().folder(), MAX_NAMES).await?;
         // Read before the chain and the log, so that it names nothing that the target lacks.
         let status_name = self.access().names().status();
-        let status = self.store().get(&status_name, STATUS_LIMIT_BYTES).await;
+        let status = status::read_bytes(self.access()).await;
         self.refresh().await?;
         let (chain, source) = (self.chain(), self.store());
         chain.check_writable()?;
@@ -134,7 +135,7 @@ impl Vault {
             report.deleted = delete_pruned(chain, target, &listed, is_copy_back).await?;
             let keeps_own = is_copy_back && present.contains_key(status_name.as_str());
             if let (Ok(bytes), false) = (status, keeps_own) {
-                target.put(&status_name, bytes).await?;
+                status::store_bytes(chain.access(), target, bytes).await?;
             }
         }
         Ok(report)
@@ -195,28 +196,6 @@ async fn small_sizes(chain: &Chain) -> Result<BTreeMap<String, u64>, StoreError>
     Ok(sizes)
 }
 
-/// The wraps and the objects that the chain names.
-fn objects(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
-    let (access, mut items) = (chain.access(), Vec::new());
-    for seed in &chain.head().seeds {
-        for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
-            for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
-                let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
-                let (proof, size_bytes) =
-                    (Proof::Digest(wrap.sha256.clone()), sizes.get(&name).copied());
-                items.push(Item { name, proof, size_bytes, needed });
-            }
-        }
-    }
-    items.extend(chain.state().objects().iter().map(|(id, stored)| Item {
-        name: access.names().object(stored.object.kind(), *id),
-        proof: Proof::Digest(stored.object.sha256.clone()),
-        size_bytes: Some(stored.object.size_bytes),
-        needed: stored.condemned.is_none(),
-    }));
-    items
-}
-
 async fn log(chain: &Chain) -> Result<Vec<Item>, ChainError> {
     let (log, names, mut items) = (Log::list(chain).await?, chain.access().names(), Vec::new());
     for run in log.runs() {
@@ -229,15 +208,6 @@ async fn log(chain: &Chain) -> Result<Vec<Item>, ChainError> {
     Ok(items)
 }
 
-fn commits(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
-    let (head, names) = (chain.head(), chain.access().names());
-    let item = |name: String| {
-        let size = sizes.get(&name).copied();
-        Item::sealed(name, size)
-    };
-    (head.floor..=head.number).map(|number| item(names.commit(head.era, number))).collect()
-}
-
 /// Deletes what the chain has let go of. What is merely missing in the source stays.
 async fn delete_pruned(
     chain: &Chain,
@@ -246,16 +216,23 @@ async fn delete_pruned(
     keeps_unnamed: bool,
 ) -> Result<usize, StoreError> {
     let (head, names, is_unnamed) = (chain.head(), chain.access().names(), unnamed(chain));
-    target.put(&names.hint(), head.number.to_string().into()).await?;
-    let mut deleted = 0;
+    // Commits go from the lowest number up, and only if the hint names the head.
+    let mut deletes_commits = match target.put(&names.hint(), head.number.to_string().into()).await
+    {
+        Err(StoreError::Retained { .. }) => false,
+        written => written.map(|()| true)?,
+    };
+    let (mut deleted, mut deletions) = (0, Deletions::default());
     for item in listed {
+        let commit = names.parse_commit(&item.name);
         let is_pruned = !keeps_unnamed && is_unnamed(item)
             || names.parse_log(&item.name).is_some_and(|place| head.has_expired(place))
-            || names.parse_commit(&item.name).is_some_and(|(_, number)| number < head.floor);
+            || deletes_commits && commit.is_some_and(|(_, number)| number < head.floor);
         // The target may be the source under another address, with uploads of a running round.
         if is_pruned && !chain.access().store().exists(&item.name).await? {
-            target.delete(&item.name).await?;
-            deleted += 1;
+            let is_gone = deletions.delete_listed(target, item).await?;
+            deleted += usize::from(is_gone);
+            deletes_commits &= is_gone || commit.is_none();
         }
     }
     Ok(deleted)

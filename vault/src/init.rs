@@ -17,7 +17,7 @@ use crate::format::{ClusterId, Entropy, ObjectId, ROOT_NAME, SystemEntropy, Vaul
 use crate::keys::Providers;
 use crate::proto::VaultIdentity;
 use crate::prune::AgentPolicy;
-use crate::root::{check_fingerprint, create_root, matches_sealed_root, read_root};
+use crate::root::{create_root, matches_sealed_root, read_root};
 use crate::store::Store;
 use crate::store::doctor::probe_collision;
 use crate::vault::Vault;
@@ -42,7 +42,7 @@ pub struct VaultOptions {
     pub name: Option<String>,
     /// The state of the chain as remembered outside of the store.
     pub witness: Option<Witness>,
-    /// The fingerprint that the root must have, as `Vault::fingerprint` prints it.
+    /// The fingerprint that the cluster must have: `Vault::fingerprint` or `Vault::id_fingerprint`.
     pub fingerprint: Option<String>,
     /// How much of the chain is kept. Only simulations change the default.
     pub limits: ChainLimits,
@@ -122,8 +122,7 @@ impl Vault {
             }
         };
         let (root, chosen) = futures::join!(read_root(&store), choosing);
-        let (root, address) = (root?, store.address().to_owned());
-        check_fingerprint(&address, &root, options.fingerprint.as_deref())?;
+        let (root, fingerprint) = (root?, options.fingerprint.clone());
         let opener = Opener::of(&options);
         let text = options.cluster_text.clone().unwrap_or_default();
         let cluster = match chosen {
@@ -147,7 +146,9 @@ impl Vault {
         if let Some(witness) = witness {
             chain.check_witness(&witness).await?;
         }
-        Ok(Vault::from_chain(chain, root))
+        let vault = Vault::from_chain(chain, root);
+        vault.check_fingerprint(fingerprint.as_deref())?;
+        Ok(vault)
     }
 }
 

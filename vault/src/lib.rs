@@ -16,6 +16,7 @@
 //!   [`Vault::report`], [`Vault::key_uses`], [`Vault::rewrap`].
 //! - [`restorable`] says which revisions and times a store can restore.
 //! - [`log`] holds the revisions between snapshots; [`Vault::copy_to`] keeps replicas.
+//! - [`locks`] extends S3's object locks; [`hidden`] finds what a versioned bucket hides.
 //! - [`Vault::write_status`] and [`Vault::read_status`]: the agent's next run and its problems.
 //! - [`Vault::witness`] is the part of the head that an agent's state file keeps; an open with
 //!   [`VaultOptions::witness`] fails if the chain is behind it.
@@ -35,8 +36,11 @@ pub mod clock;
 mod clusters;
 pub mod copy;
 pub mod format;
+pub mod hidden;
 pub mod init;
+mod inventory;
 pub mod keys;
+pub mod locks;
 pub mod log;
 pub mod ownership;
 pub mod prune;

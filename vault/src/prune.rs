@@ -11,20 +11,22 @@
 
 mod agent_policy;
 mod facts;
+mod history;
 mod record;
 mod sweep;
 
 pub use agent_policy::AgentPolicy;
+pub use history::{History, Precautions};
 pub(crate) use sweep::unnamed;
 
 use crate::chain::{Chain, ChainError};
 use crate::log::Log;
 use crate::log::expiry::Expiry;
 use crate::restorable::broken_snapshots;
-use crate::store::{ABANDONED_MS, ObjectInfo, StoreError};
+use crate::store::{ABANDONED_MS, Deletions, ObjectInfo, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
-use facts::{Facts, verdicts};
+use facts::{Facts, spared, verdicts};
 use holdfast_policies::clocks::{Agreement, Clocks, Skew};
 use holdfast_policies::prune::{CommitFact, Grace, PinnedBytes, PrunePlan, pinned_bytes, plan};
 use holdfast_policies::retention::{RetentionDecision, RetentionPolicy};
@@ -48,6 +50,8 @@ pub struct PruneOptions {
     pub broken: BTreeSet<u64>,
     /// How far back the revision log is kept; `None`: as the head says.
     pub log_window_ms: Option<i64>,
+    /// What a prune keeps that does not trust the agent.
+    pub precautions: Precautions,
 }
 
 impl PruneOptions {
@@ -61,6 +65,7 @@ impl PruneOptions {
             orphans: false,
             broken: BTreeSet::new(),
             log_window_ms: None,
+            precautions: Precautions::default(),
         }
     }
 }
@@ -97,6 +102,10 @@ pub struct PruneReport {
     pub freed_bytes: u64,
     /// Bytes that were deleted but still take space, because the bucket keeps old versions.
     pub hidden_bytes: u64,
+    /// Objects that the store's retention policy keeps for a later prune.
+    pub retained: usize,
+    /// Snapshots that were forgotten against the policy, and whose objects were not deleted.
+    pub spared: Vec<u64>,
     /// Deleted orphans, and files that crashed uploads left in a local directory. `swept` includes
     /// them.
     pub orphans: usize,
@@ -137,8 +146,10 @@ impl Vault {
         let options = &self.knowing_losses(options).await?;
         let commits = self.list_commits().await?;
         let verdicts = verdicts(self.chain(), options, clocks);
-        let kept: Vec<u64> =
-            verdicts.iter().filter(|verdict| verdict.is_kept()).map(|v| v.number).collect();
+        let kept = verdicts.iter().filter(|verdict| verdict.is_kept()).map(|v| v.number);
+        let kept = Vec::from_iter(
+            kept.chain(spared(self.chain(), options, clocks)).collect::<BTreeSet<_>>(),
+        );
         let facts = Facts::of(self.chain());
         let all: Vec<u64> = self.chain().catalogue().numbers().into_iter().collect();
         let pinned = pinned_bytes(&all, &facts.objects);
@@ -168,9 +179,8 @@ impl Vault {
         let mut report = PruneReport { skew: clock_skew(clocks), ..PruneReport::default() };
         let mut sweeper = Sweeper { versioned, ..Sweeper::default() };
         let commits = self.list_commits().await?;
-        let kept: Vec<u64> = self.chain().catalogue().numbers().into_iter().collect();
-        let facts = Facts::of(self.chain());
-        let due = plan(facts.chain(self.chain(), &kept, &commits), options.grace, clocks);
+        report.spared = spared(self.chain(), options, clocks);
+        let due = self.due(&report.spared, &commits, options, clocks);
         if let Some(skew) = due.stopped {
             report.stopped = Some(skew.to_string());
             return Ok(report);
@@ -184,7 +194,7 @@ impl Vault {
             ready => ready.map(|()| None)?,
         };
         sweeper.objects(self, &due).await?;
-        sweeper.log(self).await?;
+        sweeper.log(self, options, clocks.now_ms()).await?;
         // Deleting works on a full store, and frees the space for the commit.
         if let Some(full) = full {
             sweeper.expiring_log(self, &expiry).await?;
@@ -198,13 +208,13 @@ impl Vault {
         if options.orphans {
             self.sweep_orphans(&mut sweeper, clocks.store_ms.unwrap_or(i64::MIN)).await?;
         }
-        if hinted {
+        // The commits are the evidence of a stronger policy.
+        if hinted && !options.precautions.keeps_commits && report.spared.is_empty() {
             sweeper.commits(self, &commits).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
 
-        let swept = sweeper.ids.clone();
-        let wraps = sweeper.wrap_ids.clone();
+        let (swept, wraps) = (sweeper.ids.clone(), sweeper.wrap_ids.clone());
         let mut done = (Vec::new(), 0);
         let mut draft = |chain: &Chain| {
             let draft = record(chain, options, clocks, (&swept, &wraps, &commits), &expiry);
@@ -228,10 +238,21 @@ impl Vault {
             recorded => recorded?,
         };
         (report.forgotten, report.condemned) = done;
-        report.swept = sweeper.swept;
-        report.orphans = sweeper.orphans;
-        (report.freed_bytes, report.hidden_bytes) = (sweeper.freed_bytes, sweeper.hidden_bytes);
-        Ok(report)
+        Ok(sweeper.added_to(report))
+    }
+
+    /// What may be deleted before any snapshot is forgotten.
+    fn due(
+        &self,
+        spared: &[u64],
+        commits: &[CommitFact],
+        options: &PruneOptions,
+        clocks: Clocks,
+    ) -> PrunePlan {
+        let mut kept = self.chain().catalogue().numbers();
+        kept.extend(spared);
+        let (facts, kept) = (Facts::of(self.chain()), Vec::from_iter(kept));
+        plan(facts.chain(self.chain(), &kept, commits), options.grace, clocks)
     }
 
     /// Adds the snapshots that a listing shows to be broken.
@@ -246,11 +267,11 @@ impl Vault {
         let names = self.access().names();
         let head = self.head().number.to_string();
         match self.write_and_stat(&names.hint(), head.into()).await {
-            // A full disk still accepts an empty file.
-            Err(StoreError::Full { .. }) => {
+            // A full disk still accepts an empty file, and a retention policy a new one.
+            Err(StoreError::Full { .. } | StoreError::Retained { .. }) => {
                 let probe = names.probe(self.access().random_object_id());
                 let written = self.write_and_stat(&probe, Bytes::new()).await;
-                self.store().delete(&probe).await?;
+                Deletions::default().delete(self.store(), &probe).await?;
                 Ok(StoreFacts { hinted: false, ..written? })
             }
             written => written,

@@ -52,14 +52,40 @@ impl Vault {
                 "the sealed chain names another vault than the headers of its commits".to_owned();
             return Err(ChainError::Damaged { name: ROOT_NAME.to_owned(), detail }.into());
         }
-        check_fingerprint(&address, &sealed, wanted.as_deref())?;
+        let vault = Vault::from_chain(chain, sealed.clone());
+        vault.check_fingerprint(wanted.as_deref())?;
         let bytes = encode_root(&sealed);
         if lost {
             store.put_if_absent(ROOT_NAME, bytes.into()).await?;
         } else {
             store.put(ROOT_NAME, bytes.into()).await?;
         }
-        Ok(Vault::from_chain(chain, sealed))
+        Ok(vault)
+    }
+
+    /// Shows that this is the cluster that `init` created: a hash of its ids and of its tag key, which
+    /// only those know who can open its commits. 64 hex digits in groups of 8.
+    pub fn fingerprint(&self) -> String {
+        let (head, id) = (self.head(), self.access().vault());
+        grouped_hash(&[b"holdfast/2/fingerprint", id.as_bytes(), &head.cluster_id, &head.tag_key])
+    }
+
+    /// A hash of the vault's id alone, which anybody can copy into another vault.
+    pub fn id_fingerprint(&self) -> String {
+        let root = self.root();
+        grouped_hash(&[b"holdfast/1/fingerprint", &root.vault_id, &root.root_key_fingerprint])
+    }
+
+    /// Accepts both fingerprints.
+    pub(crate) fn check_fingerprint(&self, expected: Option<&str>) -> Result<(), VaultError> {
+        let found = self.fingerprint();
+        match expected.map(str::trim) {
+            Some(expected) if expected != found && expected != self.id_fingerprint() => {
+                let address = self.store().address().to_owned();
+                Err(VaultError::Fingerprint { address, found, expected: expected.to_owned() })
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -120,27 +146,8 @@ pub(crate) fn matches_sealed_root(root: &VaultIdentity, head: &Commit) -> bool {
     })
 }
 
-pub(crate) fn check_fingerprint(
-    address: &str,
-    root: &VaultIdentity,
-    expected: Option<&str>,
-) -> Result<(), VaultError> {
-    let found = fingerprint(root);
-    match expected {
-        Some(expected) if expected.trim() != found => Err(VaultError::Fingerprint {
-            address: address.to_owned(),
-            found,
-            expected: expected.trim().to_owned(),
-        }),
-        _ => Ok(()),
-    }
-}
-
-/// Hash of vault id and root public key.
-pub(crate) fn fingerprint(root: &VaultIdentity) -> String {
-    let text =
-        [b"holdfast/1/fingerprint", &root.vault_id[..], &root.root_key_fingerprint[..]].concat();
-    let hex = hex(&sha256(&text));
+fn grouped_hash(parts: &[&[u8]]) -> String {
+    let hex = hex(&sha256(&zeroize::Zeroizing::new(parts.concat())));
     let groups: Vec<&str> = (0..8).map(|group| &hex[group * 8..group * 8 + 8]).collect();
     groups.join("-")
 }

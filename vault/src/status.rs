@@ -4,13 +4,18 @@
 //! reader that cannot get it (missing, damaged, sealed under a key that is not available, written
 //! by a newer version, store unreachable) reports an unknown status and no error. Its size is
 //! bounded, however many problems there are.
+//!
+//! If a retention policy forbids overwriting it, it goes into `statuses/`, under a name that sorts
+//! before all earlier ones.
 
 use crate::access::{Access, AccessError};
 use crate::chain::{Chain, ChainError, Gap};
 use crate::format::{Header, NewObject, ObjectName, open_message, seal_message};
 use crate::proto::{ObjectKind, Status};
-use crate::store::StoreError;
+use crate::store::{Store, StoreError};
 use crate::vault::Vault;
+use bytes::Bytes;
+use futures::TryStreamExt;
 
 /// Longest status object that is read.
 pub const STATUS_LIMIT_BYTES: u64 = 256 << 10;
@@ -99,9 +104,9 @@ impl Vault {
 
 /// Like [`Vault::read_status`], with the error.
 pub async fn read(access: &Access) -> Result<Status, AccessError> {
-    let bytes = access.store().get(&access.names().status(), STATUS_LIMIT_BYTES).await?;
+    let bytes = read_bytes(access).await?;
     let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
-    access.ensure_seed(header.index_seed).await?;
+    access.ensure_listed_seed(header.index_seed).await?;
     let expected = access.expected(ObjectKind::Status, None);
     Ok(open_message(&bytes, &expected, &access.keyring())?.0)
 }
@@ -114,9 +119,39 @@ pub async fn write(access: &Access, status: &Status) -> Result<(), ChainError> {
     let seed = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
     let (kind, bounded) = (ObjectKind::Status, bounded(status));
-    let sealed = seal_message(kind, &access.context(&seed), &new, &bounded);
+    let sealed = seal_message(kind, &access.context(&seed), new, &bounded);
     let (_, bytes) = sealed.map_err(AccessError::from)?;
-    Ok(access.store().put(&access.names().status(), bytes.into()).await?)
+    Ok(store_bytes(access, access.store(), bytes.into()).await?)
+}
+
+/// The newest status, as it is stored.
+pub(crate) async fn read_bytes(access: &Access) -> Result<Bytes, StoreError> {
+    let (store, mut name) = (access.store(), access.names().status());
+    if store.may_refuse_overwrites()
+        && let Some(added) = store.list(&access.names().statuses(), None).try_next().await?
+    {
+        match store.head(&name).await {
+            Ok(plain) if plain.modified_ms > added.modified_ms => {}
+            Err(error) if !error.is_loss() => return Err(error),
+            _ => name = added.name,
+        }
+    }
+    store.get(&name, STATUS_LIMIT_BYTES).await
+}
+
+/// Makes `bytes` the newest status in `store`.
+pub(crate) async fn store_bytes(
+    access: &Access,
+    store: &Store,
+    bytes: Bytes,
+) -> Result<(), StoreError> {
+    match store.put(&access.names().status(), bytes.clone()).await {
+        Err(StoreError::Retained { .. }) if store.may_refuse_overwrites() => {
+            let countdown = i64::MAX - access.clock().now_ms().max(0);
+            store.put(&format!("{}/{countdown:020}", access.names().statuses()), bytes).await
+        }
+        stored => stored,
+    }
 }
 
 /// Cuts the status to the size that readers accept.

@@ -8,16 +8,23 @@
 //! bounded.
 
 mod address;
+mod azure;
+mod connection;
+mod deletions;
 mod directory;
 pub mod doctor;
 mod environment;
 mod error;
 mod error_response;
 pub mod faults;
+mod google;
 mod http;
 mod leftovers;
 pub mod locate;
+mod lock;
 mod masked;
+mod parts;
+mod past;
 mod rate_limit;
 mod retry_policy;
 mod s3;
@@ -26,21 +33,26 @@ mod upload;
 mod versions;
 
 pub use address::{Address, PathContext, Service};
+pub use connection::Settings;
+pub(crate) use deletions::Deletions;
 pub use environment::Environment;
 pub use error::StoreError;
 pub(crate) use error::is_bad_medium;
+pub use lock::{Lock, LockMode};
 pub(crate) use unfinished::ABANDONED_MS;
 pub use unfinished::UnfinishedUpload;
 pub use upload::{PART_BYTES, Upload};
 pub use versions::ObjectVersion;
 
 use bytes::Bytes;
+use connection::Connector;
 use error::{classify, classify_read};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
-    GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
+    GetOptions, GetResult, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions,
+    PutPayload,
 };
 use std::ffi::OsStr;
 use std::ops::Range;
@@ -102,10 +114,13 @@ pub struct ObjectInfo {
 /// time.
 #[derive(Clone)]
 pub struct Store {
-    inner: Arc<dyn ObjectStore>,
+    connector: Arc<Connector>,
+    /// `None`: it is no bucket.
+    service: Option<Service>,
+    past: Option<Arc<past::Past>>,
     prefix: Path,
     directory: Option<PathBuf>,
-    bucket: Option<Arc<s3::Bucket>>,
+
     address: Arc<str>,
     options: Arc<StoreOptions>,
     parts: Arc<Semaphore>,
@@ -138,6 +153,16 @@ impl Store {
         environment: &Environment,
         options: StoreOptions,
     ) -> Result<Store, StoreError> {
+        let environment = environment.clone();
+        Store::following(address, Box::new(move || environment.clone()), options)
+    }
+
+    /// Opens the store at `address`, and uses new credentials as soon as `settings` gives them.
+    pub fn following(
+        address: &Address,
+        settings: Settings,
+        options: StoreOptions,
+    ) -> Result<Store, StoreError> {
         match address {
             Address::Local(path) => {
                 let path = locate::directory(path, options.create)?;
@@ -150,16 +175,9 @@ impl Store {
                 let wrong = |error: object_store::path::Error| error.to_string();
                 let prefix = Path::parse(prefix).map_err(wrong);
                 let prefix = prefix.map_err(|detail| StoreError::Configuration { detail })?;
-                let (inner, bucket): (Arc<dyn ObjectStore>, _) = match service {
-                    Service::S3 => {
-                        let connected = s3::connect(bucket, environment)?;
-                        (Arc::new(connected.s3.clone()), Some(Arc::new(connected)))
-                    }
-                    Service::Azure => (Arc::new(http::azure(bucket, environment)?), None),
-                    Service::Google => (Arc::new(http::google(bucket, environment)?), None),
-                };
-                let store = Store::with_backend(inner, &address.to_string(), options);
-                Ok(Store { prefix, bucket, ..store })
+                let connector = Connector::open(*service, bucket, settings)?;
+                let store = Store::new(connector, &address.to_string(), options);
+                Ok(Store { prefix, service: Some(*service), ..store })
             }
         }
     }
@@ -170,12 +188,17 @@ impl Store {
         address: &str,
         options: StoreOptions,
     ) -> Store {
+        Store::new(Connector::fixed(inner), address, options)
+    }
+
+    fn new(connector: Connector, address: &str, options: StoreOptions) -> Store {
         let rate_limit = Arc::new(rate_limit::RateLimit::new(options.upload_bytes_per_second));
         Store {
-            inner,
+            connector: Arc::new(connector),
+            service: None,
+            past: None,
             prefix: Path::default(),
             directory: None,
-            bucket: None,
             address: address.into(),
             retry_policy: Arc::new(retry_policy::RetryPolicy::new(&options)),
             options: Arc::new(options),
@@ -189,6 +212,11 @@ impl Store {
     /// The address, safe to print.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Whether a retention policy can forbid replacing an object here. S3 adds a version instead.
+    pub(crate) fn may_refuse_overwrites(&self) -> bool {
+        matches!(self.service, Some(Service::Azure | Service::Google))
     }
 
     /// Bytes of objects read so far, by this store and its clones.
@@ -215,20 +243,20 @@ impl Store {
     /// of this process. `Unreachable`: the create may or may not have taken effect.
     #[crate::boxed]
     pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
+        self.check_writable(name)?;
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-        let path = self.path(name);
-        let call = self.inner.put_opts(&path, PutPayload::from(bytes), options);
+        let (path, objects) = (self.path(name), self.objects());
+        let call = objects.put_opts(&path, PutPayload::from(bytes), options);
         self.with_timeout(name, call).await.map(|_| ())
     }
 
     /// Writes `name` and replaces an existing object. Repeated after temporary errors.
     #[crate::boxed]
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        let path = self.path(name);
+        self.check_writable(name)?;
+        let (path, objects) = (self.path(name), self.objects());
         self.rate_limit.wait(bytes.len()).await;
-        self.retry(name, || self.inner.put(&path, PutPayload::from(bytes.clone())))
-            .await
-            .map(|_| ())
+        self.retry(name, || objects.put(&path, PutPayload::from(bytes.clone()))).await.map(|_| ())
     }
 
     /// Begins an upload of unknown length to `name`, in parts of 8 MiB. All uploads of this store
@@ -240,10 +268,8 @@ impl Store {
     /// Reads the whole of `name`. Fails if it is longer than `max_bytes`.
     #[crate::boxed]
     pub async fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, StoreError> {
-        let path = self.path(name);
         self.retry_call(name, || async {
-            let call = self.inner.get_opts(&path, GetOptions::default());
-            let answer = call.await.map_err(|error| classify_read(&self.full(name), &error))?;
+            let answer = self.begin_reading(name, None).await?;
             let size = answer.meta.size;
             if size > max_bytes {
                 let detail = format!("{size} bytes, expected at most {max_bytes}");
@@ -264,10 +290,9 @@ impl Store {
     /// Reads the bytes `range` of `name`. Fails if they are not all there.
     #[crate::boxed]
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let path = self.path(name);
         let wanted = range.end.saturating_sub(range.start);
         self.retry_call(name, || async {
-            let answer = self.inner.get_range(&path, range.clone()).await;
+            let answer = self.begin_reading(name, Some(range.clone())).await?.bytes().await;
             let bytes = answer.map_err(|error| classify_read(&self.full(name), &error))?;
             if bytes.len() as u64 != wanted {
                 let detail = format!("got {} of {wanted} bytes for range {range:?}", bytes.len());
@@ -279,14 +304,27 @@ impl Store {
         .await
     }
 
+    async fn begin_reading(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<GetResult, StoreError> {
+        let version = self.in_past(name)?.and_then(|info| info.version.clone());
+        let options = GetOptions { version, range: range.map(Into::into), ..GetOptions::default() };
+        let answer = self.objects().get_opts(&self.path(name), options).await;
+        answer.map_err(|error| classify_read(&self.full(name), &error))
+    }
+
     /// Size and time of `name`.
     #[crate::boxed]
     pub async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
-        let path = self.path(name);
-        let meta = self.retry(name, || self.inner.head(&path)).await?;
+        if let Some(info) = self.in_past(name)? {
+            return Ok(info.clone());
+        }
+        let (path, objects) = (self.path(name), self.objects());
+        let meta = self.retry(name, || objects.head(&path)).await?;
         // Google numbers the generations of an object whether it keeps the old ones or not.
-        let version =
-            meta.version.clone().filter(|_| !self.address.starts_with(Service::Google.scheme()));
+        let version = meta.version.clone().filter(|_| self.service != Some(Service::Google));
         Ok(ObjectInfo { version, ..info(name.to_owned(), &meta) })
     }
 
@@ -306,15 +344,19 @@ impl Store {
         prefix: &str,
         start_after: Option<&str>,
     ) -> BoxStream<'static, Result<ObjectInfo, StoreError>> {
+        if let Some(past) = &self.past {
+            let listed: Vec<_> = past.list(prefix, start_after).cloned().map(Ok).collect();
+            return futures::stream::iter(listed).boxed();
+        }
         let folder = self.path(prefix);
         let stream = match start_after {
-            Some(name) => self.inner.list_with_offset(Some(&folder), &self.path(name)),
-            None => self.inner.list(Some(&folder)),
+            Some(name) => self.objects().list_with_offset(Some(&folder), &self.path(name)),
+            None => self.objects().list(Some(&folder)),
         };
         let (prefix, root) = (self.full(prefix), self.prefix.clone());
         // Not every server with Azure's interface can begin a listing in the middle.
         let skipped = start_after
-            .filter(|_| self.address.starts_with(Service::Azure.scheme()))
+            .filter(|_| self.service == Some(Service::Azure))
             .map(|name| self.path(name));
         stream
             .try_filter(move |meta| std::future::ready(Some(&meta.location) > skipped.as_ref()))
@@ -370,7 +412,7 @@ impl Store {
         prefix: &str,
         start_after: Option<&str>,
     ) -> Result<Option<Vec<ObjectInfo>>, StoreError> {
-        if self.local_file("").is_some() || self.address.starts_with(Service::Azure.scheme()) {
+        if self.local_file("").is_some() || self.service == Some(Service::Azure) {
             return Ok(None);
         }
         let page = || self.list(prefix, start_after).take(PAGE_OBJECTS).try_collect::<Vec<_>>();
@@ -381,8 +423,11 @@ impl Store {
     /// The names of the folders directly below `prefix`, sorted.
     #[crate::boxed]
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        let path = self.path(prefix);
-        let answer = self.retry(prefix, || self.inner.list_with_delimiter(Some(&path))).await?;
+        if let Some(past) = &self.past {
+            return Ok(past.folders(prefix));
+        }
+        let (path, objects) = (self.path(prefix), self.objects());
+        let answer = self.retry(prefix, || objects.list_with_delimiter(Some(&path))).await?;
         let mut names: Vec<String> = answer
             .common_prefixes
             .iter()
@@ -395,8 +440,9 @@ impl Store {
     /// Deletes `name`. A missing object is not an error.
     #[crate::boxed]
     pub async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        let path = self.path(name);
-        match self.retry(name, || self.inner.delete(&path)).await {
+        self.check_writable(name)?;
+        let (path, objects) = (self.path(name), self.objects());
+        match self.retry(name, || objects.delete(&path)).await {
             Err(StoreError::NotFound { .. }) => Ok(()),
             other => other,
         }
@@ -416,13 +462,18 @@ impl Store {
 
     /// Begins a multipart upload.
     async fn begin_parts(&self, name: &str) -> Result<Box<dyn MultipartUpload>, StoreError> {
-        let path = self.path(name);
-        match &self.bucket {
-            Some(bucket) => {
-                self.retry(name, || s3::Parts::begin(bucket, &path, &self.retry_policy)).await
+        self.check_writable(name)?;
+        let (path, connection) = (self.path(name), self.connector.get());
+        match &connection.parts {
+            Some(store) => {
+                self.retry(name, || parts::Parts::begin(store, &path, &self.retry_policy)).await
             }
-            None => self.retry(name, || self.inner.put_multipart(&path)).await,
+            None => self.retry(name, || connection.objects.put_multipart(&path)).await,
         }
+    }
+
+    fn objects(&self) -> Arc<dyn ObjectStore> {
+        self.connector.get().objects
     }
 
     /// Limits how many parts are uploaded at the same time.

@@ -8,7 +8,7 @@ use crate::proto::action::Kind;
 use crate::proto::{
     CatalogueEntry, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, Seed, VaultIdentity,
 };
-use crate::root::fingerprint;
+
 use crate::snapshot::{Outcome, SnapshotError, SnapshotOptions, SnapshotReader, Source, take};
 use crate::store::Store;
 use crate::store::doctor::probe_collision;
@@ -69,9 +69,8 @@ impl Vault {
         self.chain.catalogue().entries().cloned().collect()
     }
 
-    /// Hash of vault id and root public key, for people to compare: 64 hex digits in groups of 8.
-    pub fn fingerprint(&self) -> String {
-        fingerprint(&self.root)
+    pub(crate) fn root(&self) -> &VaultIdentity {
+        &self.root
     }
 
     /// Whether the vault was created without encryption. Every command should warn about it.

@@ -29,7 +29,8 @@ async fn clusters_of_one_vault_have_separate_chains_and_seeds() {
     assert!(matches!(&again, VaultError::Exists { .. }), "{again}");
     assert!(again.to_string().contains("--add-cluster"), "{again}");
     let mut edge = Vault::add_cluster(over(inner.clone()), named(3, "edge")).await.unwrap();
-    assert_eq!(prod.fingerprint(), edge.fingerprint());
+    assert_eq!(prod.id_fingerprint(), edge.id_fingerprint());
+    assert_ne!(prod.fingerprint(), edge.fingerprint());
     assert_ne!(prod.access().cluster(), edge.access().cluster());
     assert_ne!(prod.head().tag_key, edge.head().tag_key);
     assert_ne!(prod.head().seeds, edge.head().seeds);

@@ -20,6 +20,7 @@ async fn round(vault: &mut Vault, etcd: &mut Etcd) -> Summary {
 
 fn keeping(daily: u32) -> AgentPolicy {
     AgentPolicy {
+        interval: None,
         retention: RetentionPolicy { daily, ..RetentionPolicy::default() },
         zone: "Asia/Kolkata".parse().unwrap(),
         grace: Duration::from_secs(7_200),

@@ -1,6 +1,7 @@
 //! Checks that the configuration's types cannot express: contradictions and limits. Also resolves
 //! relative paths.
 
+use super::credentials::Credentials;
 use super::{Config, DrillConfig, HooksConfig, Sealing};
 use holdfast_vault::StoreError;
 use holdfast_vault::store::{Address, PathContext};
@@ -37,6 +38,7 @@ impl Config {
             );
         }
         self.check_addresses()?;
+        self.vault.check_object_lock()?;
         self.revision_log.map_or(Ok(()), |log| log.check())?;
         if !(1..=19).contains(&self.vault.compression_level) {
             return wrong("vault.compressionLevel", "1 to 19");
@@ -109,6 +111,7 @@ impl Config {
 
     pub(super) fn resolve(&mut self, directory: &Path) {
         self.vault.folder = directory.to_owned();
+        self.vault.credentials = Credentials::beside(directory);
         let unnamed = |drill: &&mut DrillConfig| drill.directory.as_os_str().is_empty();
         if let Some(drill) = self.drill.as_mut().filter(unnamed) {
             drill.directory = self.state_directory.join("drills");

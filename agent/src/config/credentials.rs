@@ -1,32 +1,80 @@
-//! Store settings for all who use the agent's configuration: the variables of the process, or
-//! those in `agent.env` beside the configuration, which systemd reads for the agent's unit.
+//! Where the settings of stores come from: the variables of the process, and a file such as
+//! `agent.env` beside the configuration, which systemd reads for the agent's unit.
 //!
-//! The file's `AWS_…` variables count only if the process has none, and likewise for the other
-//! services. A file that cannot be read counts as missing.
+//! The `AWS_…` variables of `agent.env` count only if the process has none of its own, and likewise
+//! for the other services. A file that a flag names comes first. The file is read again while a
+//! store is in use, and then counts as missing if it cannot be read.
 
+use holdfast_policies::document::read_text;
 use holdfast_vault::store::Environment;
 use std::fs::File;
-use std::io::Read;
-use std::path::Path;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The file's name.
 pub const FILE: &str = "agent.env";
 /// The largest file that is read.
-const MAX_BYTES: u64 = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 
-/// The settings for a configuration in `folder`; `None`: those of the process.
-pub fn environment(folder: Option<&Path>) -> Environment {
-    match folder.and_then(|folder| read(&folder.join(FILE))) {
-        Some(text) => Environment::of_process().or(Environment::new(variables(&text), None)),
-        None => Environment::of_process(),
+/// The source of the settings of stores. The default: the process alone.
+#[derive(Debug, Clone, Default)]
+pub struct Credentials {
+    file: Option<PathBuf>,
+    /// What the file had when the process began; `None`: a flag names the file.
+    at_start: Option<Environment>,
+}
+
+/// The file that a flag names is of no use.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: cannot read the store's credentials: {reason}", path.display())]
+pub struct CredentialsError {
+    path: PathBuf,
+    reason: String,
+}
+
+impl Credentials {
+    /// Those of a configuration in `folder`.
+    pub fn beside(folder: &Path) -> Credentials {
+        let file = folder.join(FILE);
+        Credentials { at_start: Some(read(&file).unwrap_or_default()), file: Some(file) }
+    }
+
+    /// Those in a file that the user has named.
+    ///
+    /// # Errors
+    /// It cannot be read, or has no setting of a store.
+    pub fn named(path: &Path) -> Result<Credentials, CredentialsError> {
+        let wrong = |reason: String| CredentialsError { path: path.to_owned(), reason };
+        if !path.metadata().map_err(|error| wrong(error.to_string()))?.is_file() {
+            return Err(wrong("this is not a regular file".to_owned()));
+        }
+        if read(path).map_err(|error| wrong(error.to_string()))?.is_empty() {
+            return Err(wrong("it has no line such as AWS_ACCESS_KEY_ID=…, AZURE_STORAGE_KEY=… or GOOGLE_APPLICATION_CREDENTIALS=…".to_owned()));
+        }
+        Ok(Credentials { file: Some(path.to_owned()), at_start: None })
+    }
+
+    /// The settings as they are now.
+    pub fn environment(&self) -> Environment {
+        let now = self.file.as_deref().and_then(|file| read(file).ok()).unwrap_or_default();
+        match &self.at_start {
+            Some(at_start) => Environment::of_process().following(at_start, now),
+            None => now.or(Environment::of_process()),
+        }
     }
 }
 
-fn read(path: &Path) -> Option<Zeroizing<String>> {
-    let mut text = Zeroizing::new(String::new());
-    File::open(path).ok()?.take(MAX_BYTES).read_to_string(&mut text).ok()?;
-    Some(text)
+fn read(path: &Path) -> io::Result<Environment> {
+    let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_BYTES + 2));
+    File::open(path)?.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_BYTES {
+        return Err(io::Error::other("it is larger than 64 KiB"));
+    }
+    let text = Zeroizing::new(
+        read_text(&bytes).map_err(|it| io::Error::other(it.to_string()))?.into_owned(),
+    );
+    Ok(Environment::new(variables(&text), None))
 }
 
 /// `NAME=value` lines as systemd reads them: quotes around a value are removed, and lines that
@@ -64,7 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_no_error() {
-        assert!(read(Path::new("/nowhere/agent.env")).is_none());
+    fn a_missing_file_is_an_error_only_if_it_was_named() {
+        assert!(Credentials::beside(Path::new("/nowhere")).at_start.unwrap().is_empty());
+        assert!(Credentials::named(Path::new("/nowhere/agent.env")).is_err());
     }
 }

@@ -13,7 +13,7 @@ use std::fmt;
 
 /// The first mistake: its line and column, from 1, and a description.
 pub(super) fn explain(document: &Document) -> Option<(usize, usize, String)> {
-    let whole = FieldValue { name: "", form: &Form::Section(FILE), example: "" };
+    let whole = FieldValue { name: "", form: Form::Section(FILE), example: "" };
     let error = whole.deserialize(document.deserializer()).err()?;
     let place = error.location()?;
     Some((place.line(), place.column(), without_place(&error.to_string())))
@@ -36,13 +36,13 @@ pub(super) fn line_of_section(text: &str, words: &str) -> Option<usize> {
 #[derive(Clone, Copy)]
 struct FieldValue {
     name: &'static str,
-    form: &'static Form,
+    form: Form,
     example: &'static str,
 }
 
 impl FieldValue {
     fn of(field: &'static Field) -> FieldValue {
-        FieldValue { name: field.name, form: &field.form, example: field.example }
+        FieldValue { name: field.name, form: field.form, example: field.example }
     }
 
     fn wrong_kind<E: Error>(self, found: &str) -> E {
@@ -52,7 +52,7 @@ impl FieldValue {
                 let first = fields.first().map_or("", |field| field.name);
                 format!("fields belong below it, such as {first}:, not {found}")
             }
-            Form::Texts => {
+            Form::Texts | Form::Sections(_) => {
                 format!("a list belongs here, such as {example}, not {found}")
             }
             Form::Value(_) | Form::Number => {
@@ -151,6 +151,11 @@ impl<'de> Visitor<'de> for FieldValue {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        if let Form::Sections(fields) = self.form {
+            let item = FieldValue { form: Form::Section(fields), ..self };
+            while items.next_element_seed(item)?.is_some() {}
+            return Ok(());
+        }
         let Form::Texts = self.form else { return Err(self.wrong_kind("a list")) };
         while items.next_element_seed(Item(self))?.is_some() {}
         Ok(())

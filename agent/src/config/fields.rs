@@ -1,9 +1,10 @@
 //! A table of all fields of agent.yaml: the kind of value, and a valid example.
 
-use super::{Crontab, RecoveryRecipient, Size, values};
+use super::{Crontab, Format, RecoveryRecipient, Size, values};
 use holdfast_policies::{duration, zone::Zone};
 
 /// A field.
+#[derive(Clone, Copy)]
 pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) form: Form,
@@ -14,9 +15,12 @@ pub(super) struct Field {
 }
 
 /// The kind of a field's value.
+#[derive(Clone, Copy)]
 pub(super) enum Form {
     /// A section with fields of its own.
     Section(&'static [Field]),
+    /// A list of such sections.
+    Sections(&'static [Field]),
     /// A list of texts. A single text counts as a list of one.
     Texts,
     /// A whole number.
@@ -46,8 +50,7 @@ const fn texts(name: &'static str, example: &'static str) -> Field {
 }
 
 const fn needed(field: Field) -> Field {
-    let Field { name, form, example, .. } = field;
-    Field { name, form, example, needed: true }
+    Field { needed: true, ..field }
 }
 
 pub(super) const FILE: &[Field] = &[
@@ -91,6 +94,13 @@ const VAULT: &[Field] = &[
     texts("sensitivePrefixes", "[/registry/secrets/]"),
     value("uploadLimit", size, "50MiB"),
     number("compressionLevel", "3"),
+    section("objectLock", OBJECT_LOCK, ""),
+];
+
+const OBJECT_LOCK: &[Field] = &[
+    needed(value("period", time, "30d")),
+    value("mode", lock_mode, "compliance"),
+    texts("stores", "[\"s3://backups/production\"]"),
 ];
 
 const SCHEDULE: &[Field] = &[
@@ -129,11 +139,39 @@ const DRILL: &[Field] = &[
 
 const HOOKS: &[Field] = &[
     value("url", text, "https://hooks.example.com/holdfast"),
+    value("urlFile", text, "hook-url"),
+    value("format", hook_format, "slack"),
+    value("routingKeyFile", text, "pagerduty-key"),
     value("headersFile", text, "hook-headers"),
     value("caFile", text, "hook-ca.crt"),
     texts("command", "[/usr/local/bin/page, --team, ops]"),
     value("timeout", time, "10s"),
     number("afterFailures", "1"),
+    Field {
+        name: "receivers",
+        form: Form::Sections(RECEIVER),
+        example: "[{format: slack, urlFile: slack-url}]",
+        needed: false,
+    },
+    section("heartbeat", HEARTBEAT, ""),
+    value("interval", time, "1m"),
+];
+
+const RECEIVER: &[Field] = &[
+    value("format", hook_format, "slack"),
+    value("name", text, "ops"),
+    value("url", text, "http://alertmanager.example.com:9093"),
+    value("urlFile", text, "hook-url"),
+    value("routingKeyFile", text, "pagerduty-key"),
+    value("headersFile", text, "hook-headers"),
+    value("caFile", text, "hook-ca.crt"),
+];
+
+const HEARTBEAT: &[Field] = &[
+    value("url", text, "https://status.example.com/ping/{host}"),
+    value("urlFile", text, "heartbeat-url"),
+    value("headersFile", text, "hook-headers"),
+    value("caFile", text, "hook-ca.crt"),
 ];
 
 const SPOOL: &[Field] =
@@ -180,6 +218,14 @@ fn recipient(value: &str) -> Result<(), String> {
 
 fn sealing(value: &str) -> Result<(), String> {
     one_of(value, &["sealed", "none"])
+}
+
+fn lock_mode(value: &str) -> Result<(), String> {
+    one_of(value, &["compliance", "governance"])
+}
+
+fn hook_format(value: &str) -> Result<(), String> {
+    one_of(value, &Format::ALL.map(Format::name))
 }
 
 fn log_format(value: &str) -> Result<(), String> {

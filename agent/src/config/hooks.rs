@@ -1,6 +1,10 @@
 //! The section `hooks:`, for notifications when the cluster is no longer protected, and when it is
 //! again.
 
+mod receiver;
+
+pub use receiver::{Format, Receiver};
+
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,9 +13,18 @@ use std::time::Duration;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HooksConfig {
-    /// The webhook. It gets the message as JSON, by POST.
+    /// The webhook. It gets the message by POST.
     #[serde(default)]
     pub url: Option<String>,
+    /// A file with that URL, if it is a secret.
+    #[serde(default)]
+    pub url_file: Option<PathBuf>,
+    /// What the webhook expects.
+    #[serde(default)]
+    pub format: Format,
+    /// A file with PagerDuty's integration key.
+    #[serde(default)]
+    pub routing_key_file: Option<PathBuf>,
     /// A file with headers for the webhook, one `Name: value` per line. It is read again for each
     /// request.
     #[serde(default)]
@@ -29,6 +42,25 @@ pub struct HooksConfig {
     /// How many rounds must fail in a row before a notification.
     #[serde(default = "after_failures")]
     pub after_failures: u32,
+    /// Further webhooks.
+    #[serde(default, deserialize_with = "super::values::or_default")]
+    pub receivers: Vec<Receiver>,
+    /// A URL that is called again and again while the cluster is protected.
+    #[serde(default)]
+    heartbeat: Option<Heartbeat>,
+    /// The time between two heartbeats, and two calls of a receiver that needs repetition.
+    #[serde(default = "interval", with = "holdfast_policies::duration")]
+    pub interval: Duration,
+}
+
+/// The section `heartbeat:`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Heartbeat {
+    url: Option<String>,
+    url_file: Option<PathBuf>,
+    headers_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
 }
 
 /// A program and its arguments: a list, or the program's path alone.
@@ -43,6 +75,10 @@ pub enum Command {
 
 fn timeout() -> Duration {
     Duration::from_secs(10)
+}
+
+fn interval() -> Duration {
+    Duration::from_secs(60)
 }
 
 fn after_failures() -> u32 {
@@ -78,18 +114,89 @@ impl Command {
 }
 
 impl HooksConfig {
+    /// The webhook at the top of the section, whether or not it has a URL.
+    fn top(&self) -> Receiver {
+        Receiver {
+            name: Some("webhook".to_owned()),
+            format: self.format,
+            url: self.url.clone(),
+            url_file: self.url_file.clone(),
+            routing_key_file: self.routing_key_file.clone(),
+            headers_file: self.headers_file.clone(),
+            ca_file: self.ca_file.clone(),
+        }
+    }
+
+    /// All webhooks, without the heartbeat.
+    pub fn webhooks(&self) -> Vec<Receiver> {
+        Some(self.top())
+            .filter(Receiver::has_url)
+            .into_iter()
+            .chain(self.receivers.clone())
+            .collect()
+    }
+
+    /// The heartbeat, as a receiver.
+    pub fn heartbeat(&self) -> Option<Receiver> {
+        let Heartbeat { url, url_file, headers_file, ca_file } = self.heartbeat.clone()?;
+        Some(Receiver {
+            format: Format::Heartbeat,
+            url,
+            url_file,
+            headers_file,
+            ca_file,
+            ..Receiver::default()
+        })
+    }
+
+    fn names(&self) -> Vec<String> {
+        let receivers = self.webhooks().into_iter().chain(self.heartbeat());
+        let command = self.command.as_ref().map(|_| "command".to_owned());
+        receivers.map(|one| one.name().to_owned()).chain(command).collect()
+    }
+
+    /// Whether a hook has this name.
+    pub fn has(&self, name: &str) -> bool {
+        self.names().iter().any(|own| own == name)
+    }
+
+    fn check_receivers(&self) -> Result<(), (&'static str, String)> {
+        let (top, names) = (self.top(), self.names());
+        if names.is_empty() {
+            return Err(("hooks", "give a url, a command, receivers or a heartbeat".to_owned()));
+        }
+        if top.has_url() {
+            top.check().map_err(|reason| ("hooks.url", reason))?;
+        } else if top.files().next().is_some() || top.format != Format::Holdfast {
+            let reason =
+                "headersFile and caFile need a url beside them, as do format and routingKeyFile";
+            return Err(("hooks.headersFile", reason.to_owned()));
+        }
+        for one in &self.receivers {
+            one.check()
+                .map_err(|reason| ("hooks.receivers", format!("{}: {reason}", one.name())))?;
+        }
+        self.heartbeat()
+            .map_or(Ok(()), |one| one.check())
+            .map_err(|reason| ("hooks.heartbeat", reason))?;
+        if self.receivers.len() > 16 {
+            return Err(("hooks.receivers", "at most 16".to_owned()));
+        }
+        match (1..names.len()).find(|at| names[..*at].contains(&names[*at])) {
+            Some(at) => Err((
+                "hooks.receivers",
+                format!("two hooks are called {}; give each a name", names[at]),
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Checks contradictions and limits; gives the field and the reason.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         let wrong = |field, reason: &str| Err((field, reason.to_owned()));
-        if self.url.is_none() && self.command.is_none() {
-            return wrong("hooks", "give a url, a command, or both");
-        }
-        let is_http = |url: &String| url.starts_with("https://") || url.starts_with("http://");
-        if !self.url.as_ref().is_none_or(is_http) {
-            return wrong("hooks.url", "write the whole URL: https://hooks.example.com/…");
-        }
-        if self.url.is_none() && (self.headers_file.is_some() || self.ca_file.is_some()) {
-            return wrong("hooks.headersFile", "headersFile and caFile need a url");
+        self.check_receivers()?;
+        if !(1..=86_400).contains(&self.interval.as_secs()) {
+            return wrong("hooks.interval", "from 1s to 1d");
         }
         if let Some(command) = &self.command {
             let (program, arguments) = command.parts();
@@ -113,7 +220,24 @@ impl HooksConfig {
 
     /// Resolves relative paths against the file's directory.
     pub(super) fn resolve(&mut self, directory: &Path) {
-        for path in [&mut self.headers_file, &mut self.ca_file].into_iter().flatten() {
+        let mut paths = vec![
+            &mut self.url_file,
+            &mut self.routing_key_file,
+            &mut self.headers_file,
+            &mut self.ca_file,
+        ];
+        for one in &mut self.receivers {
+            paths.extend([
+                &mut one.url_file,
+                &mut one.routing_key_file,
+                &mut one.headers_file,
+                &mut one.ca_file,
+            ]);
+        }
+        if let Some(one) = &mut self.heartbeat {
+            paths.extend([&mut one.url_file, &mut one.headers_file, &mut one.ca_file]);
+        }
+        for path in paths.into_iter().flatten() {
             *path = directory.join(&*path);
         }
         if let Some(command) = &mut self.command {

@@ -1,6 +1,7 @@
 //! The sections of agent.yaml and their defaults.
 
-use super::{Crontab, RecoveryRecipient, Size};
+use super::credentials::Credentials;
+use super::{Crontab, ObjectLockConfig, RecoveryRecipient, Size};
 use holdfast_policies::zone::Zone;
 use holdfast_vault::StoreError;
 use holdfast_vault::store::{Address, locate};
@@ -65,6 +66,12 @@ pub struct VaultConfig {
     /// The configuration file's directory, for relative paths.
     #[serde(skip)]
     pub folder: PathBuf,
+    /// Where the stores' credentials come from.
+    #[serde(skip)]
+    pub credentials: Credentials,
+    /// Extends S3's object locks; left out: the agent sets none.
+    #[serde(default)]
+    pub object_lock: Option<ObjectLockConfig>,
     /// The cluster in the vault, by name or id. It is needed only if the vault holds several.
     #[serde(default)]
     pub cluster_id: Option<String>,

@@ -219,7 +219,7 @@ fn every_field_in_the_table_has_a_valid_example() {
     let mut count = 0;
     while let Some((place, field)) = open.pop() {
         match &field.form {
-            fields::Form::Section(fields) => {
+            fields::Form::Section(fields) | fields::Form::Sections(fields) => {
                 open.extend(fields.iter().map(|one| (format!("{place}.{}", one.name), one)));
             }
             fields::Form::Value(check) => {

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::set_outage;
 use crate::stop::Shutdown;
-use crate::stores::{monitor, replica};
+use crate::stores::{locks, monitor, replica};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -14,11 +14,17 @@ use tokio::sync::watch;
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 /// The running threads.
-pub(crate) struct Background(watch::Sender<()>);
+pub(crate) struct Background {
+    /// Asks them to finish.
+    shutdown: watch::Sender<()>,
+    /// Ends them at once.
+    halt: watch::Sender<()>,
+}
 
 impl Background {
     pub(crate) fn start(context: &Context, link: &Arc<LogLink>) -> Background {
-        let background = Background(watch::Sender::new(()));
+        let background =
+            Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
         context.metrics.log.outages.set(0);
         if let Some(config) = context.config.revision_log {
             let link = link.clone();
@@ -28,11 +34,12 @@ impl Background {
         }
         let link = link.clone();
         background.spawn("stores", context, async move |context, shutdown| {
-            let both = futures::future::join(
+            let all = futures::future::join3(
                 monitor::watch_vault(context, &link),
                 replica::keep(context, &link),
+                locks::keep(context, &link),
             );
-            shutdown.unless(both).await;
+            shutdown.unless(all).await;
         });
         background
     }
@@ -44,10 +51,13 @@ impl Background {
         work: impl AsyncFnOnce(&Context, &Shutdown) + Send + 'static,
     ) {
         let (own, shutdown, runtime) =
-            (context.clone(), Shutdown(self.0.subscribe()), Handle::current());
+            (context.clone(), Shutdown(self.shutdown.subscribe()), Handle::current());
+        let halt = Shutdown(self.halt.subscribe());
         let thread = std::thread::Builder::new().name(name.to_owned());
         let started = thread.spawn(move || {
-            let run = std::panic::AssertUnwindSafe(|| runtime.block_on(work(&own, &shutdown)));
+            let run = std::panic::AssertUnwindSafe(|| {
+                runtime.block_on(halt.unless(work(&own, &shutdown)))
+            });
             if std::panic::catch_unwind(run).is_err() {
                 let text = "it panicked; restart the agent, and please report this with the log";
                 set_outage(&own.shared, &own.metrics, name, Some(text.to_owned()));
@@ -64,9 +74,12 @@ impl Background {
     }
 
     pub(crate) async fn stop(self) {
-        self.0.send_replace(());
-        if tokio::time::timeout(STOP_LIMIT, self.0.closed()).await.is_err() {
+        self.shutdown.send_replace(());
+        if tokio::time::timeout(STOP_LIMIT, self.shutdown.closed()).await.is_err() {
             tracing::warn!("The end of the revision log stays in the spool until the next start.");
+            // After a reload, the next threads use the same spool.
+            self.halt.send_replace(());
+            let _ = tokio::time::timeout(STOP_LIMIT, self.halt.closed()).await;
         }
     }
 }

@@ -10,6 +10,7 @@
 
 use super::drill::Drill;
 use super::jobs::{JobResult, RoundRequest, Worker};
+use super::reload::{self, Accepted, Reload};
 use crate::context::Context;
 use crate::daemon::background::Background;
 use crate::daemon::cycle::{Action, Cycle, Ending, Event, Job};
@@ -32,6 +33,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 
 /// The longest wait in the loop, so that a clock that jumps is noticed.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
@@ -64,6 +66,20 @@ pub struct Daemon {
     in_round: Vec<(RoundRequest, oneshot::Sender<Answer>)>,
     /// The log object that the status names, and since when.
     log_end: Option<((Place, i64), Instant)>,
+    reload: Option<Arc<dyn Reload>>,
+    /// Checks of a new configuration.
+    examined: JoinSet<Option<Accepted>>,
+    /// The configuration for which it is ending.
+    accepted: Option<Accepted>,
+    is_stopping: bool,
+}
+
+/// The signals, as messages.
+pub struct Signals {
+    /// SIGTERM and SIGINT.
+    pub terminate: mpsc::Receiver<()>,
+    /// SIGHUP.
+    pub hangup: mpsc::Receiver<()>,
 }
 
 /// A job on a thread of its own.
@@ -88,11 +104,19 @@ enum Wakeup {
     Job(Option<Ended>),
     Request(PendingRequest),
     Signal,
+    Hangup,
+    Examined(Box<Option<Accepted>>),
 }
 
 impl Daemon {
     /// A daemon that has locked its state directory.
-    pub fn new(context: Context, drill: Arc<dyn Drill>, cycle: Cycle, lock: StateGuard) -> Daemon {
+    pub fn new(
+        context: Context,
+        drill: Arc<dyn Drill>,
+        reload: Option<Arc<dyn Reload>>,
+        cycle: Cycle,
+        lock: StateGuard,
+    ) -> Daemon {
         let hooks = HookNotifier::start(&context.config, &context.shared);
         let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));
         let daemon = Daemon {
@@ -110,6 +134,10 @@ impl Daemon {
             queued: Vec::new(),
             in_round: Vec::new(),
             log_end: None,
+            reload,
+            examined: JoinSet::new(),
+            accepted: None,
+            is_stopping: false,
         };
         // Set before the first request for the metrics page.
         daemon.set_next_run(daemon.cycle.next_round(Timestamp::now()));
@@ -127,9 +155,13 @@ impl Daemon {
         }
     }
 
-    /// Runs until `cycle.rs` ends the process. Each message on `terminate` is a SIGTERM. `listener`
-    /// accepts requests for rounds.
-    pub async fn run(mut self, mut terminate: mpsc::Receiver<()>, listener: Option<Listener>) {
+    /// Runs until a signal or a reload ends it, and returns the configuration to go on with.
+    /// `listener` accepts requests.
+    pub async fn run(
+        mut self,
+        signals: &mut Signals,
+        listener: Option<Listener>,
+    ) -> Option<Accepted> {
         let (sender, mut requests) = mpsc::channel(1);
         let serving = listener.map(|listener| tokio::spawn(socket::serve(listener, sender)));
         let background = Background::start(&self.context, &self.link);
@@ -139,7 +171,7 @@ impl Daemon {
         loop {
             let now = Timestamp::now();
             self.last_run_ms.store(now.as_millisecond(), Ordering::Relaxed);
-            if event == Event::Terminate {
+            if event == Event::Terminate && self.is_stopping {
                 tracing::info!(running = ?self.cycle.running(), "Received a signal to stop.");
                 notify(&[NotifyState::Stopping]);
             }
@@ -148,7 +180,7 @@ impl Daemon {
                 break;
             }
             self.publish(now);
-            event = self.next_event(&mut terminate, &mut requests, watchdog).await;
+            event = self.next_event(signals, &mut requests, watchdog).await;
         }
         let was_active = self.link.role() == Role::Active;
         background.stop().await;
@@ -166,7 +198,10 @@ impl Daemon {
             serving.abort();
             let _ = serving.await;
         }
-        tracing::info!("Agent stopped.");
+        if self.is_stopping {
+            tracing::info!("Agent stopped.");
+        }
+        self.accepted.take().filter(|_| !self.is_stopping)
     }
 
     /// Gives true if the process must end.
@@ -211,7 +246,7 @@ impl Daemon {
 
     async fn next_event(
         &mut self,
-        terminate: &mut mpsc::Receiver<()>,
+        signals: &mut Signals,
         requests: &mut mpsc::Receiver<PendingRequest>,
         watchdog: Option<Duration>,
     ) -> Event {
@@ -222,17 +257,42 @@ impl Daemon {
         let job = OptionFuture::from(self.running.as_mut().map(|running| &mut running.ended));
         let woken = tokio::select! {
             Some(ended) = job => Wakeup::Job(ended.ok()),
-            Some(()) = terminate.recv() => Wakeup::Signal,
+            Some(()) = signals.terminate.recv() => Wakeup::Signal,
+            Some(()) = signals.hangup.recv(), if self.accepted.is_none() => Wakeup::Hangup,
+            Some(ended) = self.examined.join_next() => Wakeup::Examined(ended.ok().flatten().into()),
             Some(request) = requests.recv() => Wakeup::Request(request),
             () = self.link.round_wanted.notified() => return Event::RoundRequested,
             () = tokio::time::sleep(pause) => Wakeup::Timer,
         };
         match woken {
             Wakeup::Timer => Event::Wake,
-            Wakeup::Signal => Event::Terminate,
+            Wakeup::Signal => {
+                self.is_stopping = true;
+                Event::Terminate
+            }
+            Wakeup::Hangup => self.examine(None),
+            Wakeup::Examined(accepted) => self.end_for(*accepted),
             Wakeup::Job(ended) => self.finished(ended),
             Wakeup::Request(request) => self.handle_request(request),
         }
+    }
+
+    fn examine(&mut self, client: Option<oneshot::Sender<Answer>>) -> Event {
+        match self.reload.clone() {
+            Some(reload) => {
+                drop(self.examined.spawn(reload::examine(self.context.clone(), reload, client)));
+            }
+            None => reload::refuse(client, "this agent has no file to read".to_owned()),
+        }
+        Event::Wake
+    }
+
+    /// Ends as after SIGTERM. Of several configurations, the last one counts.
+    fn end_for(&mut self, accepted: Option<Accepted>) -> Event {
+        let Some(accepted) = accepted else { return Event::Wake };
+        tracing::info!(running = ?self.cycle.running(), "Changing to the new configuration.");
+        let is_ending = self.accepted.replace(accepted).is_some() || self.is_stopping;
+        if is_ending { Event::Wake } else { Event::Terminate }
     }
 
     fn handle_request(&mut self, request: PendingRequest) -> Event {
@@ -246,11 +306,12 @@ impl Daemon {
             }
             Request::Round { vault, .. } => {
                 let reason = format!(
-                    "it backs up to {ours}, but your configuration names {vault}; restart it to \
-                     load the configuration"
+                    "it backs up to {ours}, but your configuration names {vault}; run `holdfast agent \
+ --reload` first"
                 );
                 (Answer::Refused(reason), Event::Wake)
             }
+            Request::Reload => return self.examine(Some(answer)),
             Request::Drilled => {
                 self.link.check_wanted.send_replace(());
                 (Answer::Noted, Event::DrillReported)
@@ -346,6 +407,7 @@ impl Daemon {
             has_stopped: false,
             log_overdue: self.context.config.revision_log.map(|log| log.overdue()),
             log_end: self.log_end.map(|(place, _)| place),
+            ..Plan::of(&self.context.config)
         }
     }
 

@@ -4,9 +4,9 @@
 //! removed. Every finding that is not a pass says what to do. Without `--connect` nothing is asked
 //! over a network. The disk is checked with the rights of the user who runs the command.
 
-use crate::config::{Config, HooksConfig, Sealing};
+use crate::config::{Config, HooksConfig, Receiver, Sealing};
 use crate::etcd::survey;
-use crate::vaults::{ConnectKms, VaultPlace};
+use crate::vaults::{self, ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
@@ -77,7 +77,7 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
 
 /// Checks the hooks without calling them; `holdfast agent --test-hooks` does that.
 fn hooks(hooks: &HooksConfig) -> Finding {
-    for file in [&hooks.headers_file, &hooks.ca_file].into_iter().flatten() {
+    for file in hooks.webhooks().iter().chain(&hooks.heartbeat()).flat_map(Receiver::files) {
         if let Err(error) = std::fs::File::open(file) {
             let detail = format!("{}: {error}", file.display());
             return Finding::fail("hooks", detail, "correct the file's name or its permissions");
@@ -138,6 +138,13 @@ fn key_file(path: &Path) -> Finding {
             format!("{} holds the key of the example file, which is public", path.display());
         let advice = "replace it with a new key: head -c 32 /dev/urandom | base64";
         return Finding::fail(check, detail, advice);
+    }
+    if let Some(detail) = vaults::exposure(path) {
+        return Finding::warn(
+            check,
+            detail,
+            "if others may have read it, change the key: SECURITY.md",
+        );
     }
     Finding::pass(check, format!("{} providers; the first one encrypts", config.providers.len()))
 }
@@ -212,7 +219,7 @@ pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str
     findings
 }
 
-async fn members(config: &Config) -> Vec<Finding> {
+pub(super) async fn members(config: &Config) -> Vec<Finding> {
     // The findings of this machine already say why there is no client.
     let Ok(client) = survey::connect(&config.etcd) else { return Vec::new() };
     let statuses = join_all(client.members().iter().map(Member::status)).await;
@@ -277,11 +284,18 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
             }
         }
     }
-    let options = match place.options() {
-        Ok(options) => options,
+    findings.extend(object_locks(config, &place).await);
+    let opened = match place.options() {
+        Ok(options) => Vault::open(store.clone(), options).await,
         Err(error) => return vec![Finding::fail("vault", error, "correct the key files first")],
     };
-    findings.push(match Vault::open(store, options).await {
+    if let Err(error) = &opened
+        && let Some(hidden) = place.hidden_by(&store, error).await
+    {
+        findings.push(Finding::fail("vault", hidden, "revoke the store's credentials"));
+        return findings;
+    }
+    findings.push(match opened {
         Ok(vault) => {
             let count = vault.snapshots().len();
             let print = vault.fingerprint();
@@ -297,6 +311,27 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
             "compare the keys with those that the vault was created with",
         ),
     });
+    findings
+}
+
+async fn object_locks(config: &Config, vault: &VaultPlace) -> Vec<Finding> {
+    let (check, mut findings) = ("vault.objectLock", Vec::new());
+    for (store_number, address) in config.vault.locked_stores() {
+        let place = VaultPlace { address: address.clone(), store_number, ..vault.clone() };
+        let Ok(store) = place.store(false) else { continue };
+        findings.push(match store.has_object_lock().await {
+            Ok(true) => Finding::pass(
+                check,
+                format!("{address} has object lock; the right to set locks is not tried"),
+            ),
+            Ok(false) => Finding::fail(
+                check,
+                format!("{address} has no object lock"),
+                "enable it for the bucket, or name only the others in vault.objectLock.stores",
+            ),
+            Err(error) => Finding::fail(check, error, "allow s3:GetBucketObjectLockConfiguration"),
+        });
+    }
     findings
 }
 

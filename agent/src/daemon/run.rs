@@ -6,7 +6,8 @@ use crate::config::machine;
 use crate::context::Context;
 use crate::daemon::cycle::{Cycle, Ending, Job, Settings};
 use crate::daemon::drill::{Drill, SandboxDrill};
-use crate::daemon::main_loop::Daemon;
+use crate::daemon::main_loop::{Daemon, Signals};
+use crate::daemon::reload::{self, Accepted, Reload};
 use crate::daemon::socket::{self, Answer, AskError, Request};
 use crate::report::hooks;
 use crate::report::http::{self, ListenError};
@@ -15,8 +16,8 @@ use crate::report::shared::{Shared, StateGuard};
 use crate::report::state::{AgentState, Lock, RunHistory, StateError};
 use crate::report::status::{self, Plan};
 use crate::snapshot::RoundReport;
-use crate::stores::replica;
-use crate::vaults::ConnectKms;
+use crate::stores::{locks, replica};
+use crate::vaults::{self, ConnectKms};
 use jiff::Timestamp;
 use std::io;
 use std::sync::Arc;
@@ -45,12 +46,14 @@ pub struct Parts {
     pub connect_kms: ConnectKms,
     /// Runs drills.
     pub drill: Arc<dyn Drill>,
+    /// Gives the daemon its configuration again; `None`: it cannot be reloaded.
+    pub reload: Option<Arc<dyn Reload>>,
 }
 
 impl Parts {
     /// With drills of the restore library.
     pub fn new(connect_kms: ConnectKms) -> Parts {
-        Parts { connect_kms, drill: Arc::new(SandboxDrill) }
+        Parts { connect_kms, drill: Arc::new(SandboxDrill), reload: None }
     }
 }
 
@@ -107,7 +110,7 @@ pub fn run(config: Config, mode: Mode, parts: Parts) -> Result<Outcome, AgentErr
         .enable_all()
         .build()?;
     let outcome = runtime.block_on(async {
-        let terminate = signals()?;
+        let terminate = signals(&[SignalKind::terminate(), SignalKind::interrupt()])?;
         match mode {
             Mode::Daemon => daemon(config, parts, terminate).await,
             Mode::Once => once(config, parts, terminate).await,
@@ -127,32 +130,69 @@ pub async fn daemon(
     parts: Parts,
     terminate: mpsc::Receiver<()>,
 ) -> Result<Outcome, AgentError> {
-    let (metrics, registry) = Metrics::new();
-    let (context, lock, state) = prepare(config, parts.connect_kms, metrics)?;
-    let cycle = Cycle::new(Settings::of(&context.config, &context.machine), state.run_history());
-    let listen = context.config.listen;
-    let directory = context.config.state_directory.clone();
-    let daemon = Daemon::new(context, parts.drill, cycle, lock);
-    let pages = Arc::new(daemon.pages(registry));
-    let serving = match listen {
-        Some(address) => {
-            let listener = http::listen(address).await?;
-            tracing::info!(%address, "Serving /metrics, /healthz and /livez.");
-            Some(tokio::spawn(http::serve(listener, pages)))
-        }
-        None => None,
-    };
-    let listener = socket::Listener::bind(&directory).inspect_err(|error| {
-        tracing::warn!(
-            %error,
-            "Cannot accept requests; `holdfast agent --once` will fail while this agent runs."
-        );
-    });
-    daemon.run(terminate, listener.ok()).await;
-    if let Some(serving) = serving {
-        serving.abort();
+    let hangup = signals(parts.reload.as_ref().map(|_| SignalKind::hangup()).as_slice())?;
+    let mut signals = Signals { terminate, hangup };
+    let lock = Arc::new(Lock::take(&config.state_directory)?);
+    let mut config = config;
+    let mut started = Started::with(&config, &parts, &lock).await?;
+    while let Some(Accepted { config: new, client }) = started.run(&mut signals).await {
+        started = match Started::with(&new, &parts, &lock).await {
+            Ok(started) => {
+                config = new;
+                parts.reload.iter().for_each(|reload| reload.apply(&config));
+                tracing::info!("The new configuration is in force.");
+                // The client may have disconnected.
+                let _ = client.map(|client| client.send(Answer::Noted));
+                started
+            }
+            Err(error) => {
+                let started = Started::with(&config, &parts, &lock).await;
+                reload::refuse(client, error.to_string());
+                started?
+            }
+        };
     }
     Ok(Outcome::Stopped)
+}
+
+/// A daemon with its port and its socket.
+struct Started {
+    daemon: Daemon,
+    serving: Option<tokio::task::JoinHandle<()>>,
+    socket: Option<socket::Listener>,
+}
+
+impl Started {
+    async fn with(config: &Config, parts: &Parts, lock: &Arc<Lock>) -> Result<Started, AgentError> {
+        let (metrics, registry) = Metrics::new();
+        let (context, guard, state) =
+            prepare(config.clone(), lock.clone(), parts.connect_kms.clone(), metrics)?;
+        let cycle = Cycle::new(Settings::of(config, &context.machine), state.run_history());
+        let daemon = Daemon::new(context, parts.drill.clone(), parts.reload.clone(), cycle, guard);
+        let mut serving = None;
+        if let Some(address) = config.listen {
+            let listener = http::listen(address).await?;
+            tracing::info!(%address, "Serving /metrics, /healthz and /livez.");
+            serving = Some(tokio::spawn(http::serve(listener, Arc::new(daemon.pages(registry)))));
+        }
+        let socket = socket::Listener::bind(&config.state_directory).inspect_err(|error| {
+            tracing::warn!(
+                %error,
+                "Cannot accept requests; `holdfast agent --once` will fail while this agent runs."
+            );
+        });
+        Ok(Started { daemon, serving, socket: socket.ok() })
+    }
+
+    async fn run(self, signals: &mut Signals) -> Option<Accepted> {
+        let accepted = self.daemon.run(signals, self.socket).await;
+        if let Some(serving) = self.serving {
+            serving.abort();
+            // The port is free when the task has ended.
+            let _ = serving.await;
+        }
+        accepted
+    }
 }
 
 /// Runs one round, and the prune that follows it.
@@ -175,7 +215,7 @@ async fn run_once(
 ) -> Result<Outcome, AgentError> {
     let (metrics, _) = Metrics::new();
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
-    let (context, _lock, state) = match prepare(config, parts.connect_kms, metrics) {
+    let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
             tracing::info!("An agent already uses this state directory; asking it for a round.");
             let request = Request::Round { vault, take_over: request == RoundRequest::TakeOver };
@@ -185,17 +225,25 @@ async fn run_once(
                 Some(()) = terminate.recv() => Err(AgentError::Interrupted(Job::Round)),
             };
         }
-        prepared => prepared?,
+        taken => taken?,
     };
+    let (context, _guard, state) = prepare(config, lock.into(), parts.connect_kms, metrics)?;
     let mut worker = Worker::for_one_round(context.clone(), parts.drill);
     worker.request = Some(request);
     let outcome = one_round(&context, &mut worker, state.run_history(), &mut terminate).await;
+    // The snapshots from before need their locks most while rounds fail.
+    if matches!(outcome, Err(AgentError::Job { .. })) {
+        tokio::select! {
+            _ = locks::extend_once(&context) => {}
+            Some(()) = terminate.recv() => {}
+        }
+    }
     if !matches!(outcome, Err(AgentError::Interrupted(_))) {
         let status = context.hook_status(Timestamp::now());
         let (config, shared, rounds) = (&context.config, &context.shared, context.rounds());
         // A daemon that should write the log is still missed.
         let log = config.revision_log.filter(|_| worker.has_seen_log());
-        let plan = Plan { log_overdue: log.map(|log| log.overdue()), ..Plan::default() };
+        let plan = Plan { log_overdue: log.map(|log| log.overdue()), ..Plan::of(config) };
         let reporting = async {
             tokio::join!(
                 status::write_once(shared, &rounds, plan),
@@ -260,7 +308,7 @@ async fn one_round(
     report.warnings = context.shared.lock().state.warnings();
     if !interrupted {
         tokio::select! {
-            failed = replica::copy_once(context) => report.warnings.extend(failed),
+            failed = tend_stores(context) => report.warnings.extend(failed),
             Some(()) = terminate.recv() => {}
         }
     }
@@ -269,13 +317,21 @@ async fn one_round(
     Ok(Outcome::Round(Box::new(report)))
 }
 
-/// Locks the state directory and reads the state.
+/// Updates the replicas and the object locks; a text for each failure.
+async fn tend_stores(context: &Context) -> Vec<String> {
+    [replica::copy_once(context).await, locks::extend_once(context).await].concat()
+}
+
+/// Reads the state from the directory that `lock` holds.
 fn prepare(
     config: Config,
+    lock: Arc<Lock>,
     connect: ConnectKms,
     metrics: Metrics,
 ) -> Result<(Context, StateGuard, AgentState), StateError> {
-    let lock = Lock::take(&config.state_directory)?;
+    for text in vaults::key_files(&config.vault).exposures() {
+        tracing::warn!("The key file is not private: {text}.");
+    }
     let mut state = AgentState::load(&config.state_directory)?;
     if let Some(failure) = state.drill_failure.take_if(|_| config.drill.is_none()) {
         tracing::warn!(
@@ -286,9 +342,7 @@ fn prepare(
     if !config.prune.enabled {
         state.prune_failure.clear();
     }
-    if config.hooks.is_none() {
-        state.notified.clear();
-    }
+    state.notified.retain(|name, _| config.hooks.as_ref().is_some_and(|hooks| hooks.has(name)));
     let now = Timestamp::now();
     match state.last_round_ms {
         0 if state.waiting_since_ms == 0 => state.waiting_since_ms = now.as_millisecond(),
@@ -308,11 +362,11 @@ fn prepare(
     Ok((context, guard, state))
 }
 
-/// Gives SIGTERM and SIGINT as messages.
-fn signals() -> io::Result<mpsc::Receiver<()>> {
+/// Gives these signals as messages.
+fn signals(kinds: &[SignalKind]) -> io::Result<mpsc::Receiver<()>> {
     let (sender, receiver) = mpsc::channel(4);
-    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        let mut signal = signal(kind)?;
+    for kind in kinds {
+        let mut signal = signal(*kind)?;
         let sender = sender.clone();
         tokio::spawn(async move {
             while signal.recv().await.is_some() && sender.send(()).await.is_ok() {}

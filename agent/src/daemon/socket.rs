@@ -50,6 +50,8 @@ pub enum Request {
     },
     /// A drill or a check has run; read its result from the vault and from its note.
     Drilled,
+    /// Read the configuration again. The answer comes when it is in force.
+    Reload,
 }
 
 /// An answer.
@@ -60,7 +62,7 @@ pub enum Answer {
     Round(Box<RoundSummary>),
     /// The round failed, for this reason.
     Failed(String),
-    /// There will be no round, for this reason.
+    /// There will be no round or no reload, for this reason.
     Refused(String),
     /// The request was received.
     Noted,

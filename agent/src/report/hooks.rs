@@ -1,20 +1,23 @@
-//! Notifies a webhook, a command, or both when the cluster is no longer protected, and when it is
+//! Notifies webhooks and a command when the cluster is no longer protected, and when it is
 //! protected again.
 //!
 //! - Each change is reported once, also over restarts. A new kind of problem is a change, so that
 //!   it isn't overlooked behind an older one.
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
+//! - Receivers that forget, or that wait for a sign of life, get the state again and again, but only
+//!   while the main loop keeps it up to date.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
 
 mod command;
+mod formats;
 mod message;
 mod webhook;
 
 pub use message::{Event, HookStatus, Message};
 
 use super::shared::Shared;
-use crate::config::{Config, HooksConfig};
+use crate::config::{Config, Format, HooksConfig};
 use crate::report::state::AgentState;
 use command::CommandHook;
 use message::event;
@@ -30,6 +33,11 @@ const MOST_ATTEMPTS: u32 = 14;
 const MOST_ATTEMPTS_AT_ONCE: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// A status that the main loop has not confirmed for this long is not repeated.
+const STALE: Duration = Duration::from_secs(120);
+
+/// The status, and when it was last confirmed.
+type Update = Option<(HookStatus, Instant)>;
 
 /// A configured hook.
 #[derive(Debug, Clone)]
@@ -40,23 +48,32 @@ enum Hook {
 
 impl Hook {
     fn all(config: &HooksConfig) -> Vec<Hook> {
-        let webhook = Webhook::of(config).map(Hook::Webhook);
-        webhook.into_iter().chain(CommandHook::of(config).map(Hook::Command)).collect()
+        let receivers = config.webhooks().into_iter().chain(config.heartbeat());
+        let webhooks =
+            receivers.map(|receiver| Hook::Webhook(Webhook { receiver, timeout: config.timeout }));
+        webhooks.chain(CommandHook::of(config).map(Hook::Command)).collect()
     }
 
     /// Its name in the state file and in messages.
-    fn name(&self) -> &'static str {
+    fn name(&self) -> &str {
         match self {
-            Hook::Webhook(_) => "webhook",
+            Hook::Webhook(webhook) => webhook.receiver.name(),
             Hook::Command(_) => "command",
         }
     }
 
-    /// Sends a message once; gives the hook's answer.
-    async fn send(&self, message: &Message) -> Result<String, String> {
+    fn format(&self) -> Format {
         match self {
-            Hook::Webhook(webhook) => webhook.send(message).await,
-            Hook::Command(command) => command.send(message).await,
+            Hook::Webhook(webhook) => webhook.receiver.format,
+            Hook::Command(_) => Format::Holdfast,
+        }
+    }
+
+    /// Sends a message once; gives the hook's answer, if there was anything to send.
+    async fn send(&self, message: &Message, notified: &[String]) -> Result<Option<String>, String> {
+        match self {
+            Hook::Webhook(webhook) => webhook.send(message, notified).await,
+            Hook::Command(command) => command.send(message).await.map(Some),
         }
     }
 }
@@ -64,7 +81,7 @@ impl Hook {
 /// Notifies the hooks of a running agent, each in a task of its own.
 #[derive(Debug)]
 pub struct HookNotifier {
-    status: watch::Sender<Option<HookStatus>>,
+    status: watch::Sender<Update>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -73,8 +90,13 @@ impl HookNotifier {
     pub fn start(config: &Arc<Config>, shared: &Arc<Shared>) -> Option<HookNotifier> {
         let hooks = config.hooks.as_ref()?;
         let (status, updates) = watch::channel(None);
-        let start = |hook| {
-            tokio::spawn(report_changes(hook, config.clone(), shared.clone(), updates.clone()))
+        let start = |hook: Hook| {
+            let (config, shared, updates) = (config.clone(), shared.clone(), updates.clone());
+            if hook.format().is_repeated() {
+                tokio::spawn(repeat(hook, hooks.interval, config, shared, updates))
+            } else {
+                tokio::spawn(report_changes(hook, config, shared, updates))
+            }
         };
         let tasks = Hook::all(hooks).into_iter().map(start).collect();
         Some(HookNotifier { status, tasks })
@@ -83,8 +105,8 @@ impl HookNotifier {
     /// Reports the current status if it has changed.
     pub fn update(&self, status: HookStatus) {
         self.status.send_if_modified(|known| {
-            let has_changed = known.as_ref() != Some(&status);
-            *known = Some(status);
+            let has_changed = known.as_ref().is_none_or(|(known, _)| *known != status);
+            *known = Some((status, Instant::now()));
             has_changed
         });
     }
@@ -103,12 +125,12 @@ async fn report_changes(
     hook: Hook,
     config: Arc<Config>,
     shared: Arc<Shared>,
-    mut updates: watch::Receiver<Option<HookStatus>>,
+    mut updates: watch::Receiver<Update>,
 ) {
     let (mut tried, mut failed) = (Vec::new(), 0);
     while updates.changed().await.is_ok() {
         loop {
-            let Some(status) = updates.borrow_and_update().clone() else { break };
+            let Some((status, _)) = updates.borrow_and_update().clone() else { break };
             if status.kinds != tried {
                 (tried, failed) = (status.kinds.clone(), 0);
             }
@@ -123,6 +145,30 @@ async fn report_changes(
                 );
             }
             tokio::time::sleep(pause(failed)).await;
+        }
+    }
+}
+
+/// Reports the state to one hook after each interval, and when its kind changes.
+async fn repeat(
+    hook: Hook,
+    interval: Duration,
+    config: Arc<Config>,
+    shared: Arc<Shared>,
+    mut updates: watch::Receiver<Update>,
+) {
+    let mut failed = 0;
+    loop {
+        let update = updates.borrow_and_update().clone();
+        let mut wait = interval;
+        if let Some((status, _)) = update.as_ref().filter(|(_, at)| at.elapsed() < STALE) {
+            failed = if notify(&hook, &config, &shared, status).await { 0 } else { failed + 1 };
+            wait = if failed == 0 { interval } else { pause(failed).min(interval) };
+        }
+        let gist = |update: &Update| update.as_ref().map(|(it, _)| (it.kinds.clone(), it.state()));
+        let changed = async { updates.wait_for(|now| gist(now) != gist(&update)).await.is_ok() };
+        if tokio::time::timeout(wait, changed).await == Ok(false) {
+            return;
         }
     }
 }
@@ -145,10 +191,18 @@ pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) 
 /// if the call must be repeated.
 async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStatus) -> bool {
     let notified = shared.lock().state.notified.get(hook.name()).cloned().unwrap_or_default();
-    if let Some(event) = event(&notified, status) {
+    let format = hook.format();
+    let due = if format.is_repeated() || format.has_alerts() && notified != status.kinds {
+        status.state()
+    } else {
+        event(&notified, status)
+    };
+    if let Some(event) = due {
         let message = Message::new(event, status, jiff::Timestamp::now());
-        match hook.send(&message).await {
-            Ok(answer) => {
+        match hook.send(&message, &notified).await {
+            Ok(_) if notified == status.kinds => return true,
+            Ok(None) => {}
+            Ok(Some(answer)) => {
                 tracing::info!(hook = hook.name(), ?event, answer, "Called the hook.");
             }
             Err(error) => {
@@ -178,15 +232,16 @@ fn pause(failed: u32) -> Duration {
 /// The result of a test message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HookTest {
-    /// `webhook` or `command`.
-    pub hook: &'static str,
+    /// The hook's name.
+    pub hook: String,
     /// How long the hook took.
     pub took: Duration,
     /// The hook's answer, or the error.
     pub answer: Result<String, String>,
 }
 
-/// Sends a test message to every hook, once. Leaves the agent's state unchanged.
+/// Sends a test message to every hook but the heartbeat, which would count it as a success.
+/// Leaves the agent's state unchanged.
 pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let Some(hooks) = &config.hooks else { return Vec::new() };
     let status = HookStatus::of(state, Vec::new(), config);
@@ -194,8 +249,9 @@ pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let mut tried = Vec::new();
     for hook in Hook::all(hooks) {
         let began = Instant::now();
-        let answer = hook.send(&message).await;
-        tried.push(HookTest { hook: hook.name(), took: began.elapsed(), answer });
+        if let Some(answer) = hook.send(&message, &[]).await.transpose() {
+            tried.push(HookTest { hook: hook.name().to_owned(), took: began.elapsed(), answer });
+        }
     }
     tried
 }

@@ -9,6 +9,7 @@
 
 pub mod certificates;
 mod known;
+mod locks;
 mod revision_log;
 mod text;
 
@@ -132,6 +133,8 @@ pub struct Metrics {
     pub rss_anon: Count,
     /// The revision log and the replicas.
     pub log: revision_log::LogMetrics,
+    /// The object locks.
+    pub locks: locks::LockMetrics,
 }
 
 impl Metrics {
@@ -145,6 +148,7 @@ impl Metrics {
         metrics.register_jobs(&mut registry);
         metrics.register_drill(&mut registry);
         metrics.log.register(&mut registry);
+        metrics.locks.register(&mut registry);
         (metrics, registry)
     }
 

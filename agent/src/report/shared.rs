@@ -37,12 +37,12 @@ pub struct CurrentState {
 #[derive(Debug)]
 pub struct StateGuard {
     shared: Arc<Shared>,
-    _lock: Lock,
+    _lock: Arc<Lock>,
 }
 
 impl StateGuard {
     /// `lock` is that of the directory in which `shared` is saved.
-    pub fn new(shared: Arc<Shared>, lock: Lock) -> StateGuard {
+    pub fn new(shared: Arc<Shared>, lock: Arc<Lock>) -> StateGuard {
         StateGuard { shared, _lock: lock }
     }
 }
@@ -97,7 +97,7 @@ mod tests {
     fn state_file_is_not_written_after_the_lock_was_released() {
         let folder = tempfile::tempdir().unwrap();
         let shared = Arc::new(Shared::default());
-        let guard = StateGuard::new(shared.clone(), Lock::take(folder.path()).unwrap());
+        let guard = StateGuard::new(shared.clone(), Lock::take(folder.path()).unwrap().into());
         let save = |failures| {
             shared.lock().state.failures = failures;
             shared.lock().save(folder.path())

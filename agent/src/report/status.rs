@@ -23,7 +23,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIMEOUT_ONCE: Duration = Duration::from_secs(15);
 
 /// The next scheduled jobs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
     /// The next round.
     pub round: Option<Timestamp>,
@@ -38,6 +38,26 @@ pub struct Plan {
     pub log_end: Option<(Place, i64)>,
     /// Whether the agent has stopped writing the log.
     pub has_stopped: bool,
+    /// The stores whose object locks it extends.
+    pub locked_stores: Vec<String>,
+    /// A lock with less time left was not extended in time.
+    pub lock_margin_ms: i64,
+}
+
+impl Plan {
+    /// The part that the configuration decides, without the log.
+    pub fn of(config: &crate::Config) -> Plan {
+        Plan {
+            locked_stores: config
+                .vault
+                .locked_stores()
+                .iter()
+                .map(|(_, it)| it.to_string())
+                .collect(),
+            lock_margin_ms: config.lock_policy().map_or(0, |policy| policy.margin_ms()),
+            ..Plan::default()
+        }
+    }
 }
 
 /// The agent's status, except for the time of writing.
@@ -71,6 +91,8 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
             ..LogPosition::default()
         }),
         has_stopped: plan.has_stopped,
+        locked_stores: plan.locked_stores,
+        lock_margin_ms: plan.lock_margin_ms,
         last_round: last_round(current),
         problems,
         failed_drill: state.drill_failure.as_ref().map(|failure| FailedDrill {

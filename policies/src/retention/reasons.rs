@@ -62,6 +62,13 @@ pub enum KeepReason {
     },
     /// The clocks are too far apart to forget anything.
     ClocksDisagree(Skew),
+    /// It is one of the newest snapshots if those in quick succession are not counted.
+    BeforeFlood {
+        /// The count of the rule `last`.
+        of: u32,
+    },
+    /// A policy that the agent has recorded earlier keeps it.
+    EarlierPolicy,
     /// No snapshot is restorable.
     NoneRestorable,
     /// It is damaged, and would be kept for this reason if it were whole.
@@ -149,6 +156,13 @@ pub enum ForgetReason {
 }
 
 impl RetentionDecision {
+    /// Keeps the snapshot for this reason, if it has no other.
+    pub fn keep_anyway(&mut self, reason: KeepReason) {
+        if !self.is_kept() {
+            self.outcome = Outcome::Keep(vec![reason]);
+        }
+    }
+
     /// Whether it is kept.
     pub fn is_kept(&self) -> bool {
         matches!(self.outcome, Outcome::Keep(_))
@@ -207,6 +221,10 @@ impl fmt::Display for KeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             KeepReason::Newest => write!(f, "newest"),
+            KeepReason::BeforeFlood { of } => {
+                write!(f, "one of the last {of}, not counting those taken in quick succession")
+            }
+            KeepReason::EarlierPolicy => write!(f, "an earlier policy of the agent keeps it"),
             KeepReason::LastRestorable => write!(f, "last restorable"),
             KeepReason::Proven { level } => write!(f, "newest proven at level {level}"),
             KeepReason::Future { ahead_ms } => {

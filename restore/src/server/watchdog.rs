@@ -35,9 +35,16 @@ impl Watchdog {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "watchdog", &child.as_raw_nonzero().to_string()]);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+        // The script needs only `sleep`, and none of the store's credentials.
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         let shell = command.spawn();
-        if let Err(error) = &shell {
-            tracing::warn!(%error, "cannot start /bin/sh: if this process is killed, its etcd server keeps running");
+        match &shell {
+            // An image without a shell: its container ends with this process.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot start /bin/sh: if this process is killed, its etcd server keeps running");
+            }
+            Ok(_) => {}
         }
         Watchdog { shell: shell.ok() }
     }

@@ -1,6 +1,6 @@
 //! `holdfast vault check`: verifies the stored data, up to level L3.
 
-use crate::cli::access::VaultArguments;
+use crate::cli::access::{VaultArguments, VaultPlace};
 use crate::cli::intervals;
 use crate::cli::progress::Progress;
 use anyhow::Context;
@@ -10,6 +10,7 @@ use holdfast_agent::vaults::damage::{self, DamagedObject};
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
+use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
@@ -73,7 +74,8 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
             text::count(damaged.len(), "damaged object")
         );
     }
-    let mut sound = report.findings.is_empty();
+    let is_hiding = VaultPlace::warn_of_hidden(&vault, LogSearch::Whole).await;
+    let mut sound = report.findings.is_empty() && !is_hiding;
     if arguments.level == 3 {
         let folder = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
         for number in &report.sound {

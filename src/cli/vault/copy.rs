@@ -6,6 +6,7 @@ use clap::Args;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_restore::text;
 use holdfast_vault::copy::CopyMode;
+use holdfast_vault::hidden::LogSearch;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -31,6 +32,7 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
         source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
     let target = VaultPlace { address, store_number, ..source.place.clone() };
     let mut vault = source.open().await?;
+    crate::cli::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
     let target = target.store(!arguments.heal)?;
     let progress = Progress::reading("Copying", vault.store(), 0);
     let report = vault

@@ -188,9 +188,10 @@ pub(crate) fn print_recovery(key: &RecoveryKey) {
     );
     println!("  {}\n", &*key.to_text());
     println!(
-        "With --recovery-key-file it opens all data that is encrypted from now on. Put its public half\n\
+        "With --recovery-key-file it opens all data that is encrypted from now on. Put its recipient\n\
          into the agent's configuration, below `vault:`, so that backups continue while the key\n\
-         service is unavailable. For an existing vault, run `holdfast vault rewrap --config agent.yaml` afterwards.\n"
+         service is unavailable. For an existing vault, run `holdfast vault rewrap --config agent.yaml` afterwards.\n\
+         Do not publish the recipient: with it, anybody can make a vault that the paper key opens.\n"
     );
     println!("  recoveryRecipient: {}", key.recipient().to_text());
 }

@@ -11,10 +11,10 @@ use holdfast_agent::vaults::drills;
 use holdfast_policies::duration;
 use holdfast_policies::prune::Grace;
 use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
-use holdfast_policies::zone::Zone;
+
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
-use holdfast_vault::prune::{AgentPolicy, Plan, PruneOptions, PruneReport};
+use holdfast_vault::prune::{AgentPolicy, History, Plan, Precautions, PruneOptions, PruneReport};
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -41,8 +41,8 @@ pub(crate) struct PruneArguments {
     orphans: bool,
 }
 
-/// The snapshots to keep. Without these options: the policy in the configuration, else the one that
-/// the agent stored in the vault, else the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly.
+/// The snapshots to keep. Without these options: the policy in the configuration, else those that
+/// the agent recorded in the vault, else the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly.
 #[derive(Args)]
 pub(crate) struct KeepArguments {
     /// Keep the newest N snapshots
@@ -63,6 +63,10 @@ pub(crate) struct KeepArguments {
     /// Keep the newest snapshot of each of the last N years that have one
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
+    /// Keep the revision log this far back, such as 1d [default: the configuration's window, else the
+    /// longest that the agent has recorded]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    keep_log: Option<Duration>,
 }
 
 impl KeepArguments {
@@ -89,6 +93,8 @@ impl KeepArguments {
 struct Choice {
     policy: AgentPolicy,
     source: &'static str,
+    /// Whether the operator has said what to keep.
+    is_confirmed: bool,
 }
 
 /// Uses the flags' policy, else the configuration's, else the agent's, else the default. Time zone
@@ -100,17 +106,76 @@ fn choose(keep: &KeepArguments, config: Option<&Config>, agent: Option<AgentPoli
         }
         (_, Some(agent)) => (agent, "the agent, which stored it in the vault"),
         (Some(config), None) => (config.agent_policy(), "the default"),
-        (None, None) => {
-            let (zone, grace) = (Zone::utc(), Grace::default().configured);
-            (AgentPolicy { retention: RetentionPolicy::default(), zone, grace }, "the default")
-        }
+        (None, None) => (AgentPolicy::default(), "the default"),
     };
     match keep.policy(&policy.retention) {
-        Some(retention) => {
-            Choice { policy: AgentPolicy { retention, ..policy }, source: "the flags" }
+        Some(retention) => Choice {
+            policy: AgentPolicy { retention, ..policy },
+            source: "the flags",
+            is_confirmed: true,
+        },
+        None => {
+            Choice { policy, source, is_confirmed: config.is_some_and(|it| it.retention.is_some()) }
         }
-        None => Choice { policy, source },
     }
+}
+
+/// The options of a prune. Whoever has taken over the agent's node can weaken what the vault
+/// records, so the strongest that any commit has counts wherever the operator has not spoken.
+fn options(
+    arguments: &PruneArguments,
+    config: Option<&Config>,
+    choice: Choice,
+    history: History,
+) -> PruneOptions {
+    let Choice { policy, is_confirmed, .. } = choice;
+    let own = config.filter(|config| config.retention.is_some());
+    let longest = history.policies.iter().map(|it| it.grace).fold(policy.grace, Duration::max);
+    let grace = arguments.grace.or(own.map(|config| config.prune.grace)).unwrap_or(longest);
+    let log_window_ms =
+        arguments.keep.keep_log.map(duration::millis).or(config.and_then(Config::log_window_ms));
+    let first = history.policies.iter().find(|it| it.interval.is_some());
+    let interval = match own {
+        None if is_confirmed => first.unwrap_or(&policy).interval(),
+        _ => policy.interval(),
+    };
+    let earlier = history.policies.into_iter().filter(|it| !is_confirmed && !policy.covers(it));
+    let precautions = Precautions {
+        earlier: earlier.collect(),
+        interval: Some(interval),
+        window_ms: Some(log_window_ms.unwrap_or(history.window_ms)),
+        forgotten: history.forgotten,
+        keeps_commits: false,
+    };
+    PruneOptions {
+        zone: policy.zone,
+        grace: Grace { configured: grace, ..Grace::default() },
+        orphans: arguments.orphans,
+        log_window_ms,
+        precautions,
+        ..PruneOptions::new(policy.retention)
+    }
+}
+
+/// What the head has made weaker, and the operator has not confirmed.
+fn weakenings(vault: &Vault, options: &PruneOptions, is_grace_given: bool) -> Vec<String> {
+    let (precautions, grace) = (&options.precautions, options.grace.configured);
+    let policies = precautions.earlier.iter().map(|it| {
+        format!(
+            "{} (days in {}, rounds every {})",
+            it.retention,
+            it.zone,
+            duration::text(it.interval())
+        )
+    });
+    let is_shorter = !is_grace_given && vault.agent_policy().is_some_and(|it| it.grace < grace);
+    let recorded_ms = vault.head().revision_log.as_ref().map_or(i64::MAX, |log| log.window_ms);
+    let window_ms =
+        precautions.window_ms.filter(|ms| options.log_window_ms.is_none() && recorded_ms < *ms);
+    policies
+        .chain(is_shorter.then(|| format!("a grace of {}", duration::text(grace))))
+        .chain(window_ms.map(|ms| format!("{} of revision log", text::span(ms))))
+        .collect()
 }
 
 pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode> {
@@ -118,16 +183,25 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     let config = place.config.clone();
     let mut vault =
         if arguments.plan_only { place.open().await? } else { place.open_to_write().await? };
-    let Choice { policy, source } = choose(&arguments.keep, config.as_ref(), vault.agent_policy());
+    let choice = choose(&arguments.keep, config.as_ref(), vault.agent_policy());
+    let Choice { policy, source, .. } = &choice;
     println!(
         "Keeping {}; days are counted in {}. This policy comes from {source}.",
         policy.retention, policy.zone
     );
-    let mut options = PruneOptions::new(policy.retention);
-    options.zone = policy.zone;
-    options.grace.configured = arguments.grace.unwrap_or(policy.grace);
-    options.orphans = arguments.orphans;
-    options.log_window_ms = config.as_ref().and_then(Config::log_window_ms);
+    let mut options = options(arguments, config.as_ref(), choice, vault.history().await?);
+    let is_grace_given =
+        arguments.grace.is_some() || config.as_ref().is_some_and(|it| it.retention.is_some());
+    let stronger = weakenings(&vault, &options, is_grace_given);
+    if !stronger.is_empty() {
+        options.precautions.keeps_commits = true;
+        eprintln!(
+            "Warning: the agent's policy has become weaker. This prune also keeps what it asked for \
+             earlier: {}. If you made that change, confirm it with the --keep options and --grace, \
+             or with `retention` in this machine's configuration. If not, see SECURITY.md.",
+            stronger.join("; ")
+        );
+    }
     let state = config.as_ref().map(|config| config.state_directory.as_path());
     options.broken = broken(&mut vault, state, arguments.plan_only).await?;
     let plan = vault.plan_prune(&options).await?;
@@ -141,6 +215,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         // Orphans were already searched for.
         options.orphans = false;
         let swept = vault.prune(&options).await?;
+        report.retained = swept.retained;
         report.swept += swept.swept;
         report.freed_bytes += swept.freed_bytes;
         report.hidden_bytes += swept.hidden_bytes;
@@ -249,6 +324,20 @@ fn print_report(report: &PruneReport) {
         report.orphans,
         text::bytes(report.freed_bytes),
     );
+    if report.retained > 0 {
+        println!(
+            "The store's retention policy still protects {}; a later prune tries again",
+            text::count(report.retained, "object")
+        );
+    }
+    if !report.spared.is_empty() {
+        let numbers: Vec<String> = report.spared.iter().map(u64::to_string).collect();
+        eprintln!(
+            "Warning: somebody has removed snapshots that this policy keeps: {}. Their objects are \
+             not deleted. If that was you, prune with the same options again. If not, see SECURITY.md.",
+            numbers.join(", ")
+        );
+    }
     if report.hidden_bytes > 0 {
         println!(
             "The bucket keeps old object versions: {} are hidden but not freed",
@@ -282,6 +371,7 @@ mod tests {
         let (none, three) = (flags(&[]), flags(&["--keep-last", "3"]));
         let daily = RetentionPolicy { daily: 30, last: 0, hourly: 0, ..RetentionPolicy::default() };
         let agent = AgentPolicy {
+            interval: None,
             retention: RetentionPolicy { lineages: Duration::ZERO, ..daily },
             zone: "Europe/Berlin".parse().expect("a zone"),
             grace: Duration::from_secs(60),

@@ -102,7 +102,7 @@ fn segment_pieces() -> Option<Vec<u8>> {
     let settings = SegmentSettings { frame_bytes: 120, zstd_level: 3 };
     let context = fixture.context(true);
     let mut writer =
-        SegmentWriter::new(&context, &new, &tags, Class::Live, settings, Vec::new()).ok()?;
+        SegmentWriter::new(&context, new, &tags, Class::Live, settings, Vec::new()).ok()?;
     for main in 2..9_u8 {
         let value = vec![main; usize::from(main) * 9];
         let record =
@@ -161,7 +161,7 @@ fn body_pieces() -> Option<Vec<u8>> {
         facts: Some(Facts { revision: 12, compact_revision: -1, ..Facts::default() }),
         ..Body::default()
     };
-    let sealed = seal_body(&fixture.context(true), &new, body, vec![meta, auth]).ok()?;
+    let sealed = seal_body(&fixture.context(true), new, body, vec![meta, auth]).ok()?;
     let expected = fixture.expected(ObjectKind::Body);
     let object = open_object(&sealed.bytes, &expected, &fixture.keyring).ok()?;
     let frames = plaintexts(&fixture, &object, &sealed.bytes).ok()?;
@@ -178,7 +178,7 @@ fn spill_pieces() -> Option<Vec<u8>> {
     let new = NewObject::random(&mut fixture.entropy);
     let context = fixture.context(true);
     let name = (&b"lease"[..], 9);
-    let mut writer = SpillWriter::new(&context, &new, name, Compression::Never, Vec::new()).ok()?;
+    let mut writer = SpillWriter::new(&context, new, name, Compression::Never, Vec::new()).ok()?;
     (0_u8..9).for_each(|n| {
         let _ = writer.push(&[n; 8], &[n / 2; 3]);
     });

@@ -72,7 +72,7 @@ impl Fixture {
             None => NewObject::random(&mut self.entropy),
         };
         let context = self.context(!frames.is_empty());
-        let mut writer = ObjectWriter::new(kind, &context, &new, Vec::new()).ok()?;
+        let mut writer = ObjectWriter::new(kind, &context, new, Vec::new()).ok()?;
         for (number, (class, plain)) in frames.iter().enumerate() {
             let last = number + 1 == frames.len();
             writer.frame(*class, Compression::Never, plain, last).ok()?;

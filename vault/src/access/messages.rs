@@ -57,7 +57,7 @@ impl Access {
         let seed = self.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
         let id = ObjectId::from_bytes(&commit.attempt_id).expect("drafts carry a random id");
         let new = NewObject::with_id(id, &mut **self.entropy());
-        let sealed = seal_commit(&self.context(&seed), &new, commit, Vec::new());
+        let sealed = seal_commit(&self.context(&seed), new, commit, Vec::new());
         let (_, bytes) = sealed.map_err(AccessError::from)?;
         Ok(bytes.into())
     }
@@ -75,9 +75,10 @@ impl Access {
     ) -> Result<ObjectRef, crate::chain::ChainError> {
         let seed = self.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
         let new = NewObject::random(&mut **self.entropy());
-        let sealed = seal_message(kind, &self.context(&seed), &new, message);
+        let name = self.names.object(kind, new.id());
+        let sealed = seal_message(kind, &self.context(&seed), new, message);
         let (finished, bytes) = sealed.map_err(AccessError::from)?;
-        self.store.put(&self.names.object(kind, new.id()), bytes.into()).await?;
+        self.store.put(&name, bytes.into()).await?;
         Ok(finished.reference)
     }
 

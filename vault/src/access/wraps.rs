@@ -8,7 +8,7 @@
 
 use super::{Access, AccessError};
 use crate::format::{SeedId, WrapId, decode_wrap, hex};
-use crate::keys::{OpenedSeed, Recipient, Seed, WrapError};
+use crate::keys::{OpenedSeed, ProviderKind, Recipient, Seed, WrapError};
 use crate::proto::{Wrap, WrapRef};
 use crate::store::StoreError;
 use bytes::Bytes;
@@ -25,6 +25,9 @@ const LIST_LIMIT: usize = 10_000;
 /// Wraps that are repaired concurrently.
 const WINDOW: usize = 8;
 
+/// A seed, with the digest of its wrap if that is for the recovery key.
+type Opened = (OpenedSeed, Option<super::Digest>);
+
 /// What the attempts to open wraps returned.
 #[derive(Default)]
 struct Attempts {
@@ -37,9 +40,13 @@ struct Attempts {
 impl Access {
     /// Records which wraps a head lists, so that they are read by name.
     pub(crate) fn set_known_wraps(&self, seeds: &[crate::proto::Seed]) {
-        let ids = |seed: &crate::proto::Seed| -> Vec<WrapId> {
+        let ids = |seed: &crate::proto::Seed| -> Vec<(WrapId, Bytes)> {
             let wraps = seed.wraps.iter().chain(&seed.condemned_wraps);
-            wraps.filter_map(|wrap| WrapId::from_bytes(&wrap.wrap_id).ok()).collect()
+            wraps
+                .filter_map(|wrap| {
+                    Some((WrapId::from_bytes(&wrap.wrap_id).ok()?, wrap.sha256.clone()))
+                })
+                .collect()
         };
         let known = seeds.iter().filter_map(|seed| {
             let id = SeedId::from_bytes(&seed.seed_id).ok()?;
@@ -52,10 +59,7 @@ impl Access {
     /// shows (before a head was read, there are only these). After a rewrap, old wraps remain
     /// beside the new ones for a while, so a wrap under the first key is preferred.
     pub(super) async fn open_wraps(&self, seed: SeedId) -> Result<Seed, AccessError> {
-        let known: Vec<WrapId> = {
-            let known = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner);
-            known.get(&seed).cloned().unwrap_or_default()
-        };
+        let known: Vec<WrapId> = self.known_wraps(seed).into_iter().map(|(id, _)| id).collect();
         let mut attempts = Attempts::default();
         let mut opened = self.try_wraps(seed, &known, &mut attempts).await;
         if opened.is_none() {
@@ -63,8 +67,12 @@ impl Access {
             listed.retain(|wrap| !known.contains(wrap));
             opened = self.try_wraps(seed, &listed, &mut attempts).await;
         }
-        if let Some(opened) = opened {
+        if let Some((opened, recovered)) = opened {
             self.record_opened(&opened);
+            self.recovered
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .extend(recovered.map(|digest| (seed, digest)));
             return Ok(opened.seed);
         }
         Err(match attempts {
@@ -73,6 +81,42 @@ impl Access {
             _ if known.is_empty() => AccessError::NoWrap { seed },
             _ => AccessError::WrapsGone { seed, wraps: known.len() },
         })
+    }
+
+    fn known_wraps(&self, seed: SeedId) -> Vec<(WrapId, Bytes)> {
+        let known = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner);
+        known.get(&seed).cloned().unwrap_or_default()
+    }
+
+    /// Opens the seed of an object whose digest no commit has. Whoever knows the recovery recipient
+    /// can wrap a seed of their own for it, so such a wrap counts only if the head has its digest.
+    #[crate::boxed]
+    pub(crate) async fn ensure_listed_seed(&self, seed: SeedId) -> Result<(), AccessError> {
+        self.ensure_seed(seed).await?;
+        let recovered = || self.recovered.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(used) = recovered().get(&seed).copied() else { return Ok(()) };
+        let known = self.known_wraps(seed);
+        if known.iter().any(|(_, digest)| digest[..] == used) {
+            return Ok(());
+        }
+        // It may have been opened before the head was known, by a wrap that a rewrap has left.
+        for (wrap, digest) in known {
+            for name in self.names.wrap(seed, wrap) {
+                let listed = WrapRef { sha256: digest.clone(), ..WrapRef::default() };
+                let Some(bytes) = self.read_copy(&name, &listed).await? else { continue };
+                if let Ok(opened) =
+                    self.providers.open_bytes(&bytes, seed, self.owner(), self.unsealed).await
+                {
+                    self.keyring
+                        .write()
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .insert(opened.seed);
+                    recovered().remove(&seed);
+                    return Ok(());
+                }
+            }
+        }
+        Err(AccessError::NoWrap { seed })
     }
 
     async fn list_wraps(&self, seed: SeedId) -> Result<BTreeSet<WrapId>, StoreError> {
@@ -90,11 +134,11 @@ impl Access {
         seed: SeedId,
         wraps: &[WrapId],
         attempts: &mut Attempts,
-    ) -> Option<OpenedSeed> {
+    ) -> Option<Opened> {
         let mut by_another = None;
         for wrap in wraps {
             match self.try_wrap(seed, *wrap, attempts).await {
-                Some(opened) if opened.by_first => return Some(opened),
+                Some(opened) if opened.0.by_first => return Some(opened),
                 Some(opened) => {
                     by_another.get_or_insert(opened);
                 }
@@ -110,7 +154,7 @@ impl Access {
         seed: SeedId,
         wrap: WrapId,
         attempts: &mut Attempts,
-    ) -> Option<OpenedSeed> {
+    ) -> Option<Opened> {
         let mut before: Option<Bytes> = None;
         for name in self.names.wrap(seed, wrap) {
             let bytes = match self.store.get(&name, WRAP_LIMIT).await {
@@ -126,7 +170,14 @@ impl Access {
             };
             let opened = self.providers.open_bytes(&bytes, seed, self.owner(), self.unsealed);
             match opened.await {
-                Ok(opened) => return Some(opened),
+                Ok(opened) => {
+                    let kind =
+                        decode_wrap(&bytes).map(|wrap| wrap.provider_kind).unwrap_or_default();
+                    return Some((
+                        opened,
+                        (kind == ProviderKind::Recovery.as_str()).then(|| super::sha256(&bytes)),
+                    ));
+                }
                 Err(error) => attempts.errors.push((name, error)),
             }
             before = Some(bytes);
@@ -295,6 +346,6 @@ impl Access {
 
 /// Whether a wrap is for a recovery key; with `recipient`, for that one.
 pub(crate) fn is_recovery(wrap: &WrapRef, recipient: Option<Recipient>) -> bool {
-    wrap.provider_kind == crate::keys::ProviderKind::Recovery.as_str()
+    wrap.provider_kind == ProviderKind::Recovery.as_str()
         && recipient.is_none_or(|recipient| recipient.key_id() == wrap.key_id)
 }

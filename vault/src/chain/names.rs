@@ -113,6 +113,11 @@ impl Names {
         status_name(self.cluster)
     }
 
+    /// The folder for statuses in a store that refuses to overwrite [`Names::status`].
+    pub fn statuses(&self) -> String {
+        format!("{}statuses", cluster_prefix(self.cluster))
+    }
+
     /// The object that marks a store as a replica, to which no command commits.
     pub fn replica(&self) -> String {
         format!("{}replica", cluster_prefix(self.cluster))

@@ -1,30 +1,13 @@
 //! Copies one object between stores and verifies it at both ends.
 
+use crate::inventory::{Item, Proof};
 use crate::log::store_verified;
 use crate::store::{Store, StoreError, Upload};
 use aws_lc_rs::digest::{Context, SHA256};
-use bytes::Bytes;
+
 use std::collections::BTreeMap;
 
 const PIECE_BYTES: u64 = 4 << 20;
-
-/// An object to copy.
-pub(super) struct Item {
-    pub(super) name: String,
-    pub(super) proof: Proof,
-    /// Its length, if that is known.
-    pub(super) size_bytes: Option<u64>,
-    /// False if a prune may have deleted it.
-    pub(super) needed: bool,
-}
-
-/// What shows that an object is sound.
-pub(super) enum Proof {
-    /// The SHA-256 that the chain names.
-    Digest(Bytes),
-    /// Its own trailer.
-    Trailer,
-}
 
 pub(super) enum Transferred {
     Nothing,
@@ -33,10 +16,6 @@ pub(super) enum Transferred {
 }
 
 impl Item {
-    pub(super) fn sealed(name: String, size_bytes: Option<u64>) -> Item {
-        Item { name, proof: Proof::Trailer, size_bytes, needed: true }
-    }
-
     /// Whether a store with these names and lengths seems to have it.
     pub(super) fn is_in(&self, present: &BTreeMap<&str, u64>) -> bool {
         present
@@ -44,7 +23,7 @@ impl Item {
             .is_some_and(|size| self.size_bytes.map_or(*size > 0, |own| own == *size))
     }
 
-    async fn is_sound(&self, store: &Store) -> Result<bool, StoreError> {
+    pub(crate) async fn is_sound(&self, store: &Store) -> Result<bool, StoreError> {
         Ok(match &self.proof {
             Proof::Digest(digest) => read(store, &self.name, digest, None).await?,
             Proof::Trailer => unless_lost(store.get_sealed(&self.name).await)?.flatten().is_some(),

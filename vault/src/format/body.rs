@@ -32,7 +32,7 @@ pub struct SealedBody {
 /// Errors: `Refused` if the message breaks a rule of [`check_body`].
 pub fn seal_body(
     context: &ObjectContext<'_>,
-    new: &NewObject,
+    new: NewObject,
     mut body: Body,
     small: Vec<Bucket>,
 ) -> Result<SealedBody, FormatError> {

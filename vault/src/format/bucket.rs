@@ -88,7 +88,7 @@ impl<W: Write> SpillWriter<W> {
     /// Begins the object of a spilled bucket; `context.data` must be set.
     pub fn new(
         context: &ObjectContext<'_>,
-        new: &NewObject,
+        new: NewObject,
         (name, sequence): (&[u8], u64),
         compression: Compression,
         sink: W,

@@ -25,7 +25,7 @@ pub const MAX_COMMIT_BYTES: u64 = 16 << 20;
 /// Errors: `Refused` if the commit breaks a rule of [`check_commit`].
 pub fn seal_commit(
     context: &ObjectContext<'_>,
-    new: &NewObject,
+    new: NewObject,
     commit: &Commit,
     signatures: Vec<Signature>,
 ) -> Result<(FinishedObject, Vec<u8>), FormatError> {
@@ -35,7 +35,7 @@ pub fn seal_commit(
     check_owner(commit, context.vault, context.cluster, new.id().as_bytes()).map_err(refused)?;
     let signed = SignedCommit { commit: commit.encode_to_vec().into(), signatures };
     let new = new.with_features(if commit.revision_log.is_some() { HAS_LOG } else { 0 });
-    let sealed = seal_message(ObjectKind::Commit, context, &new, &signed)?;
+    let sealed = seal_message(ObjectKind::Commit, context, new, &signed)?;
     if sealed.0.reference.size_bytes > MAX_COMMIT_BYTES {
         return Err(refused(format!(
             "{} bytes are more than a commit may have",

@@ -37,8 +37,8 @@ pub struct ObjectContext<'a> {
     pub index: &'a IndexSeed,
 }
 
-/// The random parts of a new object.
-#[derive(Debug, Clone)]
+/// The random parts of a new object. Its writer consumes it, so no salt seals two objects.
+#[derive(Debug)]
 pub struct NewObject {
     id: ObjectId,
     salt: [u8; 32],
@@ -59,8 +59,8 @@ impl NewObject {
     }
 
     /// The same with these optional feature bits in its header.
-    pub(super) fn with_features(&self, optional: u64) -> NewObject {
-        NewObject { optional, ..self.clone() }
+    pub(super) fn with_features(self, optional: u64) -> NewObject {
+        NewObject { optional, ..self }
     }
 
     /// The object's id.
@@ -146,10 +146,11 @@ impl<W> std::fmt::Debug for ObjectWriter<W> {
 
 impl<W: Write> ObjectWriter<W> {
     /// Begins an object: derives its keys and writes the header.
+    #[expect(clippy::needless_pass_by_value, reason = "a salt that is gone cannot be used again")]
     pub fn new(
         kind: ObjectKind,
         context: &ObjectContext<'_>,
-        new: &NewObject,
+        new: NewObject,
         sink: W,
     ) -> Result<ObjectWriter<W>, FormatError> {
         assert!(kind != ObjectKind::Unspecified, "an object has a kind");
@@ -348,7 +349,7 @@ impl<W: Write> ObjectWriter<W> {
 pub fn seal_message<M: prost::Message>(
     kind: ObjectKind,
     context: &ObjectContext<'_>,
-    new: &NewObject,
+    new: NewObject,
     message: &M,
 ) -> Result<(FinishedObject, Vec<u8>), FormatError> {
     let context = ObjectContext { data: None, ..*context };

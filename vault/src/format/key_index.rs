@@ -59,7 +59,7 @@ impl ChangedKeys {
     pub fn seal(
         self,
         context: &ObjectContext<'_>,
-        new: &NewObject,
+        new: NewObject,
         (epoch, number): (u64, u64),
     ) -> Result<Vec<u8>, FormatError> {
         if self.bytes > MAX_BYTES {

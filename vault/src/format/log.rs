@@ -64,7 +64,7 @@ impl LogRecords {
 /// Seals a log object, and adds the counts to its message.
 pub fn seal_log(
     context: &ObjectContext<'_>,
-    new: &NewObject,
+    new: NewObject,
     message: LogObject,
     records: &LogRecords,
     zstd_level: i32,

@@ -204,8 +204,7 @@ pub(crate) fn digest_bytes(digest: &digest::Digest) -> [u8; 32] {
 
 /// Compares secrets and digests in constant time.
 pub(crate) fn equal_in_constant_time(a: &[u8], b: &[u8]) -> bool {
-    let difference = a.iter().zip(b).fold(0u8, |acc, (x, y)| acc | (x ^ y));
-    a.len() == b.len() && std::hint::black_box(difference) == 0
+    subtle::ConstantTimeEq::ct_eq(a, b).into()
 }
 
 #[cfg(test)]

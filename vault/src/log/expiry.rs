@@ -29,7 +29,8 @@ pub(crate) struct Expiry {
 
 fn window_start_ms(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option<i64> {
     let recorded = chain.head().revision_log.as_ref()?.window_ms;
-    Some(now_ms.saturating_sub(options.log_window_ms.unwrap_or(recorded)))
+    let window_ms = options.log_window_ms.unwrap_or(recorded);
+    Some(now_ms.saturating_sub(window_ms.max(options.precautions.window_ms.unwrap_or(0))))
 }
 
 fn anchor<'c>(

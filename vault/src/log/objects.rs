@@ -390,7 +390,7 @@ impl Access {
 
     async fn open_log(&self, place: Place, bytes: Bytes) -> Result<OpenedLog, ChainError> {
         let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Log, id: None });
-        self.ensure_seed(header.map_err(AccessError::from)?.index_seed).await?;
+        self.ensure_listed_seed(header.map_err(AccessError::from)?.index_seed).await?;
         let expected = self.expected(ObjectKind::Log, None);
         Ok(open_log(bytes, &expected, place, &self.keyring()).map_err(AccessError::from)?)
     }
@@ -398,7 +398,7 @@ impl Access {
     /// The records of a log object.
     pub async fn log_records(&self, log: &OpenedLog) -> Result<Vec<OwnedRecord>, ChainError> {
         if let Some(seed) = log.object.header.data_seed {
-            self.ensure_seed(seed).await?;
+            self.ensure_listed_seed(seed).await?;
         }
         Ok(log.records(&self.keyring()).map_err(AccessError::from)?)
     }

@@ -76,6 +76,12 @@ impl Route {
         self.start.revision
     }
 
+    /// The first and the last object of each of its parts.
+    pub(crate) fn ends(&self) -> impl Iterator<Item = super::Place> {
+        let legs = self.legs.iter().filter(|leg| !leg.numbers.is_empty());
+        legs.flat_map(|leg| [(leg.epoch, leg.numbers.start), (leg.epoch, leg.numbers.end - 1)])
+    }
+
     /// The epochs that it passes through.
     pub fn epochs(&self) -> impl Iterator<Item = u64> {
         self.legs.iter().map(|leg| leg.epoch)

@@ -172,7 +172,7 @@ impl LogWriter {
             let new = NewObject::random(&mut **self.access.entropy());
             let index = std::mem::take(&mut self.block).seal(
                 &context,
-                &new,
+                new,
                 (position.epoch, position.number),
             );
             message.key_index = index.map_err(AccessError::from)?.into();
@@ -182,7 +182,7 @@ impl LogWriter {
         message.previous = Some(self.last.clone()).filter(|last| last.number > 0);
         message.sealed_ms = self.access.clock().now_ms();
         let bytes =
-            seal_log(&context, &new, message, records, zstd_level).map_err(AccessError::from)?;
+            seal_log(&context, new, message, records, zstd_level).map_err(AccessError::from)?;
         self.last = LogPosition { sha256: sha256(&bytes).to_vec().into(), ..position };
         Ok(SealedLog { position: self.last.clone(), bytes: bytes.into() })
     }

@@ -20,9 +20,41 @@ pub struct AgentPolicy {
     pub zone: Zone,
     /// How long condemned objects are kept.
     pub grace: Duration,
+    /// The shortest time between two scheduled rounds, if it is known.
+    pub interval: Option<Duration>,
+}
+
+impl Default for AgentPolicy {
+    fn default() -> AgentPolicy {
+        let grace = holdfast_policies::prune::Grace::default().configured;
+        AgentPolicy {
+            retention: RetentionPolicy::default(),
+            zone: Zone::utc(),
+            grace,
+            interval: None,
+        }
+    }
 }
 
 impl AgentPolicy {
+    /// The time between two rounds; an hour if it is unknown.
+    pub fn interval(&self) -> Duration {
+        self.interval.unwrap_or(Duration::from_secs(3600))
+    }
+
+    /// Whether it keeps every snapshot that `other` keeps.
+    pub fn covers(&self, other: &AgentPolicy) -> bool {
+        let counts =
+            |it: &RetentionPolicy| [it.last, it.hourly, it.daily, it.weekly, it.monthly, it.yearly];
+        let (own, theirs) = (&self.retention, &other.retention);
+        counts(own).into_iter().zip(counts(theirs)).all(|(own, theirs)| own >= theirs)
+            && own.within >= theirs.within
+            && own.lineages >= theirs.lineages
+            && self.zone == other.zone
+            && (theirs.last < 2
+                || other.interval.is_none_or(|interval| interval == self.interval()))
+    }
+
     /// The message in a commit.
     pub fn to_proto(&self) -> proto::AgentPolicy {
         let ms = |span: Duration| duration::millis(span).unsigned_abs();
@@ -38,6 +70,7 @@ impl AgentPolicy {
             lineages_ms: ms(kept.lineages),
             time_zone: self.zone.name().to_owned(),
             grace_ms: ms(self.grace),
+            interval_ms: self.interval.map_or(0, ms),
         }
     }
 
@@ -71,6 +104,7 @@ impl AgentPolicy {
             },
             zone: stored.time_zone.parse().ok()?,
             grace: Duration::from_millis(stored.grace_ms),
+            interval: (stored.interval_ms > 0).then(|| Duration::from_millis(stored.interval_ms)),
         })
     }
 }
@@ -90,6 +124,7 @@ mod tests {
     #[test]
     fn a_policy_is_read_back_unless_it_is_unusable() {
         let policy = AgentPolicy {
+            interval: Some(Duration::from_secs(600)),
             retention: RetentionPolicy {
                 within: Some(Duration::from_secs(7)),
                 yearly: 3,

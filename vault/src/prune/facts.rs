@@ -7,12 +7,16 @@
 use super::PruneOptions;
 use crate::chain::Chain;
 use crate::log::expiry::first_needed;
-use crate::proto::{self, ObjectKind, ObjectRef};
+use crate::proto::{self, CatalogueEntry, ObjectKind, ObjectRef};
 use holdfast_policies::clocks::Clocks;
 use holdfast_policies::prune::{
     ChainFacts, CommitFact, Hold, ObjectFact, ObjectKind as PolicyKind,
 };
-use holdfast_policies::retention::{Pin, RetentionDecision, SnapshotFact, evaluate};
+use holdfast_policies::retention::{
+    KeepReason, Pin, RetentionDecision, RetentionPolicy, SnapshotFact, evaluate, keep_through_flood,
+};
+use holdfast_policies::zone::Zone;
+use std::time::Duration;
 
 /// The facts that the prune rules need.
 pub(super) struct Facts {
@@ -95,11 +99,26 @@ pub(super) fn verdicts(
     options: &PruneOptions,
     clocks: Clocks,
 ) -> Vec<RetentionDecision> {
+    decide(chain, chain.catalogue().entries(), options, clocks)
+}
+
+/// The snapshots that the policy keeps, although a commit has forgotten them.
+pub(super) fn spared(chain: &Chain, options: &PruneOptions, clocks: Clocks) -> Vec<u64> {
+    let forgotten = &options.precautions.forgotten;
+    let all = decide(chain, chain.catalogue().entries().chain(forgotten), options, clocks);
+    let kept = all.iter().filter(|verdict| verdict.is_kept()).map(|verdict| verdict.number);
+    kept.filter(|number| forgotten.iter().any(|entry| entry.number == *number)).collect()
+}
+
+fn decide<'e>(
+    chain: &Chain,
+    entries: impl Iterator<Item = &'e CatalogueEntry>,
+    options: &PruneOptions,
+    clocks: Clocks,
+) -> Vec<RetentionDecision> {
     let head = chain.head();
     let first_needed = first_needed(chain, options, clocks.now_ms());
-    let facts: Vec<SnapshotFact> = chain
-        .catalogue()
-        .entries()
+    let facts: Vec<SnapshotFact> = entries
         .map(|entry| {
             let number = entry.number;
             let pin = head.pins.iter().find(|pin| pin.snapshot == number);
@@ -132,5 +151,19 @@ pub(super) fn verdicts(
             }
         })
         .collect();
-    evaluate(&facts, &options.policy, clocks, &options.zone)
+    let by = |policy: &RetentionPolicy, zone: &Zone, interval: Option<Duration>| {
+        let mut verdicts = evaluate(&facts, policy, clocks, zone);
+        if let Some(interval) = interval {
+            keep_through_flood(&mut verdicts, &facts, policy.last, interval);
+        }
+        verdicts
+    };
+    let mut verdicts = by(&options.policy, &options.zone, options.precautions.interval);
+    for earlier in &options.precautions.earlier {
+        let theirs = by(&earlier.retention, &earlier.zone, Some(earlier.interval()));
+        for (own, _) in verdicts.iter_mut().zip(theirs).filter(|(_, theirs)| theirs.is_kept()) {
+            own.keep_anyway(KeepReason::EarlierPolicy);
+        }
+    }
+    verdicts
 }

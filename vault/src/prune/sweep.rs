@@ -5,8 +5,8 @@
 //! deleted only if no commit ever named it, it is older than 7 days by the store's clock, and a new
 //! commit was made before. Commits are deleted from the lowest number up, and none is skipped.
 
-use super::PruneOptions;
 use super::facts::object_kind;
+use super::{PruneOptions, PruneReport};
 use crate::chain::draft::Draft;
 use crate::chain::rules::{FIRST_EPOCH, ORPHAN_AGE_MS};
 use crate::chain::{Chain, ChainError};
@@ -14,7 +14,7 @@ use crate::format::ObjectId;
 use crate::log::expiry::Expiry;
 use crate::proto::action::Kind;
 use crate::proto::{self, SeedKind};
-use crate::store::{ObjectInfo, StoreError};
+use crate::store::{Deletions, ObjectInfo, StoreError};
 use crate::vault::Vault;
 use bytes::Bytes;
 use holdfast_policies::duration;
@@ -30,18 +30,48 @@ pub(super) struct Sweeper {
     pub(super) orphans: usize,
     pub(super) freed_bytes: u64,
     pub(super) hidden_bytes: u64,
+    pub(super) deletions: Deletions,
 }
 
 impl Sweeper {
-    async fn delete(&mut self, vault: &Vault, name: &str, bytes: u64) -> Result<(), ChainError> {
-        vault.store().delete(name).await?;
+    /// Whether the object is gone; the store's retention policy may keep it for a later prune.
+    async fn delete(&mut self, vault: &Vault, name: &str, bytes: u64) -> Result<bool, ChainError> {
+        let is_gone = self.deletions.delete(vault.store(), name).await?;
+        Ok(self.count(is_gone, bytes))
+    }
+
+    async fn delete_listed(
+        &mut self,
+        vault: &Vault,
+        item: &ObjectInfo,
+    ) -> Result<bool, ChainError> {
+        let is_gone = self.deletions.delete_listed(vault.store(), item).await?;
+        Ok(self.count(is_gone, item.size_bytes))
+    }
+
+    pub(super) fn added_to(self, report: PruneReport) -> PruneReport {
+        let Sweeper { swept, orphans, freed_bytes, hidden_bytes, deletions, .. } = self;
+        PruneReport {
+            swept,
+            orphans,
+            freed_bytes,
+            hidden_bytes,
+            retained: deletions.retained,
+            ..report
+        }
+    }
+
+    fn count(&mut self, is_gone: bool, bytes: u64) -> bool {
+        if !is_gone {
+            return false;
+        }
         self.swept += 1;
         if self.versioned {
             self.hidden_bytes += bytes;
         } else {
             self.freed_bytes += bytes;
         }
-        Ok(())
+        true
     }
 
     pub(super) async fn objects(
@@ -60,21 +90,31 @@ impl Sweeper {
                 "only condemned objects are swept"
             );
             let name = vault.access().names().object(kind, id);
-            self.delete(vault, &name, swept.sealed_bytes).await?;
-            self.ids.insert(id);
+            if self.delete(vault, &name, swept.sealed_bytes).await? {
+                self.ids.insert(id);
+            }
         }
         Ok(())
     }
 
-    /// Deletes the log objects that the head shows as expired.
-    pub(super) async fn log(&mut self, vault: &Vault) -> Result<(), ChainError> {
+    /// Deletes the log objects that the head shows as expiredand no precaution keeps.
+    pub(super) async fn log(
+        &mut self,
+        vault: &Vault,
+        options: &PruneOptions,
+        now_ms: i64,
+    ) -> Result<(), ChainError> {
+        let until_ms =
+            options.precautions.window_ms.map_or(i64::MAX, |ms| now_ms.saturating_sub(ms));
         let (head, names) = (vault.head(), vault.access().names());
         if head.epoch <= FIRST_EPOCH {
             return Ok(());
         }
         for item in vault.store().list_all(&names.logs(), 4_000_000).await? {
-            if names.parse_log(&item.name).is_some_and(|place| head.has_expired(place)) {
-                self.delete(vault, &item.name, item.size_bytes).await?;
+            let has_expired =
+                names.parse_log(&item.name).is_some_and(|place| head.has_expired(place));
+            if has_expired && item.modified_ms <= until_ms {
+                self.delete_listed(vault, &item).await?;
             }
         }
         Ok(())
@@ -108,15 +148,16 @@ impl Sweeper {
                 continue;
             }
             for wrap in &seed.condemned_wraps {
-                if now_ms.saturating_sub(wrap.condemned_ms) < grace_ms
+                if now_ms.saturating_sub(wrap.condemned_ms).max(0) < grace_ms
                     || vault.access().needs_condemned(&seed).await
                 {
                     continue;
                 }
+                let mut are_gone = true;
                 for name in vault.access().wrap_names(&seed, wrap) {
-                    self.delete(vault, &name, 0).await?;
+                    are_gone &= self.delete(vault, &name, 0).await?;
                 }
-                self.wrap_ids.insert(wrap.wrap_id.clone());
+                self.wrap_ids.extend(are_gone.then(|| wrap.wrap_id.clone()));
             }
         }
         Ok(())
@@ -140,8 +181,10 @@ impl Sweeper {
             lowest -= 1;
         }
         for number in lowest..head.floor {
-            if let Some(bytes) = is_there(vault, &name(number)).await? {
-                self.delete(vault, &name(number), bytes).await?;
+            if let Some(bytes) = is_there(vault, &name(number)).await?
+                && !self.delete(vault, &name(number), bytes).await?
+            {
+                break;
             }
         }
         Ok(())
@@ -185,14 +228,13 @@ impl Vault {
         self.small_commit(|_| Ok(Some(Draft::of(Kind::Sweep, 0, &reason)))).await?;
         orphans.retain(unnamed(self.chain()));
         for item in orphans {
-            sweeper.delete(self, &item.name, item.size_bytes).await?;
-            sweeper.orphans += 1;
+            sweeper.orphans += usize::from(sweeper.delete_listed(self, &item).await?);
         }
         Ok(())
     }
 }
 
-/// Whether the chain names no such object, wrap or probe.
+/// Whether the chain names no such object or wrap. It names no probe and no added status.
 pub(crate) fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
     let access = chain.access();
     let all = |seed: &proto::Seed| {
@@ -200,10 +242,10 @@ pub(crate) fn unnamed(chain: &Chain) -> impl Fn(&ObjectInfo) -> bool + use<'_> {
         wraps.flat_map(|wrap| access.wrap_names(seed, wrap)).collect::<Vec<_>>()
     };
     let wraps: BTreeSet<String> = chain.head().seeds.iter().flat_map(all).collect();
-    let probes = format!("{}/probe/", access.names().folder());
+    let folders = [format!("{}/probe/", access.names().folder()), access.names().statuses()];
     move |item| match access.names().parse_object(&item.name) {
         Some((_, id)) => !chain.state().objects().contains_key(&id),
         None if access.names().is_wrap(&item.name) => !wraps.contains(&item.name),
-        None => item.name.starts_with(&probes),
+        None => folders.iter().any(|folder| item.name.starts_with(folder)),
     }
 }

@@ -161,14 +161,14 @@ async fn spill(
     let new = NewObject::random(&mut **access.entropy());
     let context = ObjectContext { data: Some(keys.data()), ..access.context(&index) };
     let buffer = UploadBuffer::default();
+    let object = access.names().object(ObjectKind::Spill, new.id());
     let name = (&large.bucket.name[..], large.bucket.sequence);
-    let mut writer = SpillWriter::new(&context, &new, name, large.compression, buffer.clone())?;
+    let mut writer = SpillWriter::new(&context, new, name, large.compression, buffer.clone())?;
     for (key, value) in &large.entries {
         writer.push(key, value)?;
     }
     drop(large.entries);
-    let name = access.names().object(ObjectKind::Spill, new.id());
-    let mut upload: Upload = access.store().upload(&name);
+    let mut upload: Upload = access.store().upload(&object);
     let mut work = Spilling { writer, buffer, source };
     loop {
         let (back, more) = compute(inline, move || {
@@ -187,7 +187,7 @@ async fn spill(
     upload.write(&work.buffer.take()).await?;
     let size_bytes = upload.written();
     upload.finish().await?;
-    let uploaded = Uploaded { name, size_bytes, boot_ms: access.clock().boot_ms() };
+    let uploaded = Uploaded { name: object, size_bytes, boot_ms: access.clock().boot_ms() };
     Ok((work.source, bucket, uploaded))
 }
 
@@ -215,8 +215,9 @@ pub async fn store(
     let index = access.sealing_seed().ok_or(crate::chain::ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
     let context = ObjectContext { data: Some(keys.data()), ..access.context(&index) };
-    let sealed = seal_body(&context, &new, message, buckets.to_vec()).map_err(AccessError::from)?;
     let name = access.names().object(ObjectKind::Body, new.id());
+    let sealed = seal_body(&context, new, message, buckets.to_vec()).map_err(AccessError::from)?;
+
     access.store().put(&name, sealed.bytes.into()).await?;
     Ok(sealed.object.reference)
 }

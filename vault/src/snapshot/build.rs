@@ -151,15 +151,15 @@ impl SegmentBuilders {
             Target::Copied(_) => Class::Copied,
             Target::Contested => Class::Contested,
         };
-        let sink = buffer.clone();
+        let (sink, id) = (buffer.clone(), new.id());
         if self.compressor.is_none() && !self.inline {
             // If no thread can be started, compression is slower, but works.
             self.compressor = Compressor::start().ok();
         }
-        let writer = SegmentWriter::new(&context, &new, &self.tag_key, class, self.settings, sink)?
+        let writer = SegmentWriter::new(&context, new, &self.tag_key, class, self.settings, sink)?
             .with_compressor(self.compressor.clone());
-        self.events.push(UploadEvent::Begin(new.id()));
-        self.open.insert(target, Open { id: new.id(), writer, buffer });
+        self.events.push(UploadEvent::Begin(id));
+        self.open.insert(target, Open { id, writer, buffer });
         Ok(())
     }
 

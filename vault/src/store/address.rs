@@ -53,11 +53,12 @@ impl Service {
         }
     }
 
-    fn variables(self) -> &'static str {
+    /// The beginning of its variables.
+    pub(super) fn family(self) -> &'static str {
         match self {
-            Service::S3 => "AWS_*",
-            Service::Azure => "AZURE_*",
-            Service::Google => "GOOGLE_*",
+            Service::S3 => "AWS_",
+            Service::Azure => "AZURE_",
+            Service::Google => "GOOGLE_",
         }
     }
 }
@@ -194,8 +195,8 @@ fn bucket(service: Service, rest: &str) -> Result<Address, String> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if rest.contains('?') || bucket.contains('@') {
         return Err(format!(
-            "an address must not contain credentials or options; set them in the environment ({})",
-            service.variables()
+            "an address must not contain credentials or options; set them in the environment ({}*)",
+            service.family()
         ));
     }
     if bucket.is_empty() {

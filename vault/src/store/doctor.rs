@@ -144,6 +144,24 @@ impl Doctor<'_> {
         }
     }
 
+    /// Like [`Doctor::record`], for what a store may forbid without harm. The first advice is for
+    /// that case.
+    fn record_unless_refused(
+        &mut self,
+        check: &'static str,
+        answer: Result<(bool, String), StoreError>,
+        (advice, if_broken): (&'static str, &'static str),
+    ) {
+        let (detail, advice) = match answer {
+            Err(error @ StoreError::Denied { .. }) => (error.to_string(), advice),
+            Err(error @ StoreError::Retained { .. }) => {
+                (error.to_string(), "a vault works all the same, and takes more space")
+            }
+            answer => return self.record(check, answer, if_broken),
+        };
+        self.outcomes.push(CheckOutcome { check, verdict: Verdict::Warn, detail, advice });
+    }
+
     async fn check_write_and_read(&mut self, now_ms: i64) {
         let name = self.name("reach");
         let bytes = Bytes::from_static(b"holdfast");
@@ -171,7 +189,8 @@ impl Doctor<'_> {
             Verdict::Pass => "",
             _ => "synchronise both clocks with NTP; above 10 minutes, a prune removes nothing",
         };
-        let detail = format!("the store's clock differs by {ahead} ms");
+        // A bucket tells whole seconds, and the write itself takes time.
+        let detail = format!("the store's clock differs by about {} s", ahead / 1000);
         self.outcomes.push(CheckOutcome { check: "clock", verdict, detail, advice });
     }
 
@@ -183,6 +202,14 @@ impl Doctor<'_> {
                 "the bucket keeps versions: a delete only hides an object and frees no space",
                 "add a lifecycle rule that expires noncurrent versions after the grace period",
             )
+        } else if self.store.may_refuse_overwrites() {
+            (
+                Verdict::Warn,
+                "not checked: this service does not tell whether it keeps deleted objects",
+                "look at the bucket's versioning and soft delete; what they keep is billed",
+            )
+        } else if self.store.local_file("").is_some() {
+            (Verdict::Pass, "a directory keeps no versions; its file system may keep snapshots", "")
         } else {
             (Verdict::Pass, "the bucket keeps no versions: a delete frees the space", "")
         };
@@ -232,7 +259,8 @@ impl Doctor<'_> {
             Ok((found == Bytes::from_static(b"newer"), format!("read back {} bytes", found.len())))
         }
         .await;
-        self.record("overwrite", answer, BROKEN);
+        let advice = "a vault works all the same; old commits and statuses stay longer";
+        self.record_unless_refused("overwrite", answer, (advice, BROKEN));
     }
 
     async fn ranges(&mut self) {
@@ -346,16 +374,7 @@ impl Doctor<'_> {
         }
         .await;
         let advice = "these credentials cannot prune: grant delete, or prune from another machine";
-        match answer {
-            // This is safe: an agent that may not delete cannot destroy its backups either.
-            Err(error @ StoreError::Denied { .. }) => self.outcomes.push(CheckOutcome {
-                check: "delete",
-                verdict: Verdict::Warn,
-                detail: error.to_string(),
-                advice,
-            }),
-            answer => self.record("delete", answer, advice),
-        }
+        self.record_unless_refused("delete", answer, (advice, advice));
     }
 
     /// Looks for commits that are hidden by newer versions in a versioned bucket.
@@ -374,10 +393,10 @@ impl Doctor<'_> {
         }
     }
 
-    /// Looks for abandoned uploads. A directory has none.
+    /// Looks for abandoned uploads, where the store lists them.
     async fn unfinished(&mut self, now_ms: i64) {
         const CHECK: &str = "unfinished uploads";
-        if self.store.bucket.is_none() {
+        if !self.store.is_s3() || self.store.lists_uploads(&self.name("begun")).await == Ok(false) {
             return;
         }
         let store_ms = now_ms + self.clock_ahead_ms.unwrap_or(0);

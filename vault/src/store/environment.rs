@@ -1,19 +1,38 @@
 //! The variables that give the endpoints and credentials of stores. Values are never printed.
 
+use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use zeroize::Zeroizing;
 
 /// The beginnings of the names that count. Each is a family of its own.
-const FAMILIES: [&str; 4] = ["AWS_", "AZURE_", "GOOGLE_", "REPLICA"];
+const FAMILIES: [&str; 5] = ["AWS_", "AZURE_", "GOOGLE_", "REPLICA", CA_FILE];
+/// Names further certificate authorities for every store.
+pub(super) const CA_FILE: &str = "SSL_CERT_FILE";
+/// The variables that name a file which is read when a store is opened.
+const FILES: [&str; 7] = [
+    CA_FILE,
+    "AWS_CA_BUNDLE",
+    "AWS_CONFIG_FILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
+    "GOOGLE_SERVICE_ACCOUNT_PATH",
+];
+/// Longest such file.
+const MAX_FILE_BYTES: u64 = 4 << 20;
 /// The beginnings of the names that may hold a secret. Not all of `AZURE_` and `GOOGLE_`, because
 /// other programs have settings there, such as GOOGLE_CHAT_WEBHOOK.
-const SECRETS: [&str; 6] = [
+const SECRETS: [&str; 8] = [
     "AWS_",
     "AZURE_STORAGE_",
     "AZURE_CLIENT_SECRET",
     "AZURE_FABRIC_SESSION_TOKEN",
-    "GOOGLE_SERVICE_ACCOUNT_KEY",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
     "GOOGLE_BEARER_TOKEN",
 ];
 
@@ -58,7 +77,50 @@ impl Environment {
             .variables
             .retain(|name, _| self.variables.keys().all(|own| family(own) != family(name)));
         self.variables.append(&mut other.variables);
-        self
+        Environment { home: self.home.or(other.home), ..self }
+    }
+
+    /// Adds the variables that a file has `now`. Where this process was started with what the file
+    /// had `at_start`, as systemd does it, the file's newer values win.
+    pub fn following(mut self, at_start: &Environment, now: Environment) -> Environment {
+        // systemd takes backslashes for escapes.
+        let plain = |value: &String| value.replace('\\', "");
+        for group in FAMILIES {
+            let is_in = |(name, _): &(&String, &String)| family(name) == Some(group);
+            let old: Vec<_> = at_start.variables.iter().filter(is_in).collect();
+            let is_own = |(name, value): &(&String, &String)| {
+                self.variables.get(*name).is_some_and(|own| plain(own) == plain(value))
+            };
+            let new: Vec<_> = now.variables.iter().filter(is_in).collect();
+            if !old.is_empty() && !new.is_empty() && old.iter().all(is_own) {
+                self.variables.retain(|name, _| !old.iter().any(|(known, _)| *known == name));
+                self.variables.extend(new.into_iter().map(|(a, b)| (a.clone(), b.clone())));
+            }
+        }
+        self.or(now)
+    }
+
+    /// Whether it has no variable.
+    pub fn is_empty(&self) -> bool {
+        self.variables.is_empty()
+    }
+
+    /// Whether it has a variable that begins so.
+    pub(super) fn has_any(&self, family: &str) -> bool {
+        self.variables.keys().any(|name| name.starts_with(family))
+    }
+
+    /// Changes with the variables, and with the files that they name.
+    pub(super) fn digest(&self) -> [u8; 32] {
+        let mut hash = Sha256::new();
+        for (name, value) in &self.variables {
+            [name, "=", value, "\0"].iter().for_each(|part| hash.update(part));
+        }
+        let named = FILES.iter().filter_map(|name| self.get(name)).map(PathBuf::from);
+        for file in named.chain(self.home.as_ref().map(|home| home.join(".aws/credentials"))) {
+            hash.update(&*read_file(&file).unwrap_or_default());
+        }
+        hash.finalize().into()
     }
 
     /// The settings for replica `number`, from 1: only the variables that begin with `REPLICA1_`,
@@ -69,7 +131,8 @@ impl Environment {
             Some((name.strip_prefix(&prefix)?.to_owned(), value.clone()))
         });
         let own = Environment::new(own, self.home.clone());
-        if own.variables.is_empty() { self } else { own }
+        let shared = self.get(CA_FILE).map(|file| (CA_FILE.to_owned(), file.to_owned()));
+        if own.is_empty() { self } else { own.or(Environment::new(shared, None)) }
     }
 
     /// Whether a variable of this name may hold a secret of the store or of a replica.
@@ -90,6 +153,18 @@ impl Environment {
     }
 }
 
+/// Reads a file that a variable names.
+pub(super) fn read_file(path: &Path) -> std::io::Result<Zeroizing<Vec<u8>>> {
+    let file = std::fs::File::open(path)?;
+    let length = file.metadata()?.len();
+    if length > MAX_FILE_BYTES {
+        return Err(std::io::Error::other("it is larger than 4 MiB"));
+    }
+    let mut bytes = Zeroizing::new(Vec::with_capacity(usize::try_from(length).unwrap_or(0) + 1));
+    file.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 fn family(name: &str) -> Option<&'static str> {
     FAMILIES.into_iter().find(|family| name.starts_with(family))
 }
@@ -103,6 +178,22 @@ mod tests {
             pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())),
             None,
         )
+    }
+
+    #[test]
+    fn a_file_renews_only_what_the_process_got_from_it() {
+        let start = of(&[("AWS_ACCESS_KEY_ID", "old"), ("AWS_SESSION_TOKEN", "old")]);
+        let now = of(&[("AWS_ACCESS_KEY_ID", "new")]);
+        let seen = |process: Environment| {
+            let all = process.following(&start, now.clone());
+            ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION"]
+                .map(|name| all.get(name).unwrap_or("-").to_owned())
+        };
+        let mut exported = start.clone();
+        exported.variables.insert("AWS_REGION".into(), "own".into());
+        assert_eq!(seen(exported), ["new", "-", "own"]);
+        assert_eq!(seen(of(&[])), ["new", "-", "-"]);
+        assert_eq!(seen(of(&[("AWS_ACCESS_KEY_ID", "own")])), ["own", "-", "-"]);
     }
 
     #[test]

@@ -72,6 +72,14 @@ pub enum StoreError {
         /// What to do.
         advice: String,
     },
+    /// A retention policy or a lock forbids replacing or deleting the object yet.
+    #[error("{name}: the store's retention policy protects it: {detail}")]
+    Retained {
+        /// The object's name.
+        name: String,
+        /// The store's message.
+        detail: String,
+    },
     /// No space or quota left.
     #[error("{name}: the store is full: {detail}; free space or raise the quota")]
     Full {
@@ -140,12 +148,8 @@ impl StoreError {
 pub(crate) fn classify(name: &str, error: &object_store::Error) -> StoreError {
     use object_store::Error as E;
     let text = error.to_string();
-    if is_search_for_credentials(&text) {
-        return StoreError::Denied {
-            name: name.to_owned(),
-            detail: "there are no credentials".to_owned(),
-            advice: NO_CREDENTIALS.to_owned(),
-        };
+    if let Some((detail, advice)) = lacking_setting(&text, error) {
+        return StoreError::Denied { name: name.to_owned(), detail, advice: advice.to_owned() };
     }
     let answer = ErrorResponse::find(&text);
     if let Some(known) = answer.and_then(|answer| answer.store_error(name)) {
@@ -174,13 +178,38 @@ pub(crate) fn classify(name: &str, error: &object_store::Error) -> StoreError {
     }
 }
 
-/// What to do without credentials.
-const NO_CREDENTIALS: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or put them into \
-                              ~/.aws/credentials; a machine at Amazon can have a role instead";
+/// Parts of the paths at which object_store asks the machine for credentials if it has none, and
+/// what to do.
+const NO_CREDENTIALS: [(&[&str], &str); 3] = [
+    (
+        &["/latest/api/token", "/latest/meta-data/iam/"],
+        "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or put them into ~/.aws/credentials; a \
+         machine at Amazon can have a role instead",
+    ),
+    (
+        &["/metadata/identity/"],
+        "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN; a machine in Azure can have a managed \
+         identity instead",
+    ),
+    (
+        &["/computeMetadata/"],
+        "set GOOGLE_APPLICATION_CREDENTIALS; a machine at Google can have an account instead",
+    ),
+];
 
-/// Without credentials, object_store asks the cloud's metadata service for a role.
-fn is_search_for_credentials(text: &str) -> bool {
-    ["/latest/api/token", "/latest/meta-data/iam/"].iter().any(|path| text.contains(path))
+/// The cause and the advice if a call failed for lack of credentials or of a certificate authority.
+fn lacking_setting(text: &str, error: &object_store::Error) -> Option<(String, &'static str)> {
+    let is_asked = |paths: &[&str]| paths.iter().any(|path| text.contains(path));
+    if let Some((_, advice)) = NO_CREDENTIALS.iter().find(|(paths, _)| is_asked(paths)) {
+        return Some(("there are no credentials".to_owned(), advice));
+    }
+    if text.contains("Error reading federated token file") {
+        let detail = "the federated token cannot be read".to_owned();
+        return Some((detail, "check AZURE_FEDERATED_TOKEN_FILE"));
+    }
+    let advice = "if a private authority has signed the store's certificate, name its PEM file in \
+                  SSL_CERT_FILE or, for S3, AWS_CA_BUNDLE";
+    Some((brief(error), advice)).filter(|(cause, _)| cause.contains("invalid peer certificate"))
 }
 
 /// The same for a call that reads an object. A bad sector is permanent, unlike a network error.

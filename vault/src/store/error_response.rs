@@ -1,4 +1,4 @@
-//! Error responses of an S3 server: status, code, message, and the error that they mean.
+//! Error responses of S3, Azure and Google: status, code, message, and the error that they mean.
 //!
 //! Messages contain only the code, the message and the fields named here. The server appears as
 //! host and port.
@@ -10,6 +10,9 @@ const STATUS: &str = "Server returned non-2xx status code: ";
 const INSIDE_SUCCESS: &str = "Server returned error response: ";
 /// Its text for a redirect without a target, which S3 sends for a bucket in another region.
 const REDIRECT: &str = "Received redirect without LOCATION";
+
+/// Its text before the refusal of a deletion in Azure, which ends with `(code: STATUS)`.
+const DELETION: &str = "Bulk delete request failed for key ";
 
 /// What to do if credentials are refused.
 pub(super) const CREDENTIALS: &str = "check the credentials and their rights";
@@ -44,6 +47,10 @@ impl<'a> ErrorResponse<'a> {
                 body: &text[start + INSIDE_SUCCESS.len()..],
             });
         }
+        if let Some((_, rest)) = text.split_once(DELETION) {
+            let (body, status) = rest.split_once(": ")?.1.rsplit_once(" (code: ")?;
+            return Some(ErrorResponse { status: status.get(..3)?.parse().ok()?, server, body });
+        }
         text.contains(REDIRECT).then_some(ErrorResponse { status: 301, server, body: "" })
     }
 
@@ -63,7 +70,39 @@ impl<'a> ErrorResponse<'a> {
                 text.push_str(part);
             }
         }
-        super::error::shorten(text)
+        if let Some(words) =
+            self.refused_login().or_else(|| self.is_phrase().then(|| self.body.to_owned()))
+        {
+            text = format!("{text} {words}");
+        }
+        super::error::shorten(text.lines().next().unwrap_or_default().to_owned())
+    }
+
+    /// The error of an OAuth server, which answers in JSON.
+    fn refused_login(&self) -> Option<String> {
+        let answer: serde_json::Value = serde_json::from_str(self.body.trim()).ok()?;
+        let description = answer["error_description"].as_str().unwrap_or_default();
+        Some(format!("{}: {description}", answer["error"].as_str()?))
+    }
+
+    /// Whether the body is only a sentence, as in Azure's refusal of a deletion.
+    fn is_phrase(&self) -> bool {
+        let is_plain = |letter: char| letter.is_ascii_alphabetic() || " .,".contains(letter);
+        !self.body.is_empty() && self.body.chars().all(is_plain)
+    }
+
+    /// Whether a retention policy, a hold or a lock protects the object.
+    fn is_retained(&self) -> bool {
+        const SIGNS: [&str; 6] = [
+            "retentionpolicynotmet",
+            "underactivehold",
+            "immutable",
+            "worm protected",
+            "protected by object lock",
+            "retention policy",
+        ];
+        let text = self.brief().to_ascii_lowercase();
+        (400..500).contains(&self.status) && SIGNS.iter().any(|sign| text.contains(sign))
     }
 
     /// The error that the response means for a call about `name`; `None` if the code has no special
@@ -103,7 +142,22 @@ impl<'a> ErrorResponse<'a> {
             {
                 Some(self.region(name))
             }
-            (_, "InvalidObjectState") => denied(
+            _ if self.is_retained() => Some(StoreError::Retained { name, detail: self.brief() }),
+            (400 | 401 | 403, _) if self.refused_login().is_some() => {
+                denied(self.brief(), "renew the credentials, or correct the identity".to_owned())
+            }
+
+            (
+                409,
+                "LeaseIdMissing"
+                | "ContainerBeingDeleted"
+                | "ContainerDisabled"
+                | "InvalidBlobType"
+                | "InvalidBlobTier"
+                | "SnapshotsPresent"
+                | "PathConflict",
+            ) => denied(self.brief(), "check the state of the container and the blob".to_owned()),
+            (_, "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated") => denied(
                 "a lifecycle rule moved it to an archive".to_owned(),
                 "restore it from the archive first, and exclude vaults from such rules".to_owned(),
             ),
@@ -216,6 +270,35 @@ mod tests {
             );
             assert!(!message.contains("hidden"), "{message}");
         }
+    }
+
+    #[test]
+    fn refusals_of_azure_and_google_keep_their_cause() {
+        let xml =
+            |status, code| format!("{STATUS}{status} Words: <Error><Code>{code}</Code></Error>");
+        let login = r#"{"error":"invalid_grant","error_description":"Invalid JWT.\r\nTrace: 1"}"#;
+        for (text, words) in [
+            (xml(409, "BlobBeingRehydrated"), "archive"),
+            (xml(409, "ContainerBeingDeleted"), "denies access: 409 ContainerBeingDeleted"),
+            (xml(409, "BlobImmutableDueToPolicy"), "retention policy protects"),
+            (xml(403, "RetentionPolicyNotMet"), "retention policy protects"),
+            (format!("{STATUS}400 Bad Request: {login}"), "400 invalid_grant: Invalid JWT.; renew"),
+            (
+                format!("{DELETION}a/b: This request is not authorized. (code: 403)"),
+                "denies access: 403 This",
+            ),
+            (
+                format!("{DELETION}a/b: The blob is immutable due to a policy. (code: 409)"),
+                "protects",
+            ),
+        ] {
+            let error = ErrorResponse::find(&text).unwrap().store_error("a").unwrap();
+            assert!(error.to_string().contains(words) && !error.is_temporary(), "{error}");
+        }
+        assert_eq!(
+            ErrorResponse::find(&xml(409, "BlobAlreadyExists")).unwrap().store_error("a"),
+            None
+        );
     }
 
     #[test]

@@ -1,16 +1,42 @@
-//! Time limits and retries of the stores behind HTTP, and the clients of Azure and Google.
+//! What the clients of all stores behind HTTP share: time limits, retries, certificate authorities.
 
-use super::{Environment, StoreError, error};
-use object_store::azure::{AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder};
-use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder};
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use super::environment::{CA_FILE, read_file};
+use super::{Environment, StoreError};
+use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
 use std::time::Duration;
 
-pub(super) fn client_options(plain_http: bool) -> ClientOptions {
-    ClientOptions::new()
-        .with_allow_http(plain_http)
+/// The options for a server at `endpoint`, or the service's own. It trusts the system's
+/// certificate authorities, and those in the files that `SSL_CERT_FILE` and `ca_variable` name.
+pub(super) fn client_options(
+    environment: &Environment,
+    endpoint: Option<&str>,
+    ca_variable: Option<&str>,
+) -> Result<ClientOptions, StoreError> {
+    let mut options = ClientOptions::new()
+        .with_allow_http(is_plain(endpoint))
         .with_timeout(Duration::from_secs(120))
-        .with_connect_timeout(Duration::from_secs(10))
+        .with_connect_timeout(Duration::from_secs(10));
+    // The TLS library reads the process's own variable.
+    let is_known = std::env::var(CA_FILE).ok().as_deref() == environment.get(CA_FILE);
+    let names = ca_variable.into_iter().chain((!is_known).then_some(CA_FILE));
+    for name in names.filter(|_| !is_plain(endpoint)) {
+        let Some(path) = environment.get(name) else { continue };
+        let wrong =
+            |why: String| StoreError::Configuration { detail: format!("{name}={path}: {why}") };
+        let bytes = read_file(path.as_ref()).map_err(|error| wrong(error.to_string()))?;
+        let text =
+            holdfast_policies::document::read_text(&bytes).map_err(|it| wrong(it.to_string()))?;
+        let found = Certificate::from_pem_bundle(text.as_bytes()).unwrap_or_default();
+        if found.is_empty() {
+            return Err(wrong("the file holds no PEM certificate".to_owned()));
+        }
+        options = found.into_iter().fold(options, ClientOptions::with_root_certificate);
+    }
+    Ok(options)
+}
+
+pub(super) fn is_plain(endpoint: Option<&str>) -> bool {
+    endpoint.is_some_and(|url| url.starts_with("http://"))
 }
 
 pub(super) fn retry() -> RetryConfig {
@@ -20,58 +46,4 @@ pub(super) fn retry() -> RetryConfig {
         base: 2.0,
     };
     RetryConfig { backoff, max_retries: 2, retry_timeout: Duration::from_secs(60) }
-}
-
-fn is_plain(environment: &Environment, endpoint: &str) -> bool {
-    let plain = environment.get(endpoint).is_some_and(|url| url.starts_with("http://"));
-    if plain {
-        tracing::warn!(
-            "{endpoint} uses plain http: contents are encrypted, but names and sizes are not"
-        );
-    }
-    plain
-}
-
-/// Creates the client for a container of Azure Blob Storage. Sends no request.
-pub(super) fn azure(
-    container: &str,
-    environment: &Environment,
-) -> Result<MicrosoftAzure, StoreError> {
-    let options = client_options(is_plain(environment, "AZURE_STORAGE_ENDPOINT"));
-    let mut builder = MicrosoftAzureBuilder::new().with_client_options(options).with_retry(retry());
-    // The names that Azure's own command line uses.
-    let aliases = [
-        (AzureConfigKey::AccountName, "AZURE_STORAGE_ACCOUNT"),
-        (AzureConfigKey::AccessKey, "AZURE_STORAGE_KEY"),
-    ];
-    for (key, name) in aliases {
-        if let Some(value) = environment.get(name) {
-            builder = builder.with_config(key, value);
-        }
-    }
-    for (key, value) in environment.settings("AZURE_") {
-        builder = builder.with_config(key, value);
-    }
-    builder.with_container_name(container).build().map_err(|cause| StoreError::Configuration {
-        detail: format!(
-            "{}; check AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY",
-            error::brief(&cause)
-        ),
-    })
-}
-
-/// Creates the client for a bucket of Google Cloud Storage. Sends no request.
-pub(super) fn google(
-    bucket: &str,
-    environment: &Environment,
-) -> Result<GoogleCloudStorage, StoreError> {
-    let options = client_options(is_plain(environment, "GOOGLE_BASE_URL"));
-    let mut builder =
-        GoogleCloudStorageBuilder::new().with_client_options(options).with_retry(retry());
-    for (key, value) in environment.settings("GOOGLE_") {
-        builder = builder.with_config(key, value);
-    }
-    builder.with_bucket_name(bucket).build().map_err(|cause| StoreError::Configuration {
-        detail: format!("{}; check GOOGLE_APPLICATION_CREDENTIALS", error::brief(&cause)),
-    })
 }

@@ -8,30 +8,38 @@
 
 use super::versions::ObjectVersion;
 use super::{Store, StoreError};
-use crate::format::{ClusterId, parse_commit_name};
+use crate::format::{ClusterId, ROOT_NAME, parse_commit_name};
 use std::collections::BTreeMap;
 
 /// What to do about it.
 pub(super) const ADVICE: &str = "somebody deleted or replaced commits: keep all versions, revoke \
-    the right to delete, and restore the listed originals by deleting the versions that hide them";
-/// Maximum number of versions in one chain.
-const LIMIT: usize = 1_000_000;
+    the credentials, and read the vault with --as-of TIME: docs/runbooks/stolen-credentials.md";
+
 /// Number of findings that are printed.
 const NAMED: usize = 8;
 
-/// Checks every chain. Returns whether all are intact, and a description. `None`: the store keeps
-/// no versions.
+/// Checks every chain. Returns whether all are intact, and a description. `None`: the store lists
+/// no versions of commits.
 pub(super) async fn search(store: &Store) -> Result<Option<(bool, String)>, StoreError> {
-    let (mut commits, mut findings) = (0, Vec::new());
-    // A folder whose names are all deleted is not listed, so there is no chain to check.
+    let Some(root) = store.versions(ROOT_NAME).await? else { return Ok(None) };
+    let (mut commits, mut shown, mut findings) = (0, 0, Vec::new());
+    if root.iter().any(|one| one.name == ROOT_NAME && one.is_latest && one.is_marker) {
+        findings.push("a delete marker hides the vault's root".to_owned());
+    }
     for cluster in store.folders("c").await? {
         let Ok(id) = cluster.parse() else { continue };
-        let Some(versions) = store.versions(&format!("c/{cluster}/commit"), LIMIT).await? else {
-            return Ok(None);
-        };
+        let versions = store.versions(&format!("c/{cluster}/commit/")).await?.unwrap_or_default();
         let chain = Chain::new(id, &versions);
         commits += chain.commits.len();
+        shown += chain.commits.values().filter(|versions| is_shown(versions)).count();
         findings.extend(chain.findings());
+    }
+    // One chain among others may have been removed on purpose.
+    if shown == 0 && commits > 0 {
+        findings.push(format!("delete markers hide all {commits} commits"));
+    }
+    if findings.is_empty() && commits == 0 {
+        return Ok(None);
     }
     if findings.is_empty() {
         return Ok(Some((true, format!("{commits} commits, none masked or deleted out of order"))));
@@ -70,7 +78,9 @@ impl Chain<'_> {
             if let Some(original) = original.filter(|_| with_bytes.len() > 1) {
                 findings.push(format!(
                     "{}: its original, version {} of {}, is masked",
-                    original.name, original.id, original.modified
+                    original.name,
+                    original.id,
+                    jiff::Timestamp::from_millisecond(original.modified_ms).unwrap_or_default()
                 ));
             } else if !is_shown(versions) && lowest.get(&era).is_some_and(|&low| low < number) {
                 findings.push(format!("{}: deleted above older commits", versions[0].name));
@@ -96,7 +106,9 @@ mod tests {
             id: format!("id-{number}-{time}"),
             is_latest: what.contains("latest"),
             is_marker: what.contains("marker"),
-            modified: format!("2026-01-01T00:00:{time:02}Z"),
+            modified_ms: i64::from(time) * 1000,
+            size_bytes: 1,
+            tag: String::new(),
         }
     }
 

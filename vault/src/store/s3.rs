@@ -6,7 +6,6 @@
 //! others, and a successful response to a bulk delete may contain errors. Messages never contain
 //! credentials.
 
-mod parts;
 mod profile;
 
 use super::error::{classify, shorten};
@@ -14,10 +13,12 @@ use super::error_response::ErrorResponse;
 use super::{Environment, StoreError, error, http};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, Checksum};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector,
+    HttpClient, HttpConnector, HttpRequest, HttpResponse, ReqwestConnector,
 };
 
-pub(super) use parts::Parts;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use md5::{Digest, Md5};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use profile::Profile;
 use serde::de::DeserializeOwned;
 
@@ -36,9 +37,24 @@ const PROVIDERS: [&str; 3] = [
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 ];
 
+/// What a signature encodes in a key.
+const IN_KEY: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+
+/// A request that object_store does not have.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub(super) method: &'static str,
+    /// The object; empty: the bucket itself.
+    pub(super) key: &'a str,
+    pub(super) query: &'a [(&'a str, &'a str)],
+    pub(super) body: &'a str,
+}
+
 /// A bucket.
 pub(super) struct Bucket {
     pub(super) s3: AmazonS3,
+    pub(super) endpoint: Option<String>,
     client: HttpClient,
     url: Url,
     region: String,
@@ -71,13 +87,7 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
         check_endpoint(name, url)?;
     }
     let endpoint = endpoint.map(|(_, url)| url);
-    let plain_http = endpoint.as_deref().is_some_and(|url| url.starts_with("http://"));
-    if plain_http {
-        tracing::warn!(
-            "the S3 endpoint uses plain http: contents are encrypted, but names and sizes are not"
-        );
-    }
-    let options = http::client_options(plain_http);
+    let options = http::client_options(environment, endpoint.as_deref(), Some("AWS_CA_BUNDLE"))?;
     let mut builder = builder
         .with_bucket_name(bucket)
         .with_checksum_algorithm(Checksum::SHA256)
@@ -86,7 +96,7 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
         .with_disable_bulk_delete(true)
         .with_retry(http::retry());
     if let Some(endpoint) = &endpoint {
-        builder = builder.with_endpoint(endpoint).with_allow_http(plain_http);
+        builder = builder.with_endpoint(endpoint);
     }
     let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
     let region = region.unwrap_or_else(|| "us-east-1".to_owned());
@@ -96,7 +106,7 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let client = ReqwestConnector::default().connect(&options);
     let client = client.map_err(|error| wrong(error::brief(&error)))?;
     let s3 = builder.build().map_err(|error| wrong(client_error(environment, &error)))?;
-    Ok(Bucket { s3, client, url, region })
+    Ok(Bucket { s3, endpoint, client, url, region })
 }
 
 /// The bucket's URL, by the same rule as in object_store.
@@ -186,61 +196,82 @@ impl Bucket {
         prefix: &str,
         query: &[(&str, &str)],
     ) -> Result<T, StoreError> {
-        let failed = |detail: String| StoreError::Unreachable { name: prefix.to_owned(), detail };
-        let request = self.request(prefix, query).await?;
-        let answer = self.client.execute(request).await.map_err(|error| {
-            // The error's text may contain the whole URL with its query, so only its kind is
-            // printed.
-            failed(format!("no response to a listing of {what}: {:?}", error.kind()))
-        })?;
+        let call = Call { method: "GET", key: "", query, body: "" };
+        let text = read_body(prefix, self.send(prefix, call).await?).await?;
+        quick_xml::de::from_str(&text).map_err(|error| StoreError::Unsupported {
+            name: prefix.to_owned(),
+            detail: shorten(format!("its listing of {what} cannot be read: {error}")),
+        })
+    }
+
+    /// Sends a request once. `name` stands in errors.
+    pub(super) async fn send(
+        &self,
+        name: &str,
+        call: Call<'_>,
+    ) -> Result<HttpResponse, StoreError> {
+        let failed = |detail: String| StoreError::Unreachable { name: name.to_owned(), detail };
+        let answer = self.client.execute(self.sign(name, call).await?).await;
+        // The error's text may contain the whole URL with its query, so only its kind is printed.
+        let answer = answer.map_err(|error| failed(format!("no response: {:?}", error.kind())))?;
         let status = answer.status().as_u16();
-        let body = answer.into_body().bytes().await;
-        let body = body
-            .map_err(|error| failed(format!("the response is incomplete: {:?}", error.kind())))?;
-        if body.len() > MAX_PAGE_BYTES {
-            let detail = format!("a page of {} bytes", body.len());
-            return Err(StoreError::Size { name: prefix.to_owned(), detail });
+        if answer.status().is_success() {
+            return Ok(answer);
         }
-        let text = String::from_utf8_lossy(&body);
-        if status == 200 {
-            return quick_xml::de::from_str(&text).map_err(|error| StoreError::Unsupported {
-                name: prefix.to_owned(),
-                detail: shorten(format!("its listing of {what} cannot be read: {error}")),
-            });
-        }
-        let answer = ErrorResponse { status, server: None, body: &text };
-        Err(match answer.store_error(prefix) {
+        let body = read_body(name, answer).await?;
+        let (answer, name) = (ErrorResponse { status, server: None, body: &body }, name.to_owned());
+        Err(match answer.store_error(&name) {
             Some(known) => known,
+            None if status == 404 && !call.key.is_empty() => StoreError::NotFound { name },
             None if (400..500).contains(&status) => {
-                StoreError::Unsupported { name: prefix.to_owned(), detail: answer.brief() }
+                StoreError::Unsupported { name, detail: answer.brief() }
             }
             None => failed(answer.brief()),
         })
     }
 
-    /// A signed GET request for the bucket itself.
-    async fn request(
-        &self,
-        prefix: &str,
-        query: &[(&str, &str)],
-    ) -> Result<HttpRequest, StoreError> {
+    async fn sign(&self, name: &str, call: Call<'_>) -> Result<HttpRequest, StoreError> {
         let mut url = self.url.clone();
-        url.query_pairs_mut().extend_pairs(query);
+        if !call.key.is_empty() {
+            let key = utf8_percent_encode(call.key, IN_KEY);
+            url.set_path(&format!("{}/{key}", self.url.path().trim_end_matches('/')));
+        }
         // Signatures encode a space as %20, forms as +.
-        let query = url.query().unwrap_or_default().replace('+', "%20");
-        url.set_query(Some(&query));
-        let wrong = |detail: String| StoreError::Configuration { detail };
-        let mut request = HttpRequest::new(HttpRequestBody::empty());
-        let parsed = url.as_str().parse();
-        *request.uri_mut() =
-            parsed.map_err(|error| wrong(format!("the bucket's URL is not valid: {error}")))?;
+        let query =
+            url::form_urlencoded::Serializer::new(String::new()).extend_pairs(call.query).finish();
+        url.set_query(Some(query.replace('+', "%20").as_str()).filter(|it| !it.is_empty()));
+        let wrong =
+            || StoreError::Configuration { detail: "the bucket's URL is not valid".to_owned() };
+        let mut request = HttpRequest::new(call.body.to_owned().into());
+        *request.uri_mut() = url.as_str().parse().map_err(|_| wrong())?;
+        *request.method_mut() = call.method.parse().map_err(|_| wrong())?;
+        if !call.body.is_empty() {
+            let digest = BASE64_STANDARD.encode(Md5::digest(call.body));
+            request.headers_mut().insert("content-md5", digest.parse().map_err(|_| wrong())?);
+        }
         let credential = self.s3.credentials().get_credential().await;
-        let credential = credential.map_err(|error| classify(prefix, &error))?;
+        let credential = credential.map_err(|error| classify(name, &error))?;
         AwsAuthorizer::new(&credential, "s3", &self.region)
             .try_authorize(&mut request, None)
-            .map_err(|error| classify(prefix, &error))?;
+            .map_err(|error| classify(name, &error))?;
         Ok(request)
     }
+}
+
+/// The text of a response about `name`.
+pub(super) async fn read_body(name: &str, answer: HttpResponse) -> Result<String, StoreError> {
+    let (mut pieces, mut body) = (answer.into_body().bytes_stream(), Vec::new());
+    while let Some(piece) = futures::StreamExt::next(&mut pieces).await {
+        body.extend(piece.map_err(|error| StoreError::Unreachable {
+            name: name.to_owned(),
+            detail: format!("the response is incomplete: {:?}", error.kind()),
+        })?);
+        if body.len() > MAX_PAGE_BYTES {
+            let detail = format!("a response of more than {MAX_PAGE_BYTES} bytes");
+            return Err(StoreError::Size { name: name.to_owned(), detail });
+        }
+    }
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 #[cfg(test)]

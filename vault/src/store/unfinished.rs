@@ -35,7 +35,7 @@ impl Store {
         &self,
         prefix: &str,
     ) -> Result<Vec<UnfinishedUpload>, StoreError> {
-        let Some(bucket) = &self.bucket else { return Ok(Vec::new()) };
+        let Some(bucket) = &self.connector.get().bucket else { return Ok(Vec::new()) };
         let path = self.path(prefix);
         let folder = if path.as_ref().is_empty() { String::new() } else { format!("{path}/") };
         let (mut found, mut after) = (Vec::new(), None);
@@ -52,6 +52,14 @@ impl Store {
         Ok(found)
     }
 
+    /// Whether a listing shows an upload that has begun as `name`. MinIO's does not.
+    pub(super) async fn lists_uploads(&self, name: &str) -> Result<bool, StoreError> {
+        let mut upload = self.begin_parts(name).await?;
+        let listed = self.unfinished_uploads("").await;
+        self.with_timeout(name, upload.abort()).await?;
+        Ok(listed?.iter().any(|one| one.name == name))
+    }
+
     /// Aborts the uploads below `prefix` that were begun before `before_ms`, by the store's clock,
     /// and returns their number.
     ///
@@ -62,7 +70,7 @@ impl Store {
         prefix: &str,
         before_ms: i64,
     ) -> Result<usize, StoreError> {
-        let Some(bucket) = &self.bucket else { return Ok(0) };
+        let Some(bucket) = &self.connector.get().bucket else { return Ok(0) };
         let mut old = self.unfinished_uploads(prefix).await?;
         old.retain(|upload| upload.begun_ms < before_ms);
         for UnfinishedUpload { name, id, .. } in &old {

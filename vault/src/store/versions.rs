@@ -19,67 +19,115 @@ pub struct ObjectVersion {
     pub is_latest: bool,
     /// Whether it is a delete marker, which has no bytes and hides the older versions.
     pub is_marker: bool,
-    /// When it was written, in the store's format.
-    pub modified: String,
+    /// When it was written, by the store's clock, in milliseconds since 1970.
+    pub modified_ms: i64,
+    /// Its length.
+    pub size_bytes: u64,
+    /// Its entity tag.
+    pub tag: String,
 }
 
+impl ObjectVersion {
+    /// Whether the bucket kept versions when it was written.
+    pub(crate) fn has_id(&self) -> bool {
+        !matches!(self.id.as_str(), "" | "null")
+    }
+}
+
+/// The most versions that are listed.
+const MAX_VERSIONS: usize = 4_000_000;
+
 impl Store {
-    /// Lists every version of every object below the folder `prefix`, by name, newest first. `None`
-    /// if the store has no versions (a directory).
+    /// Lists every version of every object whose name begins with `start`, by name, newest first.
+    /// `None` if the store is not S3.
     ///
     /// # Errors
     /// `Unsupported` or `Denied` if the bucket does not list versions for these credentials; `Size`
-    /// if there are more than `limit`.
-    pub async fn versions(
+    /// if there are more than four million.
+    pub async fn versions(&self, start: &str) -> Result<Option<Vec<ObjectVersion>>, StoreError> {
+        self.versions_after(start, "").await
+    }
+
+    /// Only those of the names after `last`. An earlier moment has only the versions up to it.
+    #[crate::boxed]
+    pub(crate) async fn versions_after(
         &self,
-        prefix: &str,
-        limit: usize,
+        start: &str,
+        last: &str,
     ) -> Result<Option<Vec<ObjectVersion>>, StoreError> {
-        let Some(bucket) = &self.bucket else { return Ok(None) };
-        let folder = format!("{}/", self.path(prefix));
-        let (mut found, mut after) = (Vec::new(), None);
+        let Some(bucket) = &self.connector.get().bucket else { return Ok(None) };
+        let prefix = format!("{}/{start}", self.prefix).trim_start_matches('/').to_owned();
+        let first = || Marker { key: self.path(last).to_string(), version: String::new() };
+        let mut after = (!last.is_empty()).then(first);
+        let (mut found, name) = (Vec::new(), self.full(start));
         loop {
-            let page = self.retry_call(prefix, || page(bucket, &folder, after.as_ref())).await?;
-            let markers = page.markers.into_iter().map(|one| (one, true));
-            for (entry, is_marker) in
-                page.versions.into_iter().map(|one| (one, false)).chain(markers)
-            {
-                found.push(self.version(entry, is_marker));
-            }
-            if found.len() > limit {
-                let detail = format!("more than {limit} versions");
-                return Err(StoreError::Size { name: prefix.to_owned(), detail });
+            let page =
+                self.retry_call(start, || page(bucket, &name, &prefix, after.as_ref())).await?;
+            found.extend(page.versions.into_iter().map(|one| self.version(one, false)));
+            found.extend(page.markers.into_iter().map(|one| self.version(one, true)));
+            if found.len() > MAX_VERSIONS {
+                let detail = format!("more than {MAX_VERSIONS} versions");
+                return Err(StoreError::Size { name, detail });
             }
             let next = Marker { key: page.next_key, version: page.next_version };
-            // Without this check, a page that does not advance would be requested again for ever.
-            if !page.is_truncated || next.key.is_empty() || after.as_ref() == Some(&next) {
+            if !page.is_truncated {
                 break;
+            }
+            if next.key.is_empty() || after.as_ref() == Some(&next) {
+                let detail = "its listing of versions does not advance".to_owned();
+                return Err(StoreError::Unsupported { name, detail });
             }
             after = Some(next);
         }
-        found.sort_by(|a, b| a.name.cmp(&b.name).then(b.modified.cmp(&a.modified)));
+        let age = |one: &ObjectVersion| std::cmp::Reverse((one.is_latest, one.modified_ms));
+        found.sort_by(|a, b| a.name.cmp(&b.name).then(age(a).cmp(&age(b))));
+        found.dedup_by(|a, b| a.name == b.name && a.id == b.id);
+        let until_ms = self.past_ms().unwrap_or(i64::MAX);
+        found.retain(|one| one.name.as_str() > last && one.modified_ms <= until_ms);
         Ok(Some(found))
     }
 
     fn version(&self, entry: Entry, is_marker: bool) -> ObjectVersion {
         // `parse` keeps the name as the store has it; `from` would encode it a second time.
         let location = Path::parse(&entry.key).unwrap_or_else(|_| Path::from(entry.key));
+        let listed_ms = || entry.modified.parse().map_or(0, jiff::Timestamp::as_millisecond);
         ObjectVersion {
+            modified_ms: time_of_ulid(&entry.id).unwrap_or_else(listed_ms),
             name: super::below(&self.prefix, &location),
             id: entry.id,
             is_latest: entry.is_latest,
             is_marker,
-            modified: entry.modified,
+            size_bytes: entry.size,
+            tag: entry.tag,
         }
     }
 }
 
-async fn page(bucket: &Bucket, folder: &str, after: Option<&Marker>) -> Result<Page, StoreError> {
-    let mut query = vec![("max-keys", "1000"), ("prefix", folder), ("versions", "")];
+/// The time in a version's id, if that is a ULID of this century. versitygw has such ids, and lists
+/// an old version with the time at which it was replaced.
+fn time_of_ulid(id: &str) -> Option<i64> {
+    const DIGITS: &str = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+    let is_ulid = id.len() == 26 && id.chars().all(|digit| DIGITS.contains(digit));
+    let mut digits = id.chars().take(10).filter(|_| is_ulid);
+    let time = digits
+        .try_fold(0, |time, digit| Some(time * 32 + i64::try_from(DIGITS.find(digit)?).ok()?))?;
+    (946_684_800_000..4_102_444_800_000).contains(&time).then_some(time)
+}
+
+async fn page(
+    bucket: &Bucket,
+    name: &str,
+    prefix: &str,
+    after: Option<&Marker>,
+) -> Result<Page, StoreError> {
+    let mut query = vec![("max-keys", "1000"), ("prefix", prefix), ("versions", "")];
     if let Some(marker) = after {
-        query.extend([("key-marker", &*marker.key), ("version-id-marker", &*marker.version)]);
+        query.push(("key-marker", &marker.key));
+        query.extend(
+            (!marker.version.is_empty()).then_some(("version-id-marker", &*marker.version)),
+        );
     }
-    bucket.page("versions", folder, &query).await
+    bucket.page("versions", name, &query).await
 }
 
 /// Where a page ended.
@@ -115,11 +163,23 @@ struct Entry {
     is_latest: bool,
     #[serde(rename = "LastModified", default)]
     modified: String,
+    #[serde(rename = "Size", default)]
+    size: u64,
+    #[serde(rename = "ETag", default)]
+    tag: String,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_ulid_gives_a_time() {
+        assert_eq!(time_of_ulid("01ARZ3NDEKTSV4RRFFQ69G5FAV"), Some(1_469_922_850_259));
+        for other in ["null", "7ZARZ3NDEKTSV4RRFFQ69G5FAV", "01arz3ndektsv4rrffq69g5fav"] {
+            assert_eq!(time_of_ulid(other), None);
+        }
+    }
 
     #[test]
     fn mixed_versions_and_delete_markers_are_parsed() {

@@ -137,7 +137,10 @@ fn sealed(seed: u64) -> VaultOptions {
 fn with_policy(seed: u64) -> VaultOptions {
     let retention = RetentionPolicy { monthly: 12, ..keep_newest(5) };
     let (zone, grace) = ("Asia/Kolkata".parse().unwrap(), std::time::Duration::from_secs(7_200));
-    VaultOptions { agent_policy: Some(AgentPolicy { retention, zone, grace }), ..sealed(seed) }
+    VaultOptions {
+        agent_policy: Some(AgentPolicy { retention, zone, grace, interval: None }),
+        ..sealed(seed)
+    }
 }
 
 fn keyed(kind: &str, seed: u64) -> VaultOptions {

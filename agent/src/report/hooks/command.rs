@@ -1,4 +1,4 @@
-//! The command hook: runs the operator's program with the message as JSON on standard input.
+//! The command hook: runs the operator's program with the message as a line of JSON on standard input.
 //!
 //! No shell interprets any part of the message. The store's credentials are not in the program's
 //! environment. When the timeout ends the program, everything it started ends too.
@@ -46,7 +46,8 @@ impl CommandHook {
     /// Runs the program. Its output goes to standard error, like the agent's log.
     pub(super) async fn send(&self, message: &Message) -> Result<String, String> {
         let name = self.program.display();
-        let input = serde_json::to_vec(message).map_err(|error| error.to_string())?;
+        let mut input = serde_json::to_vec(message).map_err(|error| error.to_string())?;
+        input.push(b'\n');
         let mut child = self.start(message).map_err(|error| format!("{name}: {error}"))?;
         let leader = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         let mut group = Group(leader);

@@ -5,6 +5,7 @@ use crate::report::health::Problem;
 use crate::report::state::AgentState;
 use jiff::Timestamp;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// The agent's status, as hooks report it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,6 +16,7 @@ pub struct HookStatus {
     /// cluster is protected.
     pub has_completed_round: bool,
     problems: Vec<String>,
+    by_kind: BTreeMap<String, String>,
     cluster: String,
     vault: String,
     snapshot: Option<Snapshot>,
@@ -57,6 +59,9 @@ pub struct Message {
     pub snapshot: Option<Snapshot>,
     /// The newest commit: `holdfast restore --at-least NUMBER:SHA256` refuses an older vault.
     pub commit: Option<Commit>,
+    /// The texts of the problems of each kind.
+    #[serde(skip)]
+    pub by_kind: BTreeMap<String, String>,
 }
 
 /// A snapshot.
@@ -78,7 +83,11 @@ impl HookStatus {
     /// From the agent's state and its current problems.
     pub fn of(state: &AgentState, problems: Vec<Problem>, config: &Config) -> HookStatus {
         let mut kinds: Vec<String> = Vec::new();
+        let mut by_kind: BTreeMap<String, String> = BTreeMap::new();
         for problem in &problems {
+            let texts = by_kind.entry(problem.kind.name().to_owned()).or_default();
+            texts.push_str(if texts.is_empty() { "" } else { "; " });
+            texts.push_str(&problem.text);
             if !kinds.iter().any(|kind| kind == problem.kind.name()) {
                 kinds.push(problem.kind.name().to_owned());
             }
@@ -95,12 +104,24 @@ impl HookStatus {
             .map(|witness| Commit { number: witness.number, sha256: witness.sha256.clone() });
         HookStatus {
             kinds,
+            by_kind,
             has_completed_round: state.last_round_ms > 0,
             problems: problems.into_iter().map(|problem| problem.text).collect(),
             cluster: cluster.or_else(|| config.vault.cluster_id.clone()).unwrap_or_default(),
             vault: config.vault.url.clone(),
             snapshot,
             commit,
+        }
+    }
+}
+
+impl HookStatus {
+    /// The state as an event; `None`: it is not known yet whether the cluster is protected.
+    pub(super) fn state(&self) -> Option<Event> {
+        if self.kinds.is_empty() {
+            self.has_completed_round.then_some(Event::Recovery)
+        } else {
+            Some(Event::Failure)
         }
     }
 }
@@ -117,30 +138,31 @@ pub(super) fn event(notified: &[String], status: &HookStatus) -> Option<Event> {
 impl Message {
     /// A message about this status.
     pub fn new(event: Event, status: &HookStatus, now: Timestamp) -> Message {
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let cluster = match status.cluster.as_str() {
-            "" => &status.vault,
-            cluster => cluster,
-        };
         let text = match event {
-            Event::Failure => {
-                format!("Holdfast on {host}, cluster {cluster}: {}", status.problems.join("; "))
-            }
-            Event::Recovery => format!("Holdfast on {host}, cluster {cluster}: all is well again"),
-            Event::Test => format!("Holdfast on {host}, cluster {cluster}: this is a test"),
+            Event::Failure => status.problems.join("; "),
+            Event::Recovery => "all is well again".to_owned(),
+            Event::Test => "this is a test".to_owned(),
         };
-        Message {
+        let message = Message {
             event,
+            by_kind: status.by_kind.clone(),
             state: if status.kinds.is_empty() { "ok" } else { "failing" },
-            text,
+            text: String::new(),
             cluster: status.cluster.clone(),
             vault: status.vault.clone(),
-            host,
+            host: crate::config::machine::host(),
             time: moment(now),
             problems: status.problems.clone(),
             snapshot: status.snapshot.clone(),
             commit: status.commit.clone(),
-        }
+        };
+        Message { text: message.about(&text), ..message }
+    }
+
+    /// `text`, after the names of the machine and the cluster.
+    pub(super) fn about(&self, text: &str) -> String {
+        let cluster = if self.cluster.is_empty() { &self.vault } else { &self.cluster };
+        format!("Holdfast on {}, cluster {cluster}: {text}", self.host)
     }
 }
 

@@ -1,15 +1,16 @@
-//! The webhook: one POST request with the message as JSON.
+//! Sends the requests of a webhook.
 //!
 //! The headers may hold a token, and the address itself may be secret, so errors name neither.
 //! Redirects are not followed, so neither reaches another server.
 
 use super::Message;
-use crate::config::HooksConfig;
+use super::formats::Request;
+use crate::config::{Format, Receiver};
 use holdfast_policies::document::read_text;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client};
-use std::path::{Path, PathBuf};
+use reqwest::{Certificate, Client, Url};
+use std::path::Path;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -17,47 +18,86 @@ use zeroize::Zeroizing;
 const FILE_LIMIT_BYTES: u64 = 1 << 20;
 
 /// A configured webhook.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(super) struct Webhook {
-    url: String,
-    headers_file: Option<PathBuf>,
-    ca_file: Option<PathBuf>,
-    timeout: Duration,
-}
-
-impl std::fmt::Debug for Webhook {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Webhook")
-    }
+    pub(super) receiver: Receiver,
+    pub(super) timeout: Duration,
 }
 
 impl Webhook {
-    pub(super) fn of(config: &HooksConfig) -> Option<Webhook> {
-        Some(Webhook {
-            url: config.url.clone()?,
-            headers_file: config.headers_file.clone(),
-            ca_file: config.ca_file.clone(),
-            timeout: config.timeout,
-        })
-    }
-
-    /// Sends the message. The files are read again each time, so that renewed ones are used.
-    pub(super) async fn send(&self, message: &Message) -> Result<String, String> {
-        let body = serde_json::to_vec(message).map_err(|error| error.to_string())?;
-        let request = self.client()?.post(&self.url).headers(self.headers()?).body(body);
-        let answer = request.send().await.map_err(|error| causes(&error.without_url()))?;
-        let status = answer.status();
-        if status.is_success() {
-            Ok(status.to_string())
-        } else {
-            Err(format!("it answered {status}"))
+    /// Sends the message; `None`: its format has no request for it. The files are read again each
+    /// time, so that renewed ones are used.
+    pub(super) async fn send(
+        &self,
+        message: &Message,
+        notified: &[String],
+    ) -> Result<Option<String>, String> {
+        let mut answer = None;
+        for request in self.receiver.format.requests(message, notified, jiff::Timestamp::now()) {
+            answer = Some(self.call(self.url(&message.host)?, request).await?);
         }
+        Ok(answer)
     }
 
-    fn client(&self) -> Result<Client, String> {
+    async fn call(&self, mut url: Url, request: Request) -> Result<String, String> {
+        let client = self.client(&url)?;
+        let json = |url, body: String| {
+            client.post(url).header(CONTENT_TYPE, "application/json").body(body)
+        };
+        let request = match request {
+            Request::Get => client.get(url),
+            Request::Whole(message) => {
+                json(url, serde_json::to_string(&message).map_err(|it| it.to_string())?)
+            }
+            Request::Json(mut body) => {
+                if let Some(path) = &self.receiver.routing_key_file {
+                    body["routing_key"] = read_line(path)?.as_str().into();
+                }
+                json(url, body.to_string())
+            }
+            Request::Text(part, text) => {
+                if let (Some(part), Ok(mut path)) = (part, url.path_segments_mut()) {
+                    path.pop_if_empty().push(part);
+                }
+                client.post(url).header(CONTENT_TYPE, "text/plain; charset=utf-8").body(text)
+            }
+        };
+        let sent = request.headers(self.headers()?).send().await;
+        let mut answer = sent.map_err(|error| causes(&error.without_url()))?;
+        let status = answer.status();
+        if !status.is_success() {
+            return Err(format!("it answered {status}"));
+        }
+        // healthchecks.io has the status 200 also for a ping that it ignores.
+        if matches!(self.receiver.format, Format::Healthchecks | Format::Heartbeat)
+            && let Ok(Some(body)) = answer.chunk().await
+            && body.starts_with(b"OK (")
+        {
+            return Err("it ignored the ping: the check is unknown, or called too often".to_owned());
+        }
+        Ok(status.to_string())
+    }
+
+    fn url(&self, host: &str) -> Result<Url, String> {
+        let text = match &self.receiver.url_file {
+            Some(path) => read_line(path)?,
+            None => Zeroizing::new(self.receiver.url.clone().unwrap_or_default()),
+        };
+        let url = Url::parse(&Zeroizing::new(text.replace("{host}", host))).ok();
+        let mut url = url
+            .filter(|url| matches!(url.scheme(), "http" | "https"))
+            .ok_or("its URL is not valid; write it whole, with https://")?;
+        let path = url.path().trim_end_matches('/').to_owned();
+        if self.receiver.format == Format::Alertmanager && !path.ends_with("/alerts") {
+            url.set_path(&format!("{path}/api/v2/alerts"));
+        }
+        Ok(url)
+    }
+
+    fn client(&self, url: &Url) -> Result<Client, String> {
         let client = Client::builder().timeout(self.timeout).redirect(Policy::none());
-        let client = match &self.ca_file {
-            _ if self.url.starts_with("http://") => client.tls_certs_only([]),
+        let client = match &self.receiver.ca_file {
+            _ if url.scheme() == "http" => client.tls_certs_only([]),
             Some(path) => {
                 let found = Certificate::from_pem_bundle(&read(path)?).unwrap_or_default();
                 if found.is_empty() {
@@ -69,7 +109,7 @@ impl Webhook {
         };
         let failed = |error: reqwest::Error| {
             format!(
-                "cannot set up TLS: {}; name the certificate authority in hooks.caFile",
+                "cannot set up TLS: {}; name the certificate authority in caFile",
                 causes(&error.without_url())
             )
         };
@@ -78,8 +118,7 @@ impl Webhook {
 
     fn headers(&self) -> Result<HeaderMap, String> {
         let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let Some(path) = &self.headers_file else { return Ok(headers) };
+        let Some(path) = &self.receiver.headers_file else { return Ok(headers) };
         let bytes = Zeroizing::new(read(path)?);
         let text = read_text(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
         for (number, line) in text.lines().enumerate() {
@@ -102,6 +141,16 @@ fn header(line: &str) -> Option<(HeaderName, HeaderValue)> {
     let mut value = HeaderValue::from_str(value.trim()).ok()?;
     value.set_sensitive(true);
     Some((name.trim().parse().ok()?, value))
+}
+
+/// The one line of a file with a secret.
+fn read_line(path: &Path) -> Result<Zeroizing<String>, String> {
+    let bytes = Zeroizing::new(read(path)?);
+    let text = read_text(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+    match text.trim() {
+        line if line.lines().count() == 1 => Ok(Zeroizing::new(line.to_owned())),
+        _ => Err(format!("{}: the file must have exactly one line", path.display())),
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

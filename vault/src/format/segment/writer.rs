@@ -80,7 +80,7 @@ impl<W: Write> SegmentWriter<W> {
     /// Begins a segment; `context.data` must be set.
     pub fn new(
         context: &ObjectContext<'_>,
-        new: &NewObject,
+        new: NewObject,
         tag_key: &TagKey,
         class: Class,
         settings: SegmentSettings,

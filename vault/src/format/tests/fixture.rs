@@ -90,7 +90,7 @@ impl Fixture {
     ) -> (Vec<u8>, SegmentRef) {
         let new = self.fresh();
         let (context, tags) = (self.context(), &self.tag_key);
-        let writer = SegmentWriter::new(&context, &new, tags, Class::Live, settings, Vec::new());
+        let writer = SegmentWriter::new(&context, new, tags, Class::Live, settings, Vec::new());
         let mut writer = writer.unwrap();
         for record in records {
             writer.push(&record.record(), &record.key, record.sensitive).unwrap();
@@ -112,7 +112,7 @@ impl Fixture {
 
     fn message<M: prost::Message>(&mut self, kind: ObjectKind, message: &M) -> Stored {
         let new = self.fresh();
-        let (done, bytes) = seal_message(kind, &self.context(), &new, message).unwrap();
+        let (done, bytes) = seal_message(kind, &self.context(), new, message).unwrap();
         self.stored(done, bytes)
     }
 
@@ -126,7 +126,7 @@ impl Fixture {
         let new = self.fresh();
         let name = (&b"lease"[..], 9);
         let context = self.context();
-        let spill = SpillWriter::new(&context, &new, name, Compression::Zstd(3), Vec::new());
+        let spill = SpillWriter::new(&context, new, name, Compression::Zstd(3), Vec::new());
         let mut spill = spill.unwrap();
         (0u8..40).for_each(|n| spill.push(&[n; 8], &[n / 2; 3]).unwrap());
         let (bucket, bytes) = spill.finish().unwrap();
@@ -137,7 +137,7 @@ impl Fixture {
 
         let body = self.body(all[0].segment.clone(), bucket);
         let new = self.fresh();
-        let sealed = seal_body(&self.context(), &new, body, small_buckets()).unwrap();
+        let sealed = seal_body(&self.context(), new, body, small_buckets()).unwrap();
         let body = self.stored(sealed.object, sealed.bytes);
 
         let commit = self.commit(&body.reference);
@@ -145,7 +145,7 @@ impl Fixture {
             ObjectId::from_bytes(&commit.attempt_id).unwrap(),
             &mut self.entropy,
         );
-        let (done, bytes) = seal_commit(&self.context(), &new, &commit, Vec::new()).unwrap();
+        let (done, bytes) = seal_commit(&self.context(), new, &commit, Vec::new()).unwrap();
         let sealed_commit = self.stored(done, bytes);
 
         let page = CataloguePage { entries: commit.catalogue.clone() };

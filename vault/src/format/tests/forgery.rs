@@ -58,7 +58,7 @@ fn with_digest(mut bytes: Vec<u8>) -> Vec<u8> {
 fn three_frames(fixture: &mut Fixture) -> (Vec<u8>, OpenedObject) {
     let new = fixture.fresh();
     let mut writer =
-        ObjectWriter::new(ObjectKind::Spill, &fixture.context(), &new, Vec::new()).unwrap();
+        ObjectWriter::new(ObjectKind::Spill, &fixture.context(), new, Vec::new()).unwrap();
     for n in 0..3u8 {
         writer.frame(FrameClass::Bucket, Compression::Never, &[n; 100], n == 2).unwrap();
     }
@@ -293,13 +293,14 @@ fn a_commit_with_another_object_id_is_refused() {
     let all = fixture.one_of_each();
     let commit = fixture.commit(&all[2].reference);
     let new = fixture.fresh();
-    let refused = seal_commit(&fixture.context(), &new, &commit, Vec::new()).unwrap_err();
+    let refused = seal_commit(&fixture.context(), new, &commit, Vec::new()).unwrap_err();
     assert!(refused.to_string().contains("attempt id"), "{refused}");
     let signed = crate::proto::SignedCommit {
         commit: prost::Message::encode_to_vec(&commit).into(),
         signatures: vec![Signature::default()],
     };
-    let sealed = seal_message(ObjectKind::Commit, &fixture.context(), &new, &signed).unwrap();
+    let new = fixture.fresh();
+    let sealed = seal_message(ObjectKind::Commit, &fixture.context(), new, &signed).unwrap();
     let error = open_commit(&sealed.1, fixture.owner(), (0, 2), &fixture.keyring).unwrap_err();
     assert!(error.to_string().contains("attempt id"), "{error}");
 }

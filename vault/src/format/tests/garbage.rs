@@ -42,7 +42,7 @@ fn seal(fixture: &mut Fixture, kind: ObjectKind, payload: &[u8], plain: &[u8]) -
     let framed = matches!(kind, ObjectKind::Segment | ObjectKind::Spill);
     let context = fixture.context();
     let context = ObjectContext { data: context.data.filter(|_| framed), ..context };
-    let mut writer = ObjectWriter::new(kind, &context, &new, Vec::new()).unwrap();
+    let mut writer = ObjectWriter::new(kind, &context, new, Vec::new()).unwrap();
     if framed {
         let spill = kind == ObjectKind::Spill;
         let class = if spill { FrameClass::Bucket } else { FrameClass::Normal };
@@ -153,10 +153,10 @@ fn a_body_that_breaks_a_rule_is_not_written() {
         let mut body = good.clone();
         change(&mut body);
         let new = fixture.fresh();
-        let refused = seal_body(&fixture.context(), &new, body, small_buckets()).unwrap_err();
+        let refused = seal_body(&fixture.context(), new, body, small_buckets()).unwrap_err();
         assert!(matches!(refused, FormatError::Refused { .. }));
         assert!(refused.to_string().contains(what), "{what}: {refused}");
     }
     let new = fixture.fresh();
-    assert!(seal_body(&fixture.context(), &new, good, small_buckets()).is_ok());
+    assert!(seal_body(&fixture.context(), new, good, small_buckets()).is_ok());
 }

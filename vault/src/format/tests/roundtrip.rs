@@ -99,7 +99,7 @@ proptest! {
         let context = fixture.context();
         let mut bucket = Bucket::new(b"lease", 5, Compression::Zstd(3));
         let mut writer =
-            SpillWriter::new(&context, &new, (b"lease", 5), Compression::Zstd(3), Vec::new())
+            SpillWriter::new(&context, new, (b"lease", 5), Compression::Zstd(3), Vec::new())
                 .unwrap();
         for (key, value) in &entries {
             bucket.push(key, value);
@@ -114,7 +114,7 @@ proptest! {
             let body = fixture.body(None, described);
             let new = fixture.fresh();
             let body = crate::proto::Body { buckets: Vec::new(), ..body };
-            let sealed = seal_body(&fixture.context(), &new, body, vec![bucket]).unwrap();
+            let sealed = seal_body(&fixture.context(), new, body, vec![bucket]).unwrap();
             let reference = &sealed.object.reference;
             let expected = fixture.expected(crate::proto::ObjectKind::Body, Some(reference));
             let opened = open_body(&sealed.bytes, &expected, &fixture.keyring).unwrap();
@@ -148,7 +148,7 @@ fn large_records_have_frames_of_their_own_and_larger_ones_are_refused() {
     let class = crate::proto::segment_ref::Class::Live;
     let settings = SegmentSettings::default();
     let mut writer =
-        SegmentWriter::new(&context, &new, &fixture.tag_key, class, settings, std::io::sink())
+        SegmentWriter::new(&context, new, &fixture.tag_key, class, settings, std::io::sink())
             .unwrap();
     let refused = writer.push(&record(9, MAX_FRAME_BYTES).record(), b"k", false).unwrap_err();
     assert!(refused.to_string().contains("record 9.0 of 67108864 bytes"), "{refused}");
@@ -168,7 +168,7 @@ fn the_compressor_thread_does_not_change_a_segments_bytes() {
     let write = |compressor: Option<Compressor>| {
         let new = NewObject::random(&mut SeededEntropy::new(11));
         let (context, tags) = (fixture.context(), &fixture.tag_key);
-        let writer = SegmentWriter::new(&context, &new, tags, class, settings, Vec::new());
+        let writer = SegmentWriter::new(&context, new, tags, class, settings, Vec::new());
         let mut writer = writer.unwrap().with_compressor(compressor);
         for record in records(300) {
             writer.push(&record.record(), &record.key, record.sensitive).unwrap();
@@ -183,13 +183,14 @@ fn the_compressor_thread_does_not_change_a_segments_bytes() {
 #[test]
 fn an_empty_segment_and_an_empty_spill_are_refused() {
     let mut fixture = Fixture::new();
-    let new = fixture.fresh();
+    let (new, other) = (fixture.fresh(), fixture.fresh());
     let context = fixture.context();
     let class = crate::proto::segment_ref::Class::Live;
     let settings = SegmentSettings::default();
-    let writer = SegmentWriter::new(&context, &new, &fixture.tag_key, class, settings, Vec::new());
+    let writer = SegmentWriter::new(&context, new, &fixture.tag_key, class, settings, Vec::new());
     assert!(matches!(writer.unwrap().finish(), Err(FormatError::Refused { .. })));
-    let writer = SpillWriter::new(&context, &new, (b"b", 0), Compression::Never, Vec::new());
+
+    let writer = SpillWriter::new(&context, other, (b"b", 0), Compression::Never, Vec::new());
     assert!(matches!(writer.unwrap().finish(), Err(FormatError::Refused { .. })));
 }
 
@@ -209,16 +210,12 @@ fn a_failing_sink_gives_a_sink_error() {
     let fixture = Fixture::new();
     for room in [0, 271, 272, 300, 600] {
         let new = NewObject::random(&mut SeededEntropy::new(4));
-        let written = ObjectWriter::new(
-            crate::proto::ObjectKind::Spill,
-            &fixture.context(),
-            &new,
-            Full(room),
-        )
-        .and_then(|mut writer| {
-            writer.frame(FrameClass::Bucket, Compression::Never, &[1; 300], true)?;
-            writer.finish(&[]).map(|_| ())
-        });
+        let written =
+            ObjectWriter::new(crate::proto::ObjectKind::Spill, &fixture.context(), new, Full(room))
+                .and_then(|mut writer| {
+                    writer.frame(FrameClass::Bucket, Compression::Never, &[1; 300], true)?;
+                    writer.finish(&[]).map(|_| ())
+                });
         assert!(matches!(written, Err(FormatError::Sink { .. })), "{room}");
     }
 }

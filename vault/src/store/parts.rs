@@ -1,11 +1,10 @@
-//! A multipart upload to a bucket.
+//! A multipart upload to S3, Azure or Google.
 //!
-//! A part is retried like a whole put, and a completion can be repeated. S3 returns 503 SlowDown
-//! for several seconds at a time.
+//! A part is retried like a whole put, and a completion can be repeated. A store returns 503 for
+//! several seconds at a time.
 
-use super::Bucket;
-use crate::store::error::classify;
-use crate::store::retry_policy::RetryPolicy;
+use super::error::classify;
+use super::retry_policy::RetryPolicy;
 use async_trait::async_trait;
 use futures::FutureExt;
 use object_store::multipart::{MultipartStore, PartId};
@@ -15,9 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A multipart upload that has an id at the store.
-#[derive(Debug)]
-pub(in crate::store) struct Parts {
-    bucket: Arc<Bucket>,
+pub(super) struct Parts {
+    bucket: Arc<dyn MultipartStore>,
     retry_policy: Arc<RetryPolicy>,
     path: Path,
     id: MultipartId,
@@ -25,14 +23,20 @@ pub(in crate::store) struct Parts {
     done: Arc<Mutex<BTreeMap<usize, PartId>>>,
 }
 
+impl std::fmt::Debug for Parts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Parts").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
 impl Parts {
     /// Begins an upload.
-    pub(in crate::store) async fn begin(
-        bucket: &Arc<Bucket>,
+    pub(super) async fn begin(
+        bucket: &Arc<dyn MultipartStore>,
         path: &Path,
         retry_policy: &Arc<RetryPolicy>,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let id = bucket.s3.create_multipart(path).await?;
+        let id = bucket.create_multipart(path).await?;
         let (bucket, retry_policy, path) = (bucket.clone(), retry_policy.clone(), path.clone());
         Ok(Box::new(Parts { bucket, retry_policy, path, id, begun: 0, done: Arc::default() }))
     }
@@ -48,7 +52,7 @@ impl MultipartUpload for Parts {
         async move {
             let mut attempt = 1;
             loop {
-                let error = match bucket.s3.put_part(&path, &id, index, bytes.clone()).await {
+                let error = match bucket.put_part(&path, &id, index, bytes.clone()).await {
                     Ok(part) => {
                         done.lock().unwrap_or_else(PoisonError::into_inner).insert(index, part);
                         return Ok(());
@@ -74,12 +78,12 @@ impl MultipartUpload for Parts {
         };
         if parts.len() != self.begun {
             let source = "a part is missing".into();
-            return Err(object_store::Error::Generic { store: "S3", source });
+            return Err(object_store::Error::Generic { store: "multipart", source });
         }
-        self.bucket.s3.complete_multipart(&self.path, &self.id, parts).await
+        self.bucket.complete_multipart(&self.path, &self.id, parts).await
     }
 
     async fn abort(&mut self) -> Result<()> {
-        self.bucket.s3.abort_multipart(&self.path, &self.id).await
+        self.bucket.abort_multipart(&self.path, &self.id).await
     }
 }

@@ -1,0 +1,189 @@
+//! The requests that each kind of receiver expects. No input or output happens here.
+//!
+//! A problem's text may quote etcd, so each format gets it in a form that mentions nobody and is no
+//! markup, and cut to the receiver's limit.
+
+use super::message::{Event, Message};
+use crate::config::Format;
+use holdfast_vault::access::sha256;
+use holdfast_vault::format::hex;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+/// How long Alertmanager keeps an alert that is not repeated. An agent that dies must not end it.
+const ALERT_LASTS: SignedDuration = SignedDuration::from_hours(7 * 24);
+const TEST_LASTS: SignedDuration = SignedDuration::from_mins(5);
+
+/// One request.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Request {
+    /// A POST of JSON.
+    Json(Value),
+    /// The default payload, with its fields in their order.
+    Whole(Box<Message>),
+    /// A POST of text to the URL with this further part, if any.
+    Text(Option<&'static str>, String),
+    Get,
+}
+
+impl Format {
+    /// Whether the receiver is told the state again and again, and not only of changes.
+    pub(super) fn is_repeated(self) -> bool {
+        matches!(self, Format::Alertmanager | Format::Healthchecks | Format::Heartbeat)
+    }
+
+    /// Whether it has an alert for each kind of problem, which ends by itself.
+    pub(super) fn has_alerts(self) -> bool {
+        matches!(self, Format::Alertmanager | Format::Pagerduty)
+    }
+
+    /// `notified`: the kinds of problems that the receiver knows.
+    pub(super) fn requests(
+        self,
+        message: &Message,
+        notified: &[String],
+        now: Timestamp,
+    ) -> Vec<Request> {
+        let text = &message.text;
+        let one = match self {
+            Format::Holdfast => Request::Whole(Box::new(Message {
+                text: without_mentions(text),
+                ..message.clone()
+            })),
+            Format::Slack => {
+                let text =
+                    cut(text, 7000).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                Request::Json(
+                    json!({"text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false}),
+                )
+            }
+            Format::Discord => {
+                let text = cut(&text.replace('`', "`\u{200b}"), 1990);
+                Request::Json(
+                    json!({"content": format!("```\n{text}\n```"), "allowed_mentions": {"parse": []}}),
+                )
+            }
+            Format::Teams => Request::Json(card(&cut(text, 4000))),
+            Format::Healthchecks => {
+                let part = match message.event {
+                    Event::Failure => Some("fail"),
+                    Event::Recovery => None,
+                    Event::Test => Some("log"),
+                };
+                Request::Text(part, cut(text, 10_000))
+            }
+            Format::Heartbeat if message.event == Event::Recovery => Request::Get,
+            Format::Heartbeat => return Vec::new(),
+            Format::Alertmanager => {
+                let alerts: Vec<_> = alerts(message, notified)
+                    .map(|it| for_alertmanager(message, &it, now))
+                    .collect();
+                return Vec::from_iter((!alerts.is_empty()).then(|| Request::Json(alerts.into())));
+            }
+            Format::Pagerduty => {
+                return alerts(message, notified)
+                    .map(|it| Request::Json(for_pagerduty(message, &it)))
+                    .collect();
+            }
+        };
+        vec![one]
+    }
+}
+
+/// One kind of problem.
+struct Alert<'m> {
+    kind: &'m str,
+    /// `None`: it has ended.
+    text: Option<String>,
+}
+
+/// The current alerts, then those that have ended.
+fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Item = Alert<'m>> {
+    let test = (message.event == Event::Test)
+        .then(|| Alert { kind: "test", text: Some(message.text.clone()) });
+    let current =
+        message.by_kind.iter().map(|(kind, text)| Alert { kind, text: Some(message.about(text)) });
+    let ended = notified.iter().filter(|kind| !message.by_kind.contains_key(*kind));
+    test.into_iter().chain(current).chain(ended.map(|kind| Alert { kind, text: None }))
+}
+
+fn severity(message: &Message) -> &'static str {
+    if message.event == Event::Test { "info" } else { "critical" }
+}
+
+/// The cluster is no label, because its id is unknown before the first round.
+fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
+    let (name, lasts) = match (message.event, &alert.text) {
+        (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
+        (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
+        (_, None) => ("HoldfastNotProtected", SignedDuration::ZERO),
+    };
+    let summary = alert.text.clone().unwrap_or_else(|| message.about("this problem has ended"));
+    json!({
+        "labels": {
+            "alertname": name,
+            "kind": alert.kind,
+            "severity": severity(message),
+            "instance": message.host,
+            "vault": message.vault,
+        },
+        "annotations": {"summary": cut(&summary, 10_000), "cluster": message.cluster},
+        "startsAt": format!("{now:.3}"),
+        "endsAt": format!("{:.3}", now.checked_add(lasts).unwrap_or(now)),
+    })
+}
+
+/// Without the routing key.
+fn for_pagerduty(message: &Message, alert: &Alert<'_>) -> Value {
+    let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
+    let key = format!("holdfast-{}-{}", hex(&agent[..8]), alert.kind);
+    let Some(text) = &alert.text else {
+        return json!({"event_action": "resolve", "dedup_key": key});
+    };
+    json!({
+        "event_action": "trigger",
+        "dedup_key": key,
+        "payload": {
+            "summary": cut(text, 1024),
+            "source": message.host,
+            "severity": severity(message),
+            "timestamp": message.time,
+            "component": message.vault,
+            "class": alert.kind,
+            "custom_details": {"text": cut(text, 50_000), "cluster": message.cluster},
+        },
+    })
+}
+
+/// An Adaptive Card. Unlike a `TextBlock`, a `TextRun` has no Markdown.
+fn card(text: &str) -> Value {
+    let block = json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text}]});
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "body": [block],
+    });
+    let kind = "application/vnd.microsoft.card.adaptive";
+    json!({"type": "message", "attachments": [{"contentType": kind, "content": card}]})
+}
+
+/// The default payload may go to Slack, where `<!channel>` and `<https://…|name>` are commands.
+fn without_mentions(text: &str) -> String {
+    let mut parts = text.split('<');
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, rest| {
+        let is_command = rest.starts_with(['!', '@', '#'])
+            || rest.split('>').next().is_some_and(|inner| inner.contains([':', '|']));
+        format!("{text}{}{rest}", if is_command { "&lt;" } else { "<" })
+    })
+}
+
+/// At most `limit` bytes, and so at most as many characters, however a receiver counts them.
+fn cut(text: &str, limit: usize) -> String {
+    if text.len() <= limit {
+        return text.to_owned();
+    }
+    let end = (0..=limit - '…'.len_utf8()).rev().find(|end| text.is_char_boundary(*end));
+    format!("{}…", &text[..end.unwrap_or(0)])
+}

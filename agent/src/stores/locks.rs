@@ -1,0 +1,175 @@
+//! Keeps the object locks of each store from ending: after each commit, for each log object, and by
+//! a timer. It works beside the rounds, so a failure is an alarm and fails no backup.
+
+use crate::context::Context;
+use crate::log::{LogLink, Role};
+use crate::vaults::{self, OpenError};
+use futures::future::join_all;
+use holdfast_vault::Vault;
+use holdfast_vault::hidden::Hidden;
+use holdfast_vault::locks::{LockError, LockPolicy, Locker};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Commits of other processes are noticed after this time at the latest.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The shortest pause after a failure, and while a replica is catching up.
+const SOON: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Lock(#[from] LockError),
+}
+
+/// The locks of one store.
+struct LockedStore<'a> {
+    context: &'a Context,
+    number: usize,
+    address: String,
+    policy: LockPolicy,
+    locker: Locker,
+    vault: Option<Vault>,
+    /// The head at the last pass that went well, and when that began.
+    passed: Option<(u64, Instant)>,
+    hidden: Option<Hidden>,
+}
+
+fn all(context: &Context) -> Vec<LockedStore<'_>> {
+    let Some(policy) = context.config.lock_policy() else { return Vec::new() };
+    let stores = context.config.vault.locked_stores().into_iter();
+    let store = stores.map(|(number, address)| LockedStore {
+        context,
+        number,
+        address: address.to_string(),
+        policy,
+        locker: Locker::new(policy),
+        vault: None,
+        passed: None,
+        hidden: None,
+    });
+    store.collect()
+}
+
+/// Never ends, unless there is nothing to lock.
+pub(crate) async fn keep(context: &Context, link: &LogLink) {
+    join_all(all(context).into_iter().map(|store| store.keep(link))).await;
+}
+
+/// One pass over each store, for a process that ends after its round; a text for each problem.
+/// The problems stay in the state, for the status and the hooks.
+pub(crate) async fn extend_once(context: &Context) -> Vec<String> {
+    let mut texts = Vec::new();
+    for mut store in all(context) {
+        let failure = store.look().await.err().map(|error| (store.failing(), error.to_string()));
+        let hidden = store.hidden.as_ref().map(|hidden| (store.hiding(), hidden.to_string()));
+        for (part, text) in failure.into_iter().chain(hidden) {
+            texts.push(format!("{part}: {text}"));
+            crate::report::outage::set_outage(&context.shared, &context.metrics, &part, Some(text));
+        }
+    }
+    texts
+}
+
+impl LockedStore<'_> {
+    fn failing(&self) -> String {
+        format!("cannot extend the object locks in {}", self.address)
+    }
+
+    fn hiding(&self) -> String {
+        format!("objects are hidden in {}", self.address)
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.policy.interval_ms().unsigned_abs())
+    }
+
+    async fn keep(mut self, link: &LogLink) {
+        let (mut commits, mut log) = (link.head.subscribe(), link.stored_place.subscribe());
+        let (mut failing, mut hiding) =
+            (self.context.outage(self.failing()), self.context.outage(self.hiding()));
+        let (mut next_look, mut committed) = (Instant::now(), Instant::now());
+        let usual = self.interval().min(LOOK_EVERY);
+        loop {
+            tokio::select! {
+                _ = commits.changed() => (next_look, committed) = (Instant::now(), Instant::now()),
+                _ = log.changed() => {}
+                () = tokio::time::sleep_until(next_look) => {}
+            }
+            // The agent that writes the log does it for all.
+            if link.role() == Role::Standby || self.context.witness().is_none() {
+                self.context.metrics.locks.forget(&self.address);
+                failing.ended();
+                hiding.ended();
+                next_look = Instant::now() + SOON;
+                continue;
+            }
+            if Instant::now() >= next_look {
+                let (was_hidden, looked) = (self.hidden.is_some(), self.look().await);
+                match &looked {
+                    Ok(()) => failing.ended(),
+                    Err(error) => failing.note(&error.to_string()),
+                }
+                match &self.hidden {
+                    // The first sight may be that of a prune at the same moment.
+                    Some(hidden) if was_hidden => hiding.raise(&hidden.to_string()),
+                    Some(_) => self.passed = None,
+                    None => hiding.ended(),
+                }
+                let head = self.vault.as_ref().map_or(0, |vault| vault.head().number);
+                let is_behind = head < *commits.borrow() && committed.elapsed() < LOOK_EVERY;
+                let pause = match self.passed {
+                    None => (failing.lasted() / 4).clamp(SOON, self.interval()),
+                    Some(_) if is_behind => SOON,
+                    Some(_) => usual,
+                };
+                next_look = Instant::now() + pause;
+            }
+            let end = *log.borrow_and_update();
+            if let (Some(vault), Some((end, _))) = (&self.vault, end)
+                && let Err(error) = self.locker.lock_new_log(vault.chain(), end).await
+                && self.passed.take().is_some()
+            {
+                failing.note(&error.to_string());
+                next_look = Instant::now() + SOON;
+            }
+        }
+    }
+
+    /// Reads the chain, and makes a pass if it has changed or one is due.
+    async fn look(&mut self) -> Result<(), Failure> {
+        let Context { config, connect, metrics, .. } = self.context;
+        let Some(cluster) = self.context.witness().and_then(|known| known.cluster.parse().ok())
+        else {
+            return Ok(());
+        };
+        let (passed, began) = (self.passed.take(), Instant::now());
+        let mut known = self.vault.take();
+        if let Some(vault) = &mut known
+            && vault.refresh().await.is_err()
+        {
+            known = None;
+        }
+        let vault = match known {
+            Some(vault) => vault,
+            None => vaults::open_cluster(config, connect, (self.number, cluster)).await?,
+        };
+        let (head, interval) = (vault.head().number, self.interval());
+        let vault = self.vault.insert(vault);
+        self.passed = passed.filter(|(known, at)| *known == head && at.elapsed() < interval);
+        if self.passed.is_some() {
+            return Ok(());
+        }
+        // Such a chain does not know all of its objects.
+        vault.chain().check_writable().map_err(LockError::from)?;
+        let done = self.locker.extend(vault.chain()).await?;
+        metrics.locks.set(&self.address, done.until_ms, self.policy.margin_ms());
+        tracing::debug!(store = self.address, checked = done.checked, "Extended the object locks.");
+        self.hidden = done.hidden;
+        done.error.map_or(Ok(()), Err)?;
+        self.passed = Some((head, began));
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! The objects that a chain names, for copying, locking and searching them.
+
+use crate::chain::Chain;
+use crate::chain::names::RANDOM_KINDS;
+use crate::format::ROOT_NAME;
+use crate::store::{ObjectVersion, StoreError};
+use bytes::Bytes;
+use futures::future::try_join_all;
+use std::collections::BTreeMap;
+
+/// An object of a cluster.
+pub(crate) struct Item {
+    pub(crate) name: String,
+    pub(crate) proof: Proof,
+    /// Its length, if that is known.
+    pub(crate) size_bytes: Option<u64>,
+    /// False if a prune may have deleted it.
+    pub(crate) needed: bool,
+}
+
+/// What shows that an object is sound.
+pub(crate) enum Proof {
+    /// The SHA-256 that the chain names.
+    Digest(Bytes),
+    /// Its own trailer.
+    Trailer,
+}
+
+impl Item {
+    pub(crate) fn sealed(name: String, size_bytes: Option<u64>) -> Item {
+        Item { name, proof: Proof::Trailer, size_bytes, needed: true }
+    }
+}
+
+/// The wraps and the objects that the chain names. `sizes`: those of wraps, by name.
+pub(crate) fn objects(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
+    let (access, mut items) = (chain.access(), Vec::new());
+    for seed in &chain.head().seeds {
+        for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
+            for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
+                let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
+                let (proof, size_bytes) =
+                    (Proof::Digest(wrap.sha256.clone()), sizes.get(&name).copied());
+                items.push(Item { name, proof, size_bytes, needed });
+            }
+        }
+    }
+    items.extend(chain.state().objects().iter().map(|(id, stored)| Item {
+        name: access.names().object(stored.object.kind(), *id),
+        proof: Proof::Digest(stored.object.sha256.clone()),
+        size_bytes: Some(stored.object.size_bytes),
+        needed: stored.condemned.is_none(),
+    }));
+    items
+}
+
+/// The commits from the floor to the head.
+pub(crate) fn commits(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
+    let (head, names) = (chain.head(), chain.access().names());
+    let item = |name: String| {
+        let size = sizes.get(&name).copied();
+        Item::sealed(name, size)
+    };
+    (head.floor..=head.number).map(|number| item(names.commit(head.era, number))).collect()
+}
+
+/// All of them that no prune may delete.
+pub(crate) fn needed(chain: &Chain) -> Vec<Item> {
+    let none = BTreeMap::new();
+    let all = objects(chain, &none).into_iter().chain(commits(chain, &none));
+    all.filter(|item| item.needed).collect()
+}
+
+/// The versions of the root and of all objects outside of the log, by name and newest first. The
+/// log, the hint and the status are left out because they have many.
+pub(crate) async fn versions(chain: &Chain) -> Result<Vec<ObjectVersion>, StoreError> {
+    let (store, names) = (chain.access().store(), chain.access().names());
+    let folders = RANDOM_KINDS.map(|kind| names.objects(kind)).into_iter();
+    let folders = folders.chain(names.keys()).chain([names.commits()]);
+    let starts: Vec<_> = folders.map(|folder| folder + "/").chain([ROOT_NAME.to_owned()]).collect();
+    let listed = try_join_all(starts.iter().map(|start| store.versions(start))).await?;
+    Ok(listed.into_iter().flatten().flatten().collect())
+}
+
+/// The versions of an epoch's log objects from the number `first` on.
+pub(crate) async fn log_versions(
+    chain: &Chain,
+    epoch: u64,
+    first: u64,
+) -> Result<Vec<ObjectVersion>, StoreError> {
+    let (store, names) = (chain.access().store(), chain.access().names());
+    let (folder, last) =
+        (format!("{}/{epoch}/", names.logs()), names.log(epoch, first.saturating_sub(1)));
+    Ok(store.versions_after(&folder, &last).await?.unwrap_or_default())
+}
+
+/// The versions of each name in a listing.
+pub(crate) fn by_name(versions: &[ObjectVersion]) -> BTreeMap<&str, &[ObjectVersion]> {
+    versions.chunk_by(|a, b| a.name == b.name).map(|all| (all[0].name.as_str(), all)).collect()
+}
