@@ -3,6 +3,7 @@
 //!
 //! Every wait is for a condition, with a deadline. Dropping an agent kills it by its process id.
 
+mod alerts;
 mod clouds;
 mod continuation;
 mod deletions;
@@ -11,6 +12,7 @@ mod faults;
 mod handover;
 mod key_index;
 mod keyless;
+mod locks;
 mod log_space;
 pub(crate) mod logged;
 mod monitor;
@@ -18,6 +20,7 @@ mod points;
 mod process;
 pub(crate) mod quota;
 pub(crate) mod recorded;
+mod reload;
 mod replicas;
 mod restorable;
 pub(crate) mod running;
@@ -25,5 +28,6 @@ mod secured;
 mod shortfalls;
 mod store;
 mod succession;
+mod trust;
 mod two_agents;
 mod watch_bugs;

@@ -1,0 +1,1 @@
+//! Alerts of a running agent at their receivers.

@@ -1,0 +1,1 @@
+//! A running agent takes a changed configuration and renewed credentials.

@@ -1,0 +1,1 @@
+//! What commands on a trusted machine believe of a vault.
