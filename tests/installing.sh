@@ -10,6 +10,7 @@
 #
 # The package and the image need root, namespaces, and debootstrap or buildah (`make packages` installs them). The clean
 # Debian is made once and kept beside helm.
+# shellcheck disable=SC2016  # $0 is that of the inner shells
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -108,22 +109,8 @@ END
 
 chart() {
   say "checking the chart"
-  # A helm that is built from its module assumes Kubernetes 1.20.
-  local template=("$helm" template backups etc/helm/holdfast --kube-version 1.34.0)
-  local values=(--set config.vault.url=s3://backups/prod)
-  "$helm" lint --strict etc/helm/holdfast "${values[@]}"
-  "${template[@]}" "${values[@]}" --set credentialsSecret=s3 >"$work/chart.yaml"
-  # Its configuration is one that the agent takes.
-  sed -n '/^  agent.yaml: |/,/^---/p' "$work/chart.yaml" | sed -n 's/^    //p' >"$work/agent.yaml"
-  grep -q '^vault:' "$work/agent.yaml"
-  # The node's certificates and keys are missing here, so the check as a whole fails.
-  "$binary" config check "$work/agent.yaml" >"$work/config.log" 2>&1 || true
-  grep -q 'stateDirectory  *pass' "$work/config.log" || { say "the agent refuses the chart's configuration"; exit 1; }
-  if "${template[@]}" >"$work/refused.log" 2>&1; then
-    say "the chart is installed without a vault's address"
-    exit 1
-  fi
-  grep -q 'set config.vault.url' "$work/refused.log"
+  "$helm" lint --strict etc/helm/holdfast --set config.vault.url=s3://backups/prod
+  HELM=$helm HOLDFAST_BIN=$binary python3 tests/installing/chart.py
 }
 
 # With the profile of the tests, whose dependencies are built already. Cargo replaces target/debug/holdfast, so no other

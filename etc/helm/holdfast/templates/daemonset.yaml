@@ -15,7 +15,11 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "holdfast.labels" . | nindent 8 }}
+        {{- /* The selector's labels win. */}}
+        {{- $own := include "holdfast.labels" . | fromYaml }}
+        {{- range $name, $value := merge $own (.Values.podLabels | default dict) }}
+        {{ $name | quote }}: {{ $value | toString | quote }}
+        {{- end }}
       annotations:
         # A change of the configuration restarts the agents.
         checksum/config: {{ .Values.config | toYaml | sha256sum }}
@@ -24,7 +28,10 @@ spec:
         {{- end }}
     spec:
       hostNetwork: true
-      dnsPolicy: ClusterFirstWithHostNet
+      dnsPolicy: {{ include "holdfast.dnsPolicy" . }}
+      {{- with include "holdfast.serviceAccountName" . }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       priorityClassName: {{ .Values.priorityClassName }}
@@ -37,8 +44,14 @@ spec:
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with include "holdfast.nodeSelector" . | fromYaml }}
       nodeSelector:
-        {{- toYaml .Values.nodeSelector | nindent 8 }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with include "holdfast.affinity" . | fromYaml }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       tolerations:
         {{- toYaml .Values.tolerations | nindent 8 }}
       containers:
@@ -46,6 +59,10 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [agent]
+          {{- with .Values.extraEnv }}
+          env:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           {{- with .Values.credentialsSecret }}
           envFrom:
             - secretRef:
@@ -60,9 +77,11 @@ spec:
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           {{- with .Values.config.listen }}
+          ports:
+            - {name: metrics, containerPort: {{ regexFind "[0-9]+$" . }}}
           livenessProbe:
             httpGet:
-              host: {{ regexReplaceAll ":[0-9]+$" . "" | trimAll "[]" | quote }}
+              host: {{ include "holdfast.probeHost" . | quote }}
               path: /livez
               port: {{ regexFind "[0-9]+$" . }}
             initialDelaySeconds: 30
@@ -75,6 +94,9 @@ spec:
             - {name: etcd-certificates, mountPath: /etc/kubernetes/pki/etcd, readOnly: true}
             - {name: state, mountPath: /var/lib/holdfast}
             - {name: tmp, mountPath: /tmp}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: configuration
           configMap:
@@ -89,3 +111,6 @@ spec:
           hostPath: {path: {{ .Values.stateDirectory }}, type: DirectoryOrCreate}
         - name: tmp
           emptyDir: {}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
