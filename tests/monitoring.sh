@@ -115,8 +115,13 @@ import json, re, sys, time, urllib.error, urllib.parse, urllib.request
 
 prometheus, agent, etcd = sys.argv[1:]
 deadline = time.monotonic() + 30
-# What the page of a healthy agent may lack: nothing has failed yet, and no certificate is configured here.
-QUIET = {"holdfast_jobs_failed_total", "holdfast_certificate_expiry_seconds"}
+# What the page of a healthy agent may lack: nothing has failed yet, and neither a certificate nor
+# an object lock is configured here.
+QUIET = {
+    "holdfast_jobs_failed_total",
+    "holdfast_certificate_expiry_seconds",
+    "holdfast_object_lock_overdue_timestamp_seconds",
+}
 NAME = r"\b(?:up\b|(?:holdfast|etcd)_\w+)"
 
 direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))

@@ -98,6 +98,82 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastLogHasNoWriter"}', value: 1}
 
+  - name: the locks of one store are not extended, and later they are
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1x180}
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="a", store="s3://well"}'
+        values: 3600+60x180
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="a", store="s3://late"}'
+        values: 3600x119 20000x60
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m}
+      - expr: sum by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="HoldfastObjectLockOverdue", store="s3://late"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 121m}
+
+  - name: locks become overdue long after the agent has gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1x1500}
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="b", store="s3://a"}'
+        values: 86400x10 stale
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 23h}
+      - expr: sum by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples:
+          - {labels: '{alertname="HoldfastObjectLockOverdue", store="s3://a"}', value: 1}
+
+  - name: another agent has taken over the locks
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1x180}
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="b", store="s3://a"}'
+        values: 3600x10 stale
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="a", store="s3://a"}'
+        values: _x11 4260+60x60 stale
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 120m}
+      - expr: sum by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 150m
+        exp_samples:
+          - {labels: '{alertname="HoldfastObjectLockOverdue", store="s3://a"}', value: 1}
+
+  - name: an object has no lock; neither an earlier agent nor a restart hides that
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1x90}
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="b", store="s3://a"}'
+        values: 86400x10 stale
+      - series: 'holdfast_object_lock_overdue_timestamp_seconds{instance="a", store="s3://a"}'
+        values: _x11 0x40 stale _x4 0x40
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: sum by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="HoldfastObjectLockOverdue", store="s3://a"}', value: 1}
+      - expr: sum by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{alertname="HoldfastObjectLockOverdue", store="s3://a"}', value: 1}
+    alert_rule_test:
+      - alertname: HoldfastObjectLockOverdue
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, store: "s3://a"}
+            exp_annotations:
+              summary: A backup in s3://a has no object lock
+              description: >-
+                An object that a kept snapshot needs has no lock. Without a lock, whoever has the
+                agent's credentials can destroy backups. `holdfast status` shows the weakest lock.
+                See that an agent runs; its /healthz says why it cannot extend the locks. If you
+                have given up this store or its locks, silence this alert for 30 days.
+
   - name: Prometheus scrapes no agent
     interval: 1m
     input_series:

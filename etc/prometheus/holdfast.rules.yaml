@@ -199,10 +199,34 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: New revisions do not reach every store ({{ $labels.instance }})
+          summary: The revision log, a replica or an object lock fails ({{ $labels.instance }})
           description: >-
-            The agent {{ $labels.instance }} cannot record the revision log, or cannot store or copy it. A disaster now
-            would lose more than seconds. `curl http://{{ $labels.instance }}/healthz` gives the error.
+            Either the agent {{ $labels.instance }} cannot record, store or copy the revision log,
+            and a disaster now would lose more than seconds. Or it cannot extend the object locks,
+            or delete markers hide objects of the vault.
+            `curl http://{{ $labels.instance }}/healthz` says which, and gives the error.
+
+      # Only the active agent has this metric. Recent samples come first, so that an agent that was
+      # active before hides nothing. The older ones count when all agents are dead: their range, and
+      # Prometheus' retention (15d by default), must be longer than half of vault.objectLock.period.
+      - alert: HoldfastObjectLockOverdue
+        expr: |
+          (
+            max by (store) (last_over_time(holdfast_object_lock_overdue_timestamp_seconds[15m]))
+            or max by (store) (last_over_time(holdfast_object_lock_overdue_timestamp_seconds[30d]))
+          ) < time()
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ if eq $value 0.0 }}A backup in {{ $labels.store }} has no object lock{{ else }}The
+            object locks in {{ $labels.store }} are not extended{{ end }}
+          description: >-
+            {{ if eq $value 0.0 }}An object that a kept snapshot needs has no lock.{{ else }}More
+            than half of a lock's period is over.{{ end }} Without a lock, whoever has the agent's
+            credentials can destroy backups. `holdfast status` shows the weakest lock. See that an
+            agent runs; its /healthz says why it cannot extend the locks. If you have given up this
+            store or its locks, silence this alert for 30 days.
 
       - alert: HoldfastAlarm
         expr: last_over_time(holdfast_alarms[15m]) > 0
