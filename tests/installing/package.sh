@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2091  # the units' commands are meant to be run
 # Runs inside the clean root of ../installing.sh, with /tmp/*.deb.
 
 dpkg -i /tmp/holdfast_*.deb >/tmp/dpkg.log
@@ -5,11 +6,12 @@ holdfast --version
 /usr/lib/holdfast/bin/etcdctl version
 zcat /usr/share/man/man1/holdfast.1.gz | grep -q '^\.TH holdfast'
 bash -c '. /usr/share/bash-completion/completions/holdfast && complete -p holdfast' >/dev/null
-[ -z "$(ls -A /etc/systemd/system/*.wants | grep holdfast)" ] # nothing is enabled
+[ -z "$(find /etc/systemd/system -name 'holdfast*')" ] # nothing is enabled
 [ ! -e /etc/holdfast ]
+[ -s /usr/share/doc/holdfast/SECURITY.md ]
 
 # What a unit runs, with its state directory.
-command_of() { sed -n 's/^ExecStart=//p' "/usr/lib/systemd/system/$1"; }
+command_of() { sed -n "s/^${2:-ExecStart}=//p" "/usr/lib/systemd/system/$1"; }
 
 install -d -m 700 /etc/holdfast /var/lib/holdfast /var/lib/holdfast-drill /var/lib/holdfast-server
 install -m 600 /usr/share/doc/holdfast/examples/{agent,encryption}.yaml /etc/holdfast
@@ -39,6 +41,14 @@ done
 holdfast agent --once
 holdfast status
 [ "$(holdfast get greeting)" = hello ]
+# A reload fails with a bad file, and the agent goes on.
+read -ra reload <<<"$(command_of holdfast-agent.service ExecReload)"
+[ "${reload[0]}" = /usr/bin/holdfast ]
+echo 'noSuchField: 1' >>/etc/holdfast/agent.yaml
+if "${reload[@]}"; then echo "a bad configuration was reloaded" >&2; exit 1; fi
+sed -i '/^noSuchField:/d' /etc/holdfast/agent.yaml
+"${reload[@]}"
+kill -0 "$agent"
 $(command_of holdfast-drill.service)
 kill "$agent" "$server"
 wait "$agent" "$server" || true

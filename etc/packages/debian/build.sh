@@ -60,7 +60,7 @@ gzip -9n "$root"/usr/share/man/man1/*
 
 install -d "$doc/examples"
 cp -R etc/agent.yaml etc/encryption.yaml etc/prometheus etc/grafana etc/kubernetes "$doc/examples"
-cp -R README.md CHANGELOG.md docs "$doc"
+cp -R README.md SECURITY.md CHANGELOG.md docs "$doc"
 gzip -9n "$doc/CHANGELOG.md"
 cp etc/packages/debian/copyright "$doc/copyright"
 etc/packages/licences.py | gzip -9n >"$doc/third-party-licences.txt.gz"
