@@ -315,6 +315,8 @@ def main():
         for future in [pool.submit(play, *one) for one in plays]:
             future.result()
     if not words:
+        # That page needs a bucket with object lock; tests/system/daemon/locks.rs runs it.
+        del blocks["stolen-credentials.md"]
         for block in (block for page in blocks.values() for block in page):
             if not block.needs_kubernetes and block not in done:
                 failures += 1

@@ -71,9 +71,56 @@ impl S3 {
         let mut s3 = S3 { child, folder, port, kind, access_key, secret_key };
         s3.wait_ready().await;
         for bucket in buckets {
-            s3.create_bucket(bucket).await;
+            s3.create_bucket(bucket, None).await;
         }
         s3
+    }
+
+    /// Starts it with buckets that have object lock, and no default retention.
+    pub async fn with_object_lock(kind: Kind, buckets: &[&str]) -> S3 {
+        let s3 = S3::start(kind, &[]).await;
+        for bucket in buckets {
+            s3.create_bucket(bucket, Some(("x-amz-bucket-object-lock-enabled", "true"))).await;
+        }
+        s3
+    }
+
+    /// Sends a signed request, and returns the status and the body of the response.
+    ///
+    /// # Panics
+    /// There is no response.
+    pub async fn call(
+        &self,
+        method: &str,
+        place: &str,
+        body: &str,
+        header: Option<(&'static str, &str)>,
+    ) -> (u16, String) {
+        let answer = self.request(method, place, body, header).await;
+        answer.unwrap_or_else(|error| panic!("{:?}: {error}: {}", self.kind, self.log()))
+    }
+
+    /// The key and the id of each version in a bucket, without delete markers.
+    ///
+    /// # Panics
+    /// There are more than 1,000.
+    pub async fn versions(&self, bucket: &str) -> Vec<(String, String)> {
+        let (_, page) = self.call("GET", &format!("{bucket}?versions="), "", None).await;
+        assert_eq!(element(&page, "IsTruncated"), "false", "{page}");
+        let version =
+            |text| (element(text, "Key").to_owned(), element(text, "VersionId").to_owned());
+        page.split("<Version>").skip(1).map(version).collect()
+    }
+
+    /// The mode and the end of the lock of a version; `None`: it never had one.
+    pub async fn lock(
+        &self,
+        bucket: &str,
+        (key, id): &(String, String),
+    ) -> Option<(String, jiff::Timestamp)> {
+        let (_, text) =
+            self.call("GET", &format!("{bucket}/{key}?retention=&versionId={id}"), "", None).await;
+        Some((element(&text, "Mode").to_owned(), element(&text, "RetainUntilDate").parse().ok()?))
     }
 
     /// Turns versioning on for a bucket.
@@ -93,7 +140,7 @@ impl S3 {
     pub async fn put_with_checksum(&self, place: &str, body: &str, sha256: &str) -> u16 {
         let header = ("x-amz-checksum-sha256", sha256);
         let answer = self.request("PUT", place, body, Some(header)).await;
-        answer.unwrap_or_else(|error| panic!("{:?}: {error}: {}", self.kind, self.log()))
+        answer.unwrap_or_else(|error| panic!("{:?}: {error}: {}", self.kind, self.log())).0
     }
 
     /// Its URL.
@@ -145,10 +192,10 @@ impl S3 {
     }
 
     /// Creates a bucket. Repeats that, since a server may listen before its drive is ready.
-    async fn create_bucket(&self, bucket: &str) {
+    async fn create_bucket(&self, bucket: &str, header: Option<(&'static str, &str)>) {
         let end = Instant::now() + READY;
         loop {
-            let answer = self.request_status("PUT", bucket, "").await;
+            let answer = self.request("PUT", bucket, "", header).await.map(|(status, _)| status);
             if answer == Ok(200) {
                 return;
             }
@@ -160,7 +207,7 @@ impl S3 {
 
     /// Sends a signed request that `object_store` does not offer, and returns the HTTP status.
     async fn request_status(&self, method: &str, place: &str, body: &str) -> Result<u16, String> {
-        self.request(method, place, body, None).await
+        Ok(self.request(method, place, body, None).await?.0)
     }
 
     async fn request(
@@ -169,7 +216,7 @@ impl S3 {
         place: &str,
         body: &str,
         header: Option<(&'static str, &str)>,
-    ) -> Result<u16, String> {
+    ) -> Result<(u16, String), String> {
         let mut request = HttpRequest::new(body.to_owned().into());
         *request.method_mut() = method.parse().expect("a method");
         *request.uri_mut() = format!("{}/{place}", self.endpoint()).parse().expect("an address");
@@ -183,13 +230,23 @@ impl S3 {
             .expect("our own request is well formed");
         let options = ClientOptions::new().with_allow_http(true);
         let http = ReqwestConnector::default().connect(&options).expect("a client");
-        let answer = http.execute(request).await;
-        answer.map(|answer| answer.status().as_u16()).map_err(|error| error.to_string())
+        let answer = http.execute(request).await.map_err(|error| error.to_string())?;
+        let status = answer.status().as_u16();
+        let body = answer.into_body().bytes().await.map_err(|error| error.to_string())?;
+        Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }
 
     fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
+}
+
+/// The text of the first XML element of this name.
+fn element<'t>(text: &'t str, name: &str) -> &'t str {
+    text.split(&format!("<{name}>"))
+        .nth(1)
+        .and_then(|rest| rest.split('<').next())
+        .unwrap_or_default()
 }
 
 impl Kind {

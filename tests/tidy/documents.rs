@@ -36,8 +36,9 @@ fn anchors(path: &Path) -> BTreeSet<String> {
 #[test]
 fn every_link_leads_to_a_file_and_a_heading() {
     let root = crate::source::repository();
-    let mut files =
-        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root.join(name)).to_vec();
+    let mut files = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]
+        .map(|name| root.join(name))
+        .to_vec();
     documents(&root.join("docs"), &mut files);
     let (mut seen, mut broken) = (0, Vec::new());
     for file in files {

@@ -34,7 +34,7 @@ impl LogMetrics {
             ("log_active", "1: this agent writes the revision log", &self.active),
             ("log_revision", "Newest revision that this agent stored in the log", &self.revision),
             ("log_spool_bytes", "Log objects that wait for the store", &self.spool_bytes),
-            ("outages", "Parts of the revision log and replicas that keep failing", &self.outages),
+            ("outages", "Parts of the log, replicas and locks that keep failing", &self.outages),
         ];
         for (name, help, gauge) in gauges {
             registry.register(name, help, gauge.clone());

@@ -1,0 +1,153 @@
+//! Commands notice what a versioned bucket hides, and `--as-of` reads it.
+
+use super::{advised_time, backed_up, status};
+use crate::daemon::logged::*;
+use crate::daemon::running::configure;
+use holdfast_peers::any_etcd;
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::s3::{KINDS, Kind, S3};
+use holdfast_tests::site::Site;
+
+/// The last key in the bucket that contains `part`.
+async fn last(s3: &S3, part: &str) -> String {
+    let keys = s3.versions("backups").await.into_iter().map(|(key, _)| key);
+    format!("backups/{}", keys.filter(|key| key.contains(part)).max().unwrap())
+}
+
+/// Removes the only other evidence of a lost end.
+async fn erase_status(s3: &S3) {
+    for (key, id) in s3.versions("backups").await.iter().filter(|(key, _)| key.ends_with("/status"))
+    {
+        s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", None).await;
+    }
+}
+
+/// `status` and `vault check` fail and name a time, as of which the vault is whole and has `key`.
+async fn assert_way_out(site: &Site, key: &str) {
+    let (shown, checked) = (
+        site.run(&site.on_vault(&["status"])).await,
+        site.run(&site.on_vault(&["vault", "check"])).await,
+    );
+    assert!(!shown.succeeded && !checked.succeeded, "{}{}", shown.out, checked.out);
+    let said = format!("{} {}", shown.out, shown.err);
+    let time = advised_time(&said).unwrap_or_else(|| panic!("{said}"));
+    assert_eq!(advised_time(&checked.err).as_ref(), Some(&time), "{}", checked.err);
+    assert!(!said.contains("--rebuild-root"), "{said}");
+    site.succeed(&site.on_vault(&["vault", "check", "--as-of", &time])).await;
+    site.succeed(&site.on_vault(&["get", key, "--as-of", &time])).await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn each_kind_of_hidden_object_is_noticed_and_read_as_of_before() {
+    let etcd = Etcd::start(any_etcd()).await;
+    let cases = [
+        ("DELETE", &["prod/vault"][..]),
+        ("PUT", &["prod/vault"]),
+        ("DELETE", &["/commit/"]),
+        ("PUT", &["/commit/"]),
+        ("PUT", &["/seg/"]),
+        ("DELETE", &["/body/", "/keys/", "/keys2/"]),
+    ];
+    for kind in KINDS {
+        for (method, parts) in cases {
+            let s3 = S3::with_object_lock(kind, &["backups"]).await;
+            let site = backed_up(&s3, &etcd, "").await;
+            erase_status(&s3).await;
+            for part in parts {
+                let body = if method == "PUT" { "pay us" } else { "" };
+                s3.call(method, &last(&s3, part).await, body, None).await;
+            }
+            eprintln!("{kind:?} {method} {parts:?}");
+            assert_way_out(&site, "first").await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn hidden_end_of_the_log_is_noticed_by_commands_and_a_hidden_segment_by_the_agent() {
+    for kind in KINDS {
+        let (s3, etcd) =
+            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let site = Site::on_s3(&s3, "backups/prod");
+        prepare(&site, &etcd).await;
+        let mut agent = active(&site).await;
+        agent.stored(write(&etcd.client(), [put("last", "", 0)]).await).await;
+        drop(agent);
+        erase_status(&s3).await;
+        s3.call("DELETE", &last(&s3, "/log/").await, "", None).await;
+        assert_way_out(&site, "last").await;
+        let data_dir = site.path("restored");
+        let restore =
+            ["restore", "--name", "a", "--peer-url", "http://127.0.0.1:2380", "--data-dir"];
+        let restored = site
+            .succeed(&site.on_vault(&[&restore[..], &[data_dir.to_str().unwrap()]].concat()))
+            .await;
+        assert!(advised_time(&restored.err).is_some(), "{}", restored.err);
+
+        // Of the same length, so that no plain listing shows it.
+        let site = Site::on_s3(&s3, "backups/zone");
+        prepare(&site, &etcd).await;
+        configure(&site, "", "  objectLock: {period: 1h}\n");
+        let segment = s3
+            .versions("backups")
+            .await
+            .into_iter()
+            .find(|(key, _)| key.starts_with("zone/") && key.contains("/seg/"))
+            .unwrap();
+        let path = segment.0.as_str().into();
+        let size =
+            object_store::ObjectStoreExt::head(&s3.client("backups"), &path).await.unwrap().size;
+        s3.call("PUT", &format!("backups/{path}"), &"x".repeat(size.try_into().unwrap()), None)
+            .await;
+        active(&site).await.says(503, "--as-of").await;
+        assert!(s3.lock("backups", &segment).await.is_some(), "the original is not locked");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn prune_hides_nothing_and_the_past_is_only_read() {
+    for kind in KINDS {
+        let (s3, etcd) =
+            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let site = backed_up(&s3, &etcd, "  objectLock: {period: 1h}\n").await;
+        let before = format!("{:.3}", jiff::Timestamp::now());
+        write(&etcd.client(), [delete("first"), put("second", "", 0)]).await;
+        site.back_up().await;
+        site.succeed(&site.on_vault(&["vault", "prune", "--keep-last", "1", "--grace", "0s"]))
+            .await;
+        let found = status(&site).await;
+        assert!(found["ok"] == true && found["snapshots"] == 1, "{found}");
+        site.succeed(&site.on_vault(&["vault", "check"])).await;
+
+        let versions = s3.versions("backups").await;
+        let past = |line: &str| {
+            site.on_vault(&[line.split(' ').collect(), vec!["--as-of", &before]].concat())
+        };
+        for line in
+            ["get first", "ls", "snapshots", "drill", "vault keys", "vault prune --plan-only"]
+        {
+            site.succeed(&past(line)).await;
+        }
+        for line in ["vault prune", "vault pin 2 --reason why", "vault rewrap"] {
+            assert!(site.refuse(&past(line)).await.contains("only read"), "{line}");
+        }
+        assert_eq!(s3.versions("backups").await, versions);
+        let early = site.refuse(&site.on_vault(&["snapshots", "--as-of", "2 days ago"])).await;
+        assert!(early.contains("has no vault as of"), "{early}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn as_of_refuses_a_store_without_versions() {
+    let (s3, etcd) = (S3::start(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let (site, on_disk) = (backed_up(&s3, &etcd, "").await, Site::on_disk());
+    on_disk.init().await;
+    for site in [site, on_disk] {
+        let refusal = site.refuse(&site.on_vault(&["snapshots", "--as-of", "1 minute ago"])).await;
+        assert!(refusal.contains("needs an S3 bucket that keeps versions"), "{refusal}");
+    }
+}
