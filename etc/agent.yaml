@@ -7,7 +7,7 @@
 #
 # All commands read this file as /etc/holdfast/agent.yaml. It shows every field. Fields that are commented out or
 # marked "default" may be left out. Relative paths are resolved against this file's directory. Durations: 90s, 15m, 36h,
-# 7d. Sizes: 512MiB, 16GiB.
+# 7d. Sizes: 512MiB, 16GiB. After a change, run `systemctl reload holdfast-agent`.
 
 etcd:
   # Client URLs. Give those of all members: the agent prefers a healthy follower that has caught up.
@@ -36,8 +36,10 @@ vault:
   # A Kubernetes EncryptionConfiguration. The first provider encrypts (wraps) the vault's seeds; all providers can
   # open them.
   encryptionConfig: encryption.yaml
-  # Public half of a recovery key (`holdfast vault recovery-key`). With it, backups continue while the key service is
+  # The recipient of a recovery key (`holdfast vault recovery-key`). With it, backups continue while the key service is
   # away, and only the recovery key opens them until it is back. Without it, the newest snapshot waits in the spool.
+  # Keep it to yourself: with it and write access to the store, one can make a vault that the paper key opens. See
+  # ../SECURITY.md.
   # recoveryRecipient: HFPUB-....
   # sealing: none                  # only for a vault that was created without encryption, with `identity` first
   # Records with these key prefixes are neither compressed nor stored together with others.
@@ -45,6 +47,11 @@ vault:
     - /registry/secrets/
   uploadLimit: 50MiB               # per second; left out: no limit
   compressionLevel: 3              # default; zstd
+  # In S3 buckets with object lock: extends the locks of all that a kept snapshot needs. See docs/STORES.md.
+  # objectLock:
+  #   period: 30d                  # how far ahead locks are set; 10s to 400d
+  #   mode: compliance             # default; nobody can lift these locks. Or governance
+  #   stores: [s3://example-backups/production]   # left out: the vault and the replicas that are on S3
 
 schedule:
   rounds: "@hourly"                # default; a crontab line, Sunday is 0 or 7
@@ -86,10 +93,23 @@ drill:
 # Notifications when the cluster is no longer protected, and when it is again: once for each change, also over
 # restarts. `holdfast agent --test-hooks` sends a test message.
 # hooks:
-#   url: https://hooks.example.com/holdfast    # gets JSON by POST: event, state, text, cluster, problems, snapshot, commit
+#   url: https://hooks.example.com/holdfast    # or urlFile: a file with the URL, if that is a secret
+#   format: holdfast                 # default: JSON by POST. Or slack, discord, teams, pagerduty, alertmanager, healthchecks
 #   headersFile: hook-headers        # one `Name: value` a line, such as `Authorization: Bearer ...`; mode 0600
 #   caFile: hook-ca.crt              # the only certificate authority that is trusted for the url; left out: the system's
 #   command: [/usr/local/bin/page, --team, ops]    # gets the same JSON on standard input; runs without a shell, without the stores' secrets and within the limits of the systemd unit
+#   receivers:                       # up to 16 further webhooks, each with url or urlFile, format, headersFile and caFile
+#     - format: alertmanager
+#       url: http://alertmanager.example.com:9093
+#     - format: slack
+#       name: ops                    # in the log; left out: the format. No two may have the same
+#       urlFile: slack-url
+#     - format: pagerduty
+#       url: https://events.pagerduty.com/v2/enqueue
+#       routingKeyFile: pagerduty-key    # the integration key; only for this format
+#   heartbeat:                       # gets a GET while the cluster is protected; also urlFile, headersFile and caFile
+#     url: https://status.example.com/ping/{host}    # in every URL, {host} is this machine's name
+#   interval: 1m                     # default; between two heartbeats, and two calls of alertmanager or healthchecks
 #   timeout: 10s                     # default; time limit for one attempt, 1s to 5m
 #   afterFailures: 1                 # default; rounds that must fail in a row before a notification
 
@@ -106,4 +126,4 @@ log:
   format: json                     # default: text
   level: info                      # default
 
-shutdownGrace: 30s                 # default; a running round may finish within this time after SIGTERM
+shutdownGrace: 30s                 # default; a running round may finish within this time at a stop or a reload

@@ -13,12 +13,14 @@
 #   debootstrap       makes the clean Debian of tests/installing.sh
 #   buildah           makes the container image
 #   prometheus        runs the rules and the queries of tests/monitoring.sh
+#   prometheus-alertmanager   gets the alerts of tests/system/daemon/alerts.rs
 #   nft, dnsmasq, faketime, xfs_io, mkfs.ext4   partitions, SRV records, clock jumps and power loss in `make faults`
 set -euo pipefail
 # Debian leaves these out for other users than root.
 PATH=$PATH:/usr/sbin:/sbin
 
-[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus nft dnsmasq faketime xfs_io mkfs.ext4 npm
+[ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus prometheus-alertmanager \
+  nft dnsmasq faketime xfs_io mkfs.ext4 npm
 missing=()
 for program in "$@"; do
   command -v "$program" >/dev/null && continue
@@ -51,7 +53,8 @@ fi
 "${as_root[@]}" apt-get update -q
 DEBIAN_FRONTEND=noninteractive "${as_root[@]}" apt-get install -y -q --no-install-recommends "${missing[@]}"
 # Nor shall it start with the machine, or run because a policy that was there allows it.
-if [[ " ${missing[*]} " = *" prometheus "* ]]; then
-  if command -v systemctl >/dev/null; then "${as_root[@]}" systemctl disable -q prometheus; fi
-  if [ -d /run/systemd/system ]; then "${as_root[@]}" systemctl stop prometheus; fi
-fi
+for service in prometheus prometheus-alertmanager; do
+  [[ " ${missing[*]} " = *" $service "* ]] || continue
+  if command -v systemctl >/dev/null; then "${as_root[@]}" systemctl disable -q "$service"; fi
+  if [ -d /run/systemd/system ]; then "${as_root[@]}" systemctl stop "$service"; fi
+done

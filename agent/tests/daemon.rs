@@ -71,7 +71,7 @@ async fn agent_once_asks_a_running_agent_for_the_round() {
     other.vault.url = "s3://another/vault".to_owned();
     let (_third, signals) = mpsc::channel(1);
     let refused = once(other, parts(), signals).await.unwrap_err().to_string();
-    for words in ["s3://another/vault", site.url().as_str(), "restart it"] {
+    for words in ["s3://another/vault", site.url().as_str(), "holdfast agent --reload"] {
         assert!(refused.contains(words), "{words}: {refused}");
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the hooks of a running agent: what they are notified of, and how often.
 
 use crate::support::fake::{Fake, Fault};
+use crate::support::receiver::Receiver;
 use crate::support::{Site, database, eventually, parts};
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::run::daemon;
@@ -8,48 +9,17 @@ use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::AgentState;
 use serde_json::Value;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
-/// Requests as they came: head and body.
-type Posts = Arc<Mutex<Vec<(String, Value)>>>;
-
-/// A webhook receiver that answers with these status codes, and then always with the last one.
-async fn receiver(codes: &'static [u16]) -> (String, Posts) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/hooks/secret-path", listener.local_addr().unwrap());
-    let posts = Posts::default();
-    let received = posts.clone();
-    tokio::spawn(async move {
-        loop {
-            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap() > 0 {}
-            let length = head.to_lowercase();
-            let length = length.split_once("content-length: ").unwrap().1;
-            let mut body = vec![0; length.lines().next().unwrap().trim().parse().unwrap()];
-            stream.read_exact(&mut body).await.unwrap();
-            let code = {
-                let mut posts = received.lock().unwrap();
-                posts.push((head, serde_json::from_slice(&body).unwrap()));
-                codes[posts.len().min(codes.len()) - 1]
-            };
-            let answer = format!("HTTP/1.1 {code} x\r\ncontent-length: 0\r\n\r\n");
-            stream.write_all(answer.as_bytes()).await.unwrap();
-        }
-    });
-    (url, posts)
-}
-
-fn events(posts: &Posts) -> Vec<String> {
-    let posts = posts.lock().unwrap();
-    posts.iter().map(|(_, body)| body["event"].as_str().unwrap().to_owned()).collect()
+fn events(receiver: &Receiver) -> Vec<String> {
+    receiver.calls().iter().map(|call| call.json()["event"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Runs an agent until `during` has ended.
@@ -71,7 +41,8 @@ async fn a_webhook_gets_each_change_once_also_over_restarts() {
     let site = Site::new().await;
     let (_, etcd) = Fake::start(database(), Fault::NoDigest).await;
     // The first request is answered with 503.
-    let (url, posts) = receiver(&[503, 200]).await;
+    let posts = Receiver::start(&[(503, ""), (200, "")]).await;
+    let url = &posts.url;
     std::fs::write(
         site.path("headers"),
         "\u{feff}# for the receiver\r\nAuthorization: Bearer t0k\r\n",
@@ -89,7 +60,8 @@ async fn a_webhook_gets_each_change_once_also_over_restarts() {
     })
     .await;
     assert_eq!(events(&posts), ["failure", "failure"], "repeated after the 503");
-    let (head, body) = posts.lock().unwrap()[1].clone();
+    let call = posts.calls().remove(1);
+    let (head, body) = (&call.head, call.json());
     assert!(head.starts_with("POST /hooks/secret-path ") && head.contains("Bearer t0k"), "{head}");
     assert_eq!((body["state"].as_str(), body["snapshot"].is_null()), (Some("failing"), true));
     assert!(body["problems"][0].as_str().unwrap().contains("round"), "{body}");
@@ -104,7 +76,7 @@ async fn a_webhook_gets_each_change_once_also_over_restarts() {
     })
     .await;
     assert_eq!(events(&posts), ["failure", "failure", "recovery"]);
-    let (_, body) = posts.lock().unwrap()[2].clone();
+    let body = posts.calls()[2].json();
     assert!(body["snapshot"]["number"].as_u64() > Some(0), "{body}");
     assert_eq!(body["commit"]["sha256"].as_str().unwrap().len(), 64);
     assert_eq!(body["cluster"], site.open().await.access().cluster().to_string());
@@ -116,6 +88,8 @@ async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_round() {
         "AWS_SECRET_ACCESS_KEY=s3cr3t",
         "AZURE_STORAGE_KEY=s3cr3t",
         "AZURE_CLIENT_SECRET=s3cr3t",
+        "AZURE_STORAGE_SAS_TOKEN=s3cr3t",
+        "AZURE_STORAGE_CONNECTION_STRING=s3cr3t",
         "GOOGLE_SERVICE_ACCOUNT_KEY=s3cr3t",
         "REPLICA2_AWS_SECRET_ACCESS_KEY=s3cr3t",
         "GOOGLE_CHAT_WEBHOOK=own",
@@ -146,7 +120,9 @@ async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_round() {
         eventually("the command", || said.exists()).await;
     })
     .await;
-    let body: Value = serde_json::from_slice(&std::fs::read(&said).unwrap()).unwrap();
+    let input = std::fs::read_to_string(&said).unwrap();
+    assert!(input.ends_with("}\n") && input.lines().count() == 1, "{input:?}");
+    let body: Value = serde_json::from_str(&input).unwrap();
     assert_eq!((body["event"].as_str(), body["state"].as_str()), (Some("recovery"), Some("ok")));
     let variables = std::fs::read_to_string(site.path("said; touch owned.env")).unwrap();
     for given in ["HOLDFAST_EVENT=recovery", "GOOGLE_CHAT_WEBHOOK=own"] {
@@ -170,6 +146,30 @@ async fn a_command_gets_a_recovery_and_a_hanging_hook_delays_no_round() {
         ["drill"],
         "the call failed, so the next process repeats it"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_that_fails_or_hangs_holds_up_no_other() {
+    let site = Site::new().await;
+    let (_, etcd) = Fake::start(database(), Fault::NoDigest).await;
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let failing = Receiver::start(&[(500, "")]).await;
+    let well = Receiver::start(&[(200, "")]).await;
+    let hooks = format!(
+        "hooks:\n  timeout: 5m\n  receivers:\n  - {{format: teams, url: 'http://{}'}}\n  \
+         - {{format: discord, url: '{}'}}\n  - {{format: slack, url: '{}'}}\n",
+        hanging.local_addr().unwrap(),
+        failing.url,
+        well.url
+    );
+    let state = site.path("state");
+    while_it_runs(&site.config(&etcd, &hooks), async || {
+        eventually("the third receiver", || notified(&state, "slack") == ["rounds"]).await;
+        eventually("a second attempt", || failing.calls().len() >= 2).await;
+    })
+    .await;
+    assert_eq!(well.calls().len(), 1);
+    assert_eq!([notified(&state, "teams"), notified(&state, "discord")].concat(), [""; 0]);
 }
 
 /// Answers every request with 204 over TLS; gives its URL and its certificate.

@@ -4,6 +4,7 @@
 
 mod daemon;
 mod footprint;
+mod formats;
 mod hooks;
 mod memory;
 mod relief;

@@ -7,7 +7,7 @@ use anyhow::bail;
 use clap::Args;
 use holdfast_agent::config::ConfigError;
 use holdfast_agent::daemon::reload::Reload;
-use holdfast_agent::daemon::socket::{self, Answer, Request};
+use holdfast_agent::daemon::socket::{self, Answer, AskError, Request};
 use holdfast_agent::etcd::progress::stream_progress;
 use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::AgentState;
@@ -71,9 +71,10 @@ fn reload(config: &Config) -> anyhow::Result<ExitCode> {
         Ok(Answer::Noted) => println!("The agent runs with the new configuration."),
         Ok(Answer::Refused(reason)) => bail!("the agent keeps its old configuration: {reason}"),
         Ok(_) => bail!("the agent gave an answer that is none to this request"),
-        Err(error) => {
+        Err(error @ AskError::NoAgent(_)) => {
             bail!("{}: {error}; a changed stateDirectory needs a restart", directory.display())
         }
+        Err(error) => bail!("{error}; see its log"),
     }
     Ok(ExitCode::SUCCESS)
 }

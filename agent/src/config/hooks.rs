@@ -172,9 +172,9 @@ impl HooksConfig {
                 "headersFile and caFile need a url beside them, as do format and routingKeyFile";
             return Err(("hooks.headersFile", reason.to_owned()));
         }
-        for one in &self.receivers {
-            one.check()
-                .map_err(|reason| ("hooks.receivers", format!("{}: {reason}", one.name())))?;
+        for (number, one) in (1..).zip(&self.receivers) {
+            let place = |reason| format!("number {number} ({}): {reason}", one.name());
+            one.check().map_err(|reason| ("hooks.receivers", place(reason)))?;
         }
         self.heartbeat()
             .map_or(Ok(()), |one| one.check())

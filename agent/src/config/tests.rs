@@ -93,56 +93,24 @@ fn every_example_is_valid() {
 fn the_full_example_shows_every_field() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../etc/agent.yaml");
     let text = std::fs::read_to_string(path).unwrap();
-    for field in [
-        "endpoints",
-        "caFile",
-        "certFile",
-        "keyFile",
-        "serverName",
-        "user",
-        "passwordFile",
-        "requestTimeout",
-        "snapshotTimeout",
-        "stallTimeout",
-        "hashTimeout",
-        "url",
-        "clusterId",
-        "encryptionConfig",
-        "sealing",
-        "sensitivePrefixes",
-        "uploadLimit",
-        "compressionLevel",
-        "rounds",
-        "timeZone",
-        "jitter",
-        "retryAfter",
-        "longestRetry",
-        "hourly",
-        "daily",
-        "weekly",
-        "monthly",
-        "yearly",
-        "last",
-        "within",
-        "enabled",
-        "grace",
-        "schedule",
-        "serverBinary",
-        "directory",
-        "timeout",
-        "sizeLimit",
-        "hooks",
-        "headersFile",
-        "command",
-        "afterFailures",
-        "stateDirectory",
-        "listen",
-        "format",
-        "level",
-        "shutdownGrace",
-    ] {
-        assert!(text.contains(&format!("{field}:")), "etc/agent.yaml does not show {field}");
+    let mut open: Vec<_> = fields::FILE.iter().collect();
+    while let Some(field) = open.pop() {
+        let name = field.name;
+        assert!(text.contains(&format!("{name}:")), "etc/agent.yaml does not show {name}");
+        if let fields::Form::Section(fields) | fields::Form::Sections(fields) = field.form {
+            open.extend(fields);
+        }
     }
+    // The sections that are commented out are valid, too.
+    let is_off = |line: &str| {
+        let sections = ["# hooks:", "#   ", "  # objectLock:", "  #   "];
+        sections.iter().any(|start| line.starts_with(start))
+    };
+    let lines = text.lines().skip_while(|line| *line != "etcd:");
+    let lines = lines.map(|line| line.replacen("# ", "", usize::from(is_off(line))) + "\n");
+    let config = parse(&lines.collect::<String>()).unwrap();
+    assert!(config.lock_policy().is_some());
+    assert!(config.hooks.is_some_and(|hooks| hooks.has("pagerduty") && hooks.has("heartbeat")));
 }
 
 /// Words of the parser that no message may contain.
@@ -210,6 +178,36 @@ fn a_mistake_is_reported_with_its_place_and_a_valid_value() {
         assert!(message.contains(says), "{more}: {message}");
         assert!(message.starts_with(['8', '9', '1']), "{more}: {message}");
     }
+}
+
+#[test]
+fn a_mistake_in_a_receiver_is_reported_with_its_place() {
+    let second = |item: &str| {
+        format!("{SMALL}hooks:\n  receivers:\n  - {{format: slack, urlFile: u}}\n  - {item}\n")
+    };
+    for (item, says) in [
+        ("{format: telegram, urlFile: u}", "[1].format: write holdfast or slack or alertmanager"),
+        ("{format: heartbeat, urlFile: u}", "[1].format: write holdfast or"),
+        ("{format: teams, url_file: u}", "did you mean urlFile?"),
+        ("{url: [a, b]}", "[1].url: a single value belongs here"),
+        ("https://hooks.example.com/secret-path", "fields belong below it"),
+    ] {
+        let message = refused(&second(item));
+        assert!(message.starts_with("11:") && message.contains(says), "{item}: {message}");
+        assert!(!message.contains("secret-path"), "{message}");
+    }
+    for (item, says) in [
+        ("{format: teams}", "number 2 (teams): give either url or urlFile"),
+        ("{name: ops, url: example.com/secret-path}", "number 2 (ops): write the whole URL"),
+        ("{format: pagerduty, urlFile: u}", "number 2 (pagerduty): the format pagerduty needs"),
+        ("{format: slack, urlFile: v}", "two hooks are called slack; give each a name"),
+    ] {
+        let message = parse(&second(item)).unwrap_err().to_string();
+        assert!(message.contains(&format!("hooks.receivers: {says}")), "{item}: {message}");
+        assert!(!message.contains("secret-path"), "{message}");
+    }
+    let message = refused(&format!("{SMALL}hooks:\n  receivers:\n    format: slack\n"));
+    assert!(message.contains("hooks.receivers: a list belongs here"), "{message}");
 }
 
 #[test]

@@ -259,7 +259,7 @@ impl Daemon {
             Some(ended) = job => Wakeup::Job(ended.ok()),
             Some(()) = signals.terminate.recv() => Wakeup::Signal,
             Some(()) = signals.hangup.recv(), if self.accepted.is_none() => Wakeup::Hangup,
-            Some(ended) = self.examined.join_next() => Wakeup::Examined(ended.ok().flatten().into()),
+            Some(done) = self.examined.join_next() => Wakeup::Examined(done.ok().flatten().into()),
             Some(request) = requests.recv() => Wakeup::Request(request),
             () = self.link.round_wanted.notified() => return Event::RoundRequested,
             () = tokio::time::sleep(pause) => Wakeup::Timer,

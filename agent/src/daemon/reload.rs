@@ -7,7 +7,7 @@ use super::preflight::{self, Finding};
 use super::socket::Answer;
 use crate::config::{Config, ConfigError};
 use crate::context::Context;
-use crate::vaults;
+use crate::vaults::{self, VaultPlace};
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::store::doctor::Verdict;
 use std::sync::Arc;
@@ -80,11 +80,18 @@ async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String>
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the vault does not answer".to_owned(),
     };
+    // An outage of the store is no reason to refuse.
+    let answers = tokio::time::timeout(STORE_LIMIT, has_vault(context)).await == Ok(true);
+    if answers || new.vault.url != old.vault.url { Err(reason) } else { Ok(new) }
+}
+
+/// Whether the store of the configuration in force answers, and holds a vault.
+async fn has_vault(context: &Context) -> bool {
+    // Before its first job the daemon has no open vault.
     let access = context.shared.lock().access.clone();
-    let Some(access) = access else { return Ok(new) };
-    match tokio::time::timeout(STORE_LIMIT, access.store().exists(ROOT_NAME)).await {
-        Ok(Ok(true)) => Err(reason),
-        _ if new.vault.url == old.vault.url => Ok(new),
-        _ => Err(reason),
-    }
+    let store = access.map(|access| access.store().clone()).or_else(|| {
+        VaultPlace::configured(&context.config.vault, &context.connect).ok()?.store(false).ok()
+    });
+    let Some(store) = store else { return false };
+    matches!(store.exists(ROOT_NAME).await, Ok(true))
 }

@@ -4,8 +4,8 @@
 //! - Each change is reported once, also over restarts. A new kind of problem is a change, so that
 //!   it isn't overlooked behind an older one.
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
-//! - Receivers that forget, or that wait for a sign of life, get the state again and again, but only
-//!   while the main loop keeps it up to date.
+//! - Receivers that forget, or that wait for a sign of life, get the state again and again, but
+//!   only while the main loop keeps it up to date.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
 
@@ -246,12 +246,10 @@ pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let Some(hooks) = &config.hooks else { return Vec::new() };
     let status = HookStatus::of(state, Vec::new(), config);
     let message = Message::new(Event::Test, &status, jiff::Timestamp::now());
-    let mut tried = Vec::new();
-    for hook in Hook::all(hooks) {
+    let each = Hook::all(hooks).into_iter().map(async |hook| {
         let began = Instant::now();
-        if let Some(answer) = hook.send(&message, &[]).await.transpose() {
-            tried.push(HookTest { hook: hook.name().to_owned(), took: began.elapsed(), answer });
-        }
-    }
-    tried
+        let answer = hook.send(&message, &[]).await.transpose()?;
+        Some(HookTest { hook: hook.name().to_owned(), took: began.elapsed(), answer })
+    });
+    futures::future::join_all(each).await.into_iter().flatten().collect()
 }

@@ -1,4 +1,4 @@
-//! The command hook: runs the operator's program with the message as a line of JSON on standard input.
+//! The command hook: runs a program with the message as a line of JSON on standard input.
 //!
 //! No shell interprets any part of the message. The store's credentials are not in the program's
 //! environment. When the timeout ends the program, everything it started ends too.

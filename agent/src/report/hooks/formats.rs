@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 /// How long Alertmanager keeps an alert that is not repeated. An agent that dies must not end it.
 const ALERT_LASTS: SignedDuration = SignedDuration::from_hours(7 * 24);
 const TEST_LASTS: SignedDuration = SignedDuration::from_mins(5);
+/// The end of an alert is dated back by this. If it lay in Alertmanager's future, because the
+/// clocks differ, Alertmanager would keep the later end that it has.
+const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_mins(5);
 
 /// One request.
 #[derive(Debug, Clone, PartialEq)]
@@ -116,8 +119,9 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
     let (name, lasts) = match (message.event, &alert.text) {
         (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
-        (_, None) => ("HoldfastNotProtected", SignedDuration::ZERO),
+        (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
+    let ends = now.checked_add(lasts).unwrap_or(now);
     let summary = alert.text.clone().unwrap_or_else(|| message.about("this problem has ended"));
     json!({
         "labels": {
@@ -128,8 +132,8 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
             "vault": message.vault,
         },
         "annotations": {"summary": cut(&summary, 10_000), "cluster": message.cluster},
-        "startsAt": format!("{now:.3}"),
-        "endsAt": format!("{:.3}", now.checked_add(lasts).unwrap_or(now)),
+        "startsAt": format!("{:.3}", now.min(ends)),
+        "endsAt": format!("{ends:.3}"),
     })
 }
 
