@@ -46,7 +46,7 @@ pub struct Plan {
 
 impl Plan {
     /// The part that the configuration decides, without the log.
-    pub fn of(config: &crate::Config) -> Plan {
+    pub fn of(config: &crate::config::Config) -> Plan {
         Plan {
             locked_stores: config
                 .vault

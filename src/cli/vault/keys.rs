@@ -188,10 +188,11 @@ pub(crate) fn print_recovery(key: &RecoveryKey) {
     );
     println!("  {}\n", &*key.to_text());
     println!(
-        "With --recovery-key-file it opens all data that is encrypted from now on. Put its recipient\n\
-         into the agent's configuration, below `vault:`, so that backups continue while the key\n\
-         service is unavailable. For an existing vault, run `holdfast vault rewrap --config agent.yaml` afterwards.\n\
-         Do not publish the recipient: with it, anybody can make a vault that the paper key opens.\n"
+        "With --recovery-key-file it opens all data that is encrypted from now on. Put its\n\
+         recipient into the agent's configuration, below `vault:`, so that backups continue\n\
+         while the key service is unavailable. For an existing vault, run\n\
+         `holdfast vault rewrap --config agent.yaml` afterwards. Do not publish the recipient:\n\
+         with it, anybody can make a vault that the paper key opens.\n"
     );
     println!("  recoveryRecipient: {}", key.recipient().to_text());
 }
