@@ -20,7 +20,7 @@ mod flood;
 mod policy;
 mod reasons;
 
-pub use flood::keep_through_flood;
+pub use flood::{keep_through_flood, without_backdating};
 pub use policy::{LINEAGES, PolicyError, RetentionPolicy};
 pub use reasons::{ForgetReason, KeepReason, Outcome, RetentionDecision, Rule};
 

@@ -28,7 +28,9 @@ use crate::vault::Vault;
 use bytes::Bytes;
 use facts::{Facts, spared, verdicts};
 use holdfast_policies::clocks::{Agreement, Clocks, Skew};
-use holdfast_policies::prune::{CommitFact, Grace, PinnedBytes, PrunePlan, pinned_bytes, plan};
+use holdfast_policies::prune::{
+    ChainFacts, CommitFact, Grace, PinnedBytes, PrunePlan, next_floor, pinned_bytes, plan,
+};
 use holdfast_policies::retention::{RetentionDecision, RetentionPolicy};
 use holdfast_policies::zone::Zone;
 use record::record;
@@ -204,13 +206,16 @@ impl Vault {
             self.prepare_to_write().await?;
         }
         self.access().repair_wraps(&self.head().seeds).await;
-        sweeper.wraps(self, options, clocks.now_ms()).await?;
-        if options.orphans {
-            self.sweep_orphans(&mut sweeper, clocks.store_ms.unwrap_or(i64::MIN)).await?;
+        // The chain may no longer name the objects and seeds of a spared snapshot.
+        if report.spared.is_empty() {
+            sweeper.wraps(self, options, clocks.now_ms()).await?;
+            if options.orphans {
+                self.sweep_orphans(&mut sweeper, clocks.store_ms.unwrap_or(i64::MIN)).await?;
+            }
         }
         // The commits are the evidence of a stronger policy.
         if hinted && !options.precautions.keeps_commits && report.spared.is_empty() {
-            sweeper.commits(self, &commits).await?;
+            sweeper.commits(self, &commits, self.floor(&commits, options, clocks)).await?;
         }
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
 
@@ -253,6 +258,17 @@ impl Vault {
         kept.extend(spared);
         let (facts, kept) = (Facts::of(self.chain()), Vec::from_iter(kept));
         plan(facts.chain(self.chain(), &kept, commits), options.grace, clocks)
+    }
+
+    /// The lowest commit that stays.
+    fn floor(&self, commits: &[CommitFact], options: &PruneOptions, clocks: Clocks) -> u64 {
+        let recorded = self.head().floor;
+        if !options.precautions.doubts_floor {
+            return recorded;
+        }
+        let facts = Facts::of(self.chain());
+        let anew = ChainFacts { floor: 0, ..facts.chain(self.chain(), &[], commits) };
+        recorded.min(next_floor(&anew, clocks.now_ms()))
     }
 
     /// Adds the snapshots that a listing shows to be broken.

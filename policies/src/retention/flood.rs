@@ -1,9 +1,11 @@
-//! Keeps a flood of snapshots from pushing the scheduled ones out of the rule `last`.
+//! Keeps a flood of snapshots from pushing the scheduled ones out.
 //!
-//! The other rules count hours and days, which nobody can speed up. Here a snapshot counts only if
-//! most of a schedule's interval lies between it and one of its neighbours.
+//! For the rule `last`, a snapshot counts only if most of a schedule's interval lies between it and
+//! one of its neighbours. The other rules count hours and days, which a flood can only fill by
+//! claiming times in the past.
 
 use super::{KeepReason, RetentionDecision, SnapshotFact};
+use crate::clocks::Clocks;
 use crate::duration::millis;
 use std::time::Duration;
 
@@ -29,15 +31,27 @@ pub fn keep_through_flood(
     }
 }
 
+/// The snapshots, each at least as late as those before it; `None`: they are so already. Times in
+/// the future are passed on to no other snapshot.
+pub fn without_backdating(snapshots: &[SnapshotFact], clocks: Clocks) -> Option<Vec<SnapshotFact>> {
+    let mut ordered = snapshots.to_vec();
+    ordered.sort_by_key(|fact| fact.number);
+    let (mut latest_ms, mut is_changed) = (i64::MIN, false);
+    for fact in ordered.iter_mut().filter(|fact| fact.time_ms <= clocks.latest_ms()) {
+        is_changed |= fact.time_ms < latest_ms;
+        latest_ms = latest_ms.max(fact.time_ms);
+        fact.time_ms = latest_ms;
+    }
+    is_changed.then_some(ordered)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clocks::Clocks;
     use crate::retention::{RetentionPolicy, evaluate};
     use crate::zone::Zone;
 
-    /// The minutes of the snapshots that `last` keeps with hourly rounds.
-    fn kept(minutes: &[i64], last: u32) -> Vec<i64> {
+    fn facts(minutes: &[i64]) -> Vec<SnapshotFact> {
         let fact = |(number, minute): (u64, &i64)| SnapshotFact {
             number,
             time_ms: minute * 60_000,
@@ -47,7 +61,12 @@ mod tests {
             restorable: true,
             pin: None,
         };
-        let facts: Vec<_> = (1..).zip(minutes).map(fact).collect();
+        (1..).zip(minutes).map(fact).collect()
+    }
+
+    /// The minutes of the snapshots that `last` keeps with hourly rounds.
+    fn kept(minutes: &[i64], last: u32) -> Vec<i64> {
+        let facts = facts(minutes);
         let policy = RetentionPolicy {
             last,
             hourly: 0,
@@ -66,6 +85,13 @@ mod tests {
         let flooded = [0, 60, 120, 180, 181, 182, 183, 184, 185, 186];
         assert_eq!(kept(&flooded, 4), [60, 120, 180, 183, 184, 185, 186]);
         assert_eq!(kept(&flooded, 1), [186]);
+    }
+
+    #[test]
+    fn a_time_in_the_past_is_corrected_but_one_in_the_future_corrects_nothing() {
+        let corrected = |minutes| without_backdating(&facts(minutes), Clocks::single(6_000_000));
+        assert_eq!(corrected(&[10, 50, 5, 40, 60]), Some(facts(&[10, 50, 50, 50, 60])));
+        assert_eq!(corrected(&[10, 9_000, 20, 20]), None);
     }
 
     #[test]

@@ -67,6 +67,8 @@ pub enum KeepReason {
         /// The count of the rule `last`.
         of: u32,
     },
+    /// The policy keeps it if no snapshot counts as older than those before it.
+    BeforeBackdated,
     /// A policy that the agent has recorded earlier keeps it.
     EarlierPolicy,
     /// No snapshot is restorable.
@@ -223,6 +225,9 @@ impl fmt::Display for KeepReason {
             KeepReason::Newest => write!(f, "newest"),
             KeepReason::BeforeFlood { of } => {
                 write!(f, "one of the last {of}, not counting those taken in quick succession")
+            }
+            KeepReason::BeforeBackdated => {
+                write!(f, "only later snapshots that claim an earlier time would replace it")
             }
             KeepReason::EarlierPolicy => write!(f, "an earlier policy of the agent keeps it"),
             KeepReason::LastRestorable => write!(f, "last restorable"),

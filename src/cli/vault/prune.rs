@@ -11,7 +11,6 @@ use holdfast_agent::vaults::drills;
 use holdfast_policies::duration;
 use holdfast_policies::prune::Grace;
 use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
-
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::prune::{AgentPolicy, History, Plan, Precautions, PruneOptions, PruneReport};
@@ -63,8 +62,8 @@ pub(crate) struct KeepArguments {
     /// Keep the newest snapshot of each of the last N years that have one
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
-    /// Keep the revision log this far back, such as 1d [default: the configuration's window, else the
-    /// longest that the agent has recorded]
+    /// Keep the revision log this far back, such as 1d [default: the configuration's window, else
+    /// the longest that the agent has recorded]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     keep_log: Option<Duration>,
 }
@@ -146,6 +145,7 @@ fn options(
         window_ms: Some(log_window_ms.unwrap_or(history.window_ms)),
         forgotten: history.forgotten,
         keeps_commits: false,
+        doubts_floor: true,
     };
     PruneOptions {
         zone: policy.zone,
@@ -169,7 +169,7 @@ fn weakenings(vault: &Vault, options: &PruneOptions, is_grace_given: bool) -> Ve
         )
     });
     let is_shorter = !is_grace_given && vault.agent_policy().is_some_and(|it| it.grace < grace);
-    let recorded_ms = vault.head().revision_log.as_ref().map_or(i64::MAX, |log| log.window_ms);
+    let recorded_ms = vault.head().revision_log.as_ref().map_or(0, |log| log.window_ms);
     let window_ms =
         precautions.window_ms.filter(|ms| options.log_window_ms.is_none() && recorded_ms < *ms);
     policies
@@ -196,9 +196,10 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     if !stronger.is_empty() {
         options.precautions.keeps_commits = true;
         eprintln!(
-            "Warning: the agent's policy has become weaker. This prune also keeps what it asked for \
-             earlier: {}. If you made that change, confirm it with the --keep options and --grace, \
-             or with `retention` in this machine's configuration. If not, see SECURITY.md.",
+            "Warning: the agent's policy has become weaker. This prune also keeps what it asked \
+             for earlier: {}. If you made that change, confirm it with the --keep options and \
+             --grace, or with `retention` in this machine's configuration. If not, see \
+             SECURITY.md.",
             stronger.join("; ")
         );
     }
@@ -333,8 +334,9 @@ fn print_report(report: &PruneReport) {
     if !report.spared.is_empty() {
         let numbers: Vec<String> = report.spared.iter().map(u64::to_string).collect();
         eprintln!(
-            "Warning: somebody has removed snapshots that this policy keeps: {}. Their objects are \
-             not deleted. If that was you, prune with the same options again. If not, see SECURITY.md.",
+            "Warning: somebody has removed snapshots that this policy keeps: {}. Their objects \
+             are not deleted. If that was you, prune with the same options again. If not, see \
+             SECURITY.md.",
             numbers.join(", ")
         );
     }
@@ -363,6 +365,28 @@ mod tests {
              k}}\nstateDirectory: /s\nprune: {{grace: 5h}}\n{retention}"
         );
         Config::parse(&text, Path::new("agent.yaml")).expect("a configuration")
+    }
+
+    #[test]
+    fn a_shortened_interval_does_not_turn_a_flood_into_a_schedule() {
+        #[derive(Parser)]
+        struct Line {
+            #[command(flatten)]
+            arguments: PruneArguments,
+        }
+        let every = |seconds| AgentPolicy {
+            interval: Some(Duration::from_secs(seconds)),
+            ..AgentPolicy::default()
+        };
+        let precautions = |line: &[&str]| {
+            let arguments = Line::parse_from([&["prune"], line].concat()).arguments;
+            let history = History { policies: vec![every(900), every(1)], ..History::default() };
+            let choice = choose(&arguments.keep, None, Some(every(1)));
+            options(&arguments, None, choice, history).precautions
+        };
+        assert_eq!(precautions(&[]).earlier, [every(900)]);
+        let flagged = precautions(&["--keep-last", "5"]);
+        assert_eq!((flagged.interval, flagged.earlier), (every(900).interval, vec![]));
     }
 
     #[test]

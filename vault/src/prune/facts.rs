@@ -13,7 +13,8 @@ use holdfast_policies::prune::{
     ChainFacts, CommitFact, Hold, ObjectFact, ObjectKind as PolicyKind,
 };
 use holdfast_policies::retention::{
-    KeepReason, Pin, RetentionDecision, RetentionPolicy, SnapshotFact, evaluate, keep_through_flood,
+    KeepReason, Pin, RetentionDecision, RetentionPolicy, SnapshotFact, evaluate,
+    keep_through_flood, without_backdating,
 };
 use holdfast_policies::zone::Zone;
 use std::time::Duration;
@@ -151,19 +152,29 @@ fn decide<'e>(
             }
         })
         .collect();
+    let corrected = without_backdating(&facts, clocks);
     let by = |policy: &RetentionPolicy, zone: &Zone, interval: Option<Duration>| {
         let mut verdicts = evaluate(&facts, policy, clocks, zone);
-        if let Some(interval) = interval {
-            keep_through_flood(&mut verdicts, &facts, policy.last, interval);
+        let Some(interval) = interval else { return verdicts };
+        keep_through_flood(&mut verdicts, &facts, policy.last, interval);
+        if let Some(corrected) = &corrected {
+            let mut theirs = evaluate(corrected, policy, clocks, zone);
+            keep_through_flood(&mut theirs, corrected, policy.last, interval);
+            keep_too(&mut verdicts, &theirs, &KeepReason::BeforeBackdated);
         }
         verdicts
     };
     let mut verdicts = by(&options.policy, &options.zone, options.precautions.interval);
     for earlier in &options.precautions.earlier {
         let theirs = by(&earlier.retention, &earlier.zone, Some(earlier.interval()));
-        for (own, _) in verdicts.iter_mut().zip(theirs).filter(|(_, theirs)| theirs.is_kept()) {
-            own.keep_anyway(KeepReason::EarlierPolicy);
-        }
+        keep_too(&mut verdicts, &theirs, &KeepReason::EarlierPolicy);
     }
     verdicts
+}
+
+/// Keeps what `others`, which are about the same snapshots, keep.
+fn keep_too(verdicts: &mut [RetentionDecision], others: &[RetentionDecision], reason: &KeepReason) {
+    for (own, _) in verdicts.iter_mut().zip(others).filter(|(_, other)| other.is_kept()) {
+        own.keep_anyway(reason.clone());
+    }
 }

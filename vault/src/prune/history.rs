@@ -39,6 +39,8 @@ pub struct Precautions {
     pub forgotten: Vec<CatalogueEntry>,
     /// Whether no commit is deleted.
     pub keeps_commits: bool,
+    /// Whether commits below the head's floor stay if the floor's own rules keep them.
+    pub doubts_floor: bool,
 }
 
 impl Vault {
@@ -46,10 +48,14 @@ impl Vault {
     #[crate::boxed]
     pub async fn history(&self) -> Result<History, ChainError> {
         let (chain, era) = (self.chain(), self.head().era);
-        let bodies =
-            chain.state().objects().values().filter(|it| it.object.kind() == ObjectKind::Body);
-        let stored: BTreeSet<u64> = bodies.map(|body| body.added).collect();
-        let wanted = &stored - &chain.catalogue().numbers();
+        let (names, listed) = (chain.access().names(), chain.catalogue().numbers());
+        // A commit may call a body deleted that is not, so the store is asked.
+        let bodies = self.store().list_all(&names.objects(ObjectKind::Body), 4_000_000).await?;
+        let ids = bodies.iter().filter_map(|body| names.parse_object(&body.name));
+        let stored: BTreeSet<_> = ids.map(|(_, id)| id.to_bytes()).collect();
+        let is_wanted = |entry: &CatalogueEntry| {
+            !listed.contains(&entry.number) && stored.contains(&entry.body_id)
+        };
         let numbers: Vec<u64> = self.list_commits().await?.iter().map(|it| it.number).collect();
         let read = |number| async move { (number, read_commit(chain.access(), era, number).await) };
         let mut commits = futures::stream::iter(numbers).map(read).buffered(16);
@@ -69,7 +75,7 @@ impl Vault {
             history.policies.extend(policy.filter(|it| has_room && !history.policies.contains(it)));
             let window_ms = commit.revision_log.map_or(0, |log| log.window_ms);
             history.window_ms = history.window_ms.max(window_ms);
-            for entry in commit.catalogue.into_iter().filter(|it| wanted.contains(&it.number)) {
+            for entry in commit.catalogue.into_iter().filter(is_wanted) {
                 forgotten.entry(entry.number).or_insert(entry);
             }
         }

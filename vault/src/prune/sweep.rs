@@ -97,7 +97,7 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Deletes the log objects that the head shows as expiredand no precaution keeps.
+    /// Deletes the log objects that the head shows as expired and no precaution keeps.
     pub(super) async fn log(
         &mut self,
         vault: &Vault,
@@ -163,16 +163,16 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Deletes the commits below the head's floor, from the lowest number up and without skipping
-    /// any. A missing number must never lie above an existing commit, even if a listing is out of
-    /// date.
+    /// Deletes the commits below `floor`, from the lowest number up and without skipping any. A
+    /// missing number must never lie above an existing commit, even if a listing is out of date.
     pub(super) async fn commits(
         &mut self,
         vault: &Vault,
         listed: &[CommitFact],
+        floor: u64,
     ) -> Result<(), ChainError> {
         let head = vault.head();
-        let below = |number: &u64| *number < head.floor;
+        let below = |number: &u64| *number < floor;
         let Some(mut lowest) = listed.iter().map(|commit| commit.number).filter(below).min() else {
             return Ok(());
         };
@@ -180,7 +180,7 @@ impl Sweeper {
         while lowest > 1 && is_there(vault, &name(lowest - 1)).await?.is_some() {
             lowest -= 1;
         }
-        for number in lowest..head.floor {
+        for number in lowest..floor {
             if let Some(bytes) = is_there(vault, &name(number)).await?
                 && !self.delete(vault, &name(number), bytes).await?
             {
