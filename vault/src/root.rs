@@ -63,8 +63,8 @@ impl Vault {
         Ok(vault)
     }
 
-    /// Shows that this is the cluster that `init` created: a hash of its ids and of its tag key, which
-    /// only those know who can open its commits. 64 hex digits in groups of 8.
+    /// Shows that this is the cluster that `init` created: a hash of its ids and of its tag key,
+    /// which only those know who can open its commits. 64 hex digits in groups of 8.
     pub fn fingerprint(&self) -> String {
         let (head, id) = (self.head(), self.access().vault());
         grouped_hash(&[b"holdfast/2/fingerprint", id.as_bytes(), &head.cluster_id, &head.tag_key])
@@ -76,11 +76,18 @@ impl Vault {
         grouped_hash(&[b"holdfast/1/fingerprint", &root.vault_id, &root.root_key_fingerprint])
     }
 
+    /// Whether `text` is its full fingerprint.
+    pub fn has_fingerprint(&self, text: &str) -> bool {
+        is_same(text, &self.fingerprint())
+    }
+
     /// Accepts both fingerprints.
     pub(crate) fn check_fingerprint(&self, expected: Option<&str>) -> Result<(), VaultError> {
         let found = self.fingerprint();
         match expected.map(str::trim) {
-            Some(expected) if expected != found && expected != self.id_fingerprint() => {
+            Some(expected)
+                if !is_same(expected, &found) && !is_same(expected, &self.id_fingerprint()) =>
+            {
                 let address = self.store().address().to_owned();
                 Err(VaultError::Fingerprint { address, found, expected: expected.to_owned() })
             }
@@ -144,6 +151,12 @@ pub(crate) fn matches_sealed_root(root: &VaultIdentity, head: &Commit) -> bool {
             && sealed.unsealed == root.unsealed
             && (key.is_empty() || *key == sealed.root_key_fingerprint)
     })
+}
+
+/// Fingerprints are typed from paper, in any case and with any separators.
+fn is_same(one: &str, other: &str) -> bool {
+    let digits = |text: &str| text.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
+    digits(one) == digits(other)
 }
 
 fn grouped_hash(parts: &[&[u8]]) -> String {

@@ -39,6 +39,7 @@ pub use environment::Environment;
 pub use error::StoreError;
 pub(crate) use error::is_bad_medium;
 pub use lock::{Lock, LockMode};
+pub(crate) use past::is_written_once;
 pub(crate) use unfinished::ABANDONED_MS;
 pub use unfinished::UnfinishedUpload;
 pub use upload::{PART_BYTES, Upload};
@@ -120,7 +121,6 @@ pub struct Store {
     past: Option<Arc<past::Past>>,
     prefix: Path,
     directory: Option<PathBuf>,
-
     address: Arc<str>,
     options: Arc<StoreOptions>,
     parts: Arc<Semaphore>,
@@ -247,7 +247,11 @@ impl Store {
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         let (path, objects) = (self.path(name), self.objects());
         let call = objects.put_opts(&path, PutPayload::from(bytes), options);
-        self.with_timeout(name, call).await.map(|_| ())
+        match self.with_timeout(name, call).await {
+            // A store may look at its retention policy before it looks at the condition.
+            Err(StoreError::Retained { name, .. }) => Err(StoreError::AlreadyExists { name }),
+            answer => answer.map(|_| ()),
+        }
     }
 
     /// Writes `name` and replaces an existing object. Repeated after temporary errors.

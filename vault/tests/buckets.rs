@@ -1,7 +1,9 @@
 //! Errors and special cases of S3, from a server that answers as S3's documentation says:
 //! slow-downs, refusals, unfinished uploads, and credentials from several places.
 
-#[path = "buckets/scripted.rs"]
+mod clouds;
+mod renewal;
+mod retained;
 mod scripted;
 
 use bytes::Bytes;

@@ -161,6 +161,25 @@ async fn vaults_of_released_versions_restore_and_accept_commits() {
     }
 }
 
+#[tokio::test]
+async fn a_fingerprint_that_a_released_version_printed_still_passes() {
+    let printed = "8f2ebc96-3ba8f0e0-1bccad68-ddd20e79-c8a76121-567ef1f4-630b7c5d-4d00fba7";
+    let open = |fingerprint: String| {
+        let address = folder().join("plain").display().to_string();
+        let mut options = crate::support::options(1);
+        options.fingerprint = Some(fingerprint);
+        Vault::open(Store::open(&address, StoreOptions::default()).unwrap(), options)
+    };
+    let vault = open(printed.to_owned()).await.unwrap();
+    assert_eq!(vault.id_fingerprint(), printed);
+    assert_eq!(
+        vault.fingerprint(),
+        "84c0b078-3382cebd-3788e23e-721c4096-45731c14-22fc98b5-0fa7b90a-3eeac07d"
+    );
+    let error = open(printed.replace("8f2e", "8f2f")).await.unwrap_err();
+    assert!(matches!(error, holdfast_vault::VaultError::Fingerprint { .. }), "{error}");
+}
+
 /// The golden vault of each scene contains what the scene is meant to show, and so does a new one.
 #[tokio::test]
 async fn each_scene_still_shows_its_feature() {

@@ -57,7 +57,7 @@ async fn an_interrupted_init_is_completed_with_the_same_root() {
         delete(&inner, name).await;
     }
     let vault = Vault::init(over(inner.clone()), options(3)).await.unwrap();
-    assert_eq!(vault.fingerprint(), begun.fingerprint());
+    assert_eq!(vault.id_fingerprint(), begun.id_fingerprint());
 }
 
 fn lost(summary: &Summary) -> Vec<String> {

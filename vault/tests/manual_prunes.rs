@@ -49,6 +49,24 @@ async fn the_agents_policy_is_kept_until_an_agent_stores_another() {
 }
 
 #[tokio::test]
+async fn no_grace_deletes_at_once_although_the_stores_clock_has_whole_seconds() {
+    let second_ms = 1_750_000_000_000;
+    for (grace_ms, deletes) in [(0, true), (1, false)] {
+        let inner = Arc::new(Clocked::new(memory(), ManualClock::new(second_ms)));
+        let options = options_with(1, ManualClock::new(second_ms + 870));
+        let (mut vault, mut etcd) = (Vault::init(over(inner), options).await.unwrap(), Etcd::new());
+        for _ in 0..3 {
+            round(&mut vault, &mut etcd).await;
+        }
+        let pruning = crate::support::prune_all_but_newest(Duration::from_millis(grace_ms));
+        let condemned = vault.prune(&pruning).await.unwrap().condemned;
+        let swept = vault.prune(&pruning).await.unwrap().swept;
+        assert!(condemned >= 2);
+        assert_eq!(swept, if deletes { condemned } else { 0 }, "{grace_ms}");
+    }
+}
+
+#[tokio::test]
 async fn clock_differences_are_reported_and_large_ones_stop_a_prune() {
     let start_ms = 1_750_000_000_000;
     for (ahead_minutes, reported, stopped) in

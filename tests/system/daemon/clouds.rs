@@ -1,5 +1,7 @@
 //! Vaults in Azure and Google, and the revision log in a real S3 server.
 
+mod authority;
+
 use super::logged::*;
 use holdfast_peers::any_etcd;
 use holdfast_tests::azure::{self, Azurite};
@@ -36,6 +38,11 @@ async fn azure_holds_a_vault() {
     let site = Site::in_store("az://backups/prod", azurite.environment());
     holds_a_vault(&site).await;
     site.assert_not_printed(&[azure::KEY.as_bytes()]);
+    let variables: Vec<String> = azurite.environment().into_iter().map(|it| it.1).collect();
+    let [endpoint, account, key] = &variables[..] else { panic!("three variables") };
+    let text = format!("BlobEndpoint={endpoint};AccountName={account};AccountKey={key}");
+    let other = Site::in_store(site.url(), vec![("AZURE_STORAGE_CONNECTION_STRING", text)]);
+    assert_eq!(other.snapshots().await.len(), site.snapshots().await.len());
     let missing = Site::in_store("az://other/prod", azurite.environment());
     let refusal = missing.refuse(&missing.on_vault(&["snapshots"])).await;
     assert!(refusal.contains("\"other\" does not exist"), "{refusal}");

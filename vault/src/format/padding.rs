@@ -1,4 +1,5 @@
-//! Padmé: padded lengths that reveal only O(log log n) bits of an object's true size.
+//! Padmé: padded lengths that reveal only O(log log n) bits of a size. They do not hide the
+//! length of an object's data frames, which its clear trailer gives.
 //!
 //! Nikitin et al., "Reducing Metadata Leakage from Encrypted Files and Communication with PURBs"
 //! (PETS 2019). A length of n bits keeps about log2(n) leading bits; the others become zero by

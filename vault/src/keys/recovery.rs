@@ -12,9 +12,10 @@
 //! check value   HKDF-Expand(HKDF-Extract(none, public half), "holdfast/1/recovery/id", 8)
 //! key id        check value in hex
 //! ```
-//! The public half need not be hidden from readers, but somebody who has it and can write to the
-//! store could wrap their own seeds for the recovery key. So it is only in local configurations and
-//! in sealed commits, and never unencrypted in the store. The key id does not reveal it.
+//! The public half (the recipient) must not be published: whoever has it and can write to the store
+//! can make a vault that the recovery key opens (SECURITY.md). So it is only in local
+//! configurations and in sealed commits, and never unencrypted in the store. The key id does not
+//! reveal it.
 
 use super::local::{CHECK_BYTES, open_sealed, seal_with};
 use super::recovery_text::{Half, RecoveryTextError};

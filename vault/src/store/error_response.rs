@@ -146,7 +146,6 @@ impl<'a> ErrorResponse<'a> {
             (400 | 401 | 403, _) if self.refused_login().is_some() => {
                 denied(self.brief(), "renew the credentials, or correct the identity".to_owned())
             }
-
             (
                 409,
                 "LeaseIdMissing"

@@ -1,11 +1,13 @@
-//! A small S3 server on loopback. A test can tell it to return errors that real servers don't
-//! return on demand. It doesn't check signatures.
+//! A small server on loopback for the clients of S3, Google and Azure. A test can tell it to return
+//! errors that real servers don't return on demand. It doesn't check signatures.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
-use holdfast_vault::store::{Address, Environment};
-use holdfast_vault::{Store, StoreOptions};
-use std::collections::BTreeMap;
+mod azure;
+
+use holdfast_vault::store::{Address, Environment, Service};
+use holdfast_vault::{Store, StoreError, StoreOptions};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -30,7 +32,16 @@ impl Request {
 
     /// Whether this uploads a part.
     pub fn is_part(&self) -> bool {
-        self.method == "PUT" && self.has("partNumber")
+        self.method == "PUT" && (self.has("partNumber") || self.has("blockid"))
+    }
+
+    /// Whether this completes a multipart upload.
+    pub fn is_completion(&self) -> bool {
+        self.method == "POST" && self.has("uploadId") || self.get("comp") == "blocklist"
+    }
+
+    fn is_azure(&self) -> bool {
+        self.headers.contains("x-ms-version")
     }
 
     fn get(&self, name: &str) -> &str {
@@ -44,6 +55,12 @@ type Script = dyn Fn(&Request) -> Option<(u16, String)> + Send + Sync;
 #[derive(Default)]
 pub struct State {
     objects: BTreeMap<String, Vec<u8>>,
+    /// When each object was written.
+    pub written: BTreeMap<String, jiff::Timestamp>,
+    /// Younger objects can be neither replaced nor deleted.
+    pub retention: Duration,
+    /// Azure's parts, by key and block id.
+    blocks: BTreeMap<(String, String), Vec<u8>>,
     /// The key and parts of each upload, by the upload's id.
     pub uploads: BTreeMap<String, (String, BTreeMap<usize, Vec<u8>>)>,
     pub requests: Vec<Request>,
@@ -87,25 +104,40 @@ impl Scripted {
 
     /// The store at `s3://backups/prod`, with these additional variables.
     pub fn store_with(&self, more: &[(&str, &str)]) -> Store {
-        let own = [("AWS_ENDPOINT_URL", self.endpoint())];
-        let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
-        let more = more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let address = Address::Bucket {
-            service: holdfast_vault::store::Service::S3,
-            bucket: "backups".into(),
-            prefix: "prod".into(),
-        };
-        let options = StoreOptions {
-            first_pause: Duration::from_millis(1),
-            max_pause: Duration::from_millis(2),
-            jitter_seed: Some(1),
-            ..StoreOptions::default()
-        };
-        Store::at(&address, &Environment::new(own.chain(more), None), options).unwrap()
+        open(Service::S3, &[&[("AWS_ENDPOINT_URL", &*self.endpoint())], more].concat()).unwrap()
+    }
+
+    /// The store at `backups/prod` of a service, with dummy credentials.
+    pub fn store_of(&self, service: Service) -> Store {
+        let endpoint = self.endpoint();
+        let account =
+            r#"{"disable_oauth":true,"client_email":"","private_key":"","private_key_id":""}"#;
+        let variables = [
+            ("AWS_ENDPOINT_URL", &*endpoint),
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", "hidden"),
+            ("AZURE_STORAGE_ENDPOINT", &endpoint),
+            ("AZURE_STORAGE_ACCOUNT", "account"),
+            ("AZURE_STORAGE_KEY", "aGlkZGVu"),
+            ("GOOGLE_BASE_URL", &endpoint),
+            ("GOOGLE_SERVICE_ACCOUNT_KEY", account),
+        ];
+        open(service, &variables).unwrap()
+    }
+
+    /// Makes all objects older.
+    pub fn age(&self, by: Duration) {
+        self.state.lock().unwrap().written.values_mut().for_each(|time| *time -= by);
+    }
+
+    /// The keys that contain `part`, sorted.
+    pub fn keys(&self, part: &str) -> Vec<String> {
+        let state = self.state.lock().unwrap();
+        state.objects.keys().filter(|key| key.contains(part)).cloned().collect()
     }
 
     pub fn store(&self) -> Store {
-        self.store_with(&[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")])
+        self.store_of(Service::S3)
     }
 
     pub fn unfinished(&self) -> usize {
@@ -115,6 +147,26 @@ impl Scripted {
     pub fn asked(&self, which: impl Fn(&Request) -> bool) -> usize {
         self.state.lock().unwrap().requests.iter().filter(|one| which(one)).count()
     }
+}
+
+pub fn address(service: Service) -> Address {
+    Address::Bucket { service, bucket: "backups".into(), prefix: "prod".into() }
+}
+
+pub fn environment(variables: &[(&str, &str)]) -> Environment {
+    let owned = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    Environment::new(owned, None)
+}
+
+/// A store with these variables, and with short pauses.
+pub fn open(service: Service, variables: &[(&str, &str)]) -> Result<Store, StoreError> {
+    let options = StoreOptions {
+        first_pause: Duration::from_millis(1),
+        max_pause: Duration::from_millis(2),
+        jitter_seed: Some(1),
+        ..StoreOptions::default()
+    };
+    Store::at(&address(service), &environment(variables), options)
 }
 
 fn decoded(text: &str) -> String {
@@ -140,8 +192,10 @@ fn answer(stream: TcpStream, state: &Mutex<State>, script: &Script) -> std::io::
     let pair = |pair: &str| pair.split_once('=').map(|(a, b)| (a.to_owned(), decoded(b)));
     let query = query.split('&').map(|text| pair(text).unwrap_or((text.to_owned(), String::new())));
     let request = Request { method, key, query: query.collect(), headers: head, body };
+    let is_batch = request.get("comp") == "batch";
+    let request = if is_batch { azure::deletion(request) } else { request };
     let scripted = script(&request);
-    let (status, headers, body) = {
+    let answer = {
         let mut state = state.lock().unwrap();
         state.requests.push(request.clone());
         match scripted {
@@ -149,6 +203,7 @@ fn answer(stream: TcpStream, state: &Mutex<State>, script: &Script) -> std::io::
             None => state.serve(&request),
         }
     };
+    let (status, headers, body) = if is_batch { azure::batch(&answer) } else { answer };
     let mut stream = reader.into_inner();
     write!(stream, "HTTP/1.1 {status} Status\r\nConnection: close\r\n{headers}")?;
     write!(stream, "Content-Length: {}\r\n\r\n", body.len())?;
@@ -168,7 +223,16 @@ impl State {
             (status, String::new(), text.into_bytes())
         };
         let (key, id) = (request.key.clone(), request.get("uploadId").to_owned());
+        let is_change = ["PUT", "POST", "DELETE"].contains(&request.method.as_str());
+        let is_young = |time: &jiff::Timestamp| *time + self.retention > jiff::Timestamp::now();
+        if is_change && !self.retention.is_zero() && self.written.get(&key).is_some_and(is_young) {
+            return match request.is_azure() {
+                true => refused(409, "BlobImmutableDueToPolicy"),
+                false => refused(403, "RetentionPolicyNotMet"),
+            };
+        }
         match request.method.as_str() {
+            _ if request.has("comp") => ok(self.serve_azure(request)),
             "POST" if request.has("uploads") => {
                 let id = format!("upload-{}", self.requests.len());
                 self.uploads.insert(id.clone(), (key, BTreeMap::new()));
@@ -176,7 +240,7 @@ impl State {
             }
             "POST" if !id.is_empty() => match self.uploads.remove(&id) {
                 Some((key, parts)) => {
-                    self.objects.insert(key, parts.into_values().flatten().collect());
+                    self.write(key, parts.into_values().collect::<Vec<_>>().concat());
                     ok("<R><ETag>e</ETag></R>".to_owned())
                 }
                 None => refused(404, "NoSuchUpload"),
@@ -190,11 +254,16 @@ impl State {
                 None => refused(404, "NoSuchUpload"),
             },
             "PUT" => {
-                let creates = request.headers.to_ascii_lowercase().contains("if-none-match");
+                let conditions = ["if-none-match", "x-goog-if-generation-match: 0"];
+                let headers = request.headers.to_ascii_lowercase();
+                let creates = conditions.iter().any(|condition| headers.contains(condition));
                 if creates && self.objects.contains_key(&key) {
-                    return refused(412, "PreconditionFailed");
+                    return match request.is_azure() {
+                        true => refused(409, "BlobAlreadyExists"),
+                        false => refused(412, "PreconditionFailed"),
+                    };
                 }
-                self.objects.insert(key, request.body.clone());
+                self.write(key, request.body.clone());
                 ok(String::new())
             }
             "DELETE" if !id.is_empty() => match self.uploads.remove(&id) {
@@ -203,16 +272,22 @@ impl State {
             },
             "DELETE" => {
                 self.objects.remove(&key);
+                self.written.remove(&key);
                 (204, String::new(), Vec::new())
             }
             _ if request.has("uploads") => ok(self.list_uploads(request.get("prefix"))),
             _ if request.has("versions") => ok("<R/>".to_owned()),
             _ if key.is_empty() => ok(self.list(request)),
             _ => match self.objects.get(&key) {
-                Some(bytes) => read(bytes, request),
+                Some(bytes) => read(bytes, self.written[&key], request),
                 None => refused(404, "NoSuchKey"),
             },
         }
+    }
+
+    fn write(&mut self, key: String, bytes: Vec<u8>) {
+        self.written.insert(key.clone(), jiff::Timestamp::now());
+        self.objects.insert(key, bytes);
     }
 
     fn list_uploads(&self, prefix: &str) -> String {
@@ -225,32 +300,42 @@ impl State {
     }
 
     fn list(&self, request: &Request) -> String {
-        let (prefix, after) = (request.get("prefix"), request.get("start-after"));
         let mut text = "<R><IsTruncated>false</IsTruncated>".to_owned();
-        let (now, mut folders) = (jiff::Timestamp::now(), std::collections::BTreeSet::new());
-        for (key, bytes) in &self.objects {
-            let Some(rest) = key.strip_prefix(prefix).filter(|_| key.as_str() > after) else {
-                continue;
-            };
-            match rest.split_once('/').filter(|_| request.has("delimiter")) {
-                Some((folder, _)) => drop(folders.insert(format!("{prefix}{folder}/"))),
-                None => {
-                    let size = bytes.len();
-                    let about = format!("<LastModified>{now}</LastModified><Size>{size}</Size>");
-                    write!(text, "<Contents><Key>{key}</Key>{about}</Contents>").unwrap();
-                }
-            }
+        let (keys, folders) = self.listed(request);
+        for key in keys {
+            let (size, time) = (self.objects[key].len(), self.written[key]);
+            let about = format!("<LastModified>{time}</LastModified><Size>{size}</Size>");
+            write!(text, "<Contents><Key>{key}</Key>{about}</Contents>").unwrap();
         }
         for folder in folders {
             write!(text, "<CommonPrefixes><Prefix>{folder}</Prefix></CommonPrefixes>").unwrap();
         }
         text + "</R>"
     }
+
+    /// The keys and the folders of a listing.
+    fn listed(&self, request: &Request) -> (Vec<&String>, BTreeSet<String>) {
+        let (prefix, after) = (request.get("prefix"), request.get("start-after"));
+        let (mut keys, mut folders) = (Vec::new(), BTreeSet::new());
+        for key in self.objects.keys() {
+            let Some(rest) = key.strip_prefix(prefix).filter(|_| key.as_str() > after) else {
+                continue;
+            };
+            match rest.split_once('/').filter(|_| request.has("delimiter")) {
+                Some((folder, _)) => drop(folders.insert(format!("{prefix}{folder}/"))),
+                None => keys.push(key),
+            }
+        }
+        (keys, folders)
+    }
 }
 
-fn read(bytes: &[u8], request: &Request) -> Answer {
-    let now = jiff::Timestamp::now();
-    let date = now.strftime("Last-Modified: %a, %d %b %Y %H:%M:%S GMT\r\n").to_string();
+fn http_date(time: jiff::Timestamp) -> String {
+    time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
+}
+
+fn read(bytes: &[u8], written: jiff::Timestamp, request: &Request) -> Answer {
+    let date = format!("ETag: \"e\"\r\nLast-Modified: {}\r\n", http_date(written));
     let lower = request.headers.to_ascii_lowercase();
     let Some(range) = lower.lines().find_map(|line| line.strip_prefix("range: bytes=")) else {
         return (200, date, bytes.to_vec());
