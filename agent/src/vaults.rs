@@ -42,6 +42,9 @@ pub enum OpenError {
     /// The vault cannot be read.
     #[error(transparent)]
     Vault(#[from] VaultError),
+    /// The vault does not open, because a versioned bucket hides its objects.
+    #[error("the vault does not open: {0}")]
+    Hidden(Hidden),
     /// The EncryptionConfiguration cannot be read.
     #[error("{}: {reason}", path.display())]
     Keys {
@@ -277,9 +280,7 @@ impl VaultPlace {
 
     /// What a versioned bucket hides of a vault that does not open whole in `store`.
     pub async fn hidden(&self, store: &Store) -> Option<Hidden> {
-        let open =
-            async |past| Some(Vault::open(past, self.options().ok()?).await.ok()?.into_chain());
-        hidden::search(store, open).await
+        hidden::search(store, &|| self.options().ok()).await
     }
 
     /// The same, if a deletion can explain `error`.
@@ -289,6 +290,26 @@ impl VaultPlace {
             error if key_service_away(error).is_some() => None,
             _ => self.hidden(store).await,
         }
+    }
+
+    /// Opens it for the agent, which tries again and again: only a loss makes it search the versions.
+    async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
+        let (store, cluster) = (self.store(false)?, options.cluster);
+        let error = match Vault::open(store.clone(), options).await {
+            Ok(vault) => return Ok(vault),
+            Err(error) => error,
+        };
+        let is_loss = match &error {
+            VaultError::Chain(ChainError::Empty { .. } | ChainError::RolledBack { .. }) => true,
+            VaultError::Chain(error) => error.is_loss(),
+            _ => true,
+        };
+        let place = VaultPlace {
+            cluster: cluster.map(|it| it.to_string()).or(self.cluster.clone()),
+            ..self.clone()
+        };
+        let hidden = if is_loss { place.hidden(&store).await } else { None };
+        Err(hidden.map_or(error.into(), OpenError::Hidden))
     }
 
     /// The options for opening it.
@@ -339,10 +360,9 @@ pub async fn open(
     }
     let options =
         VaultOptions { agent_policy: Some(policy), ..with_witness(place.options()?, witness)? };
-    let store = place.store(false)?;
-    let address = store.address().to_owned();
-    let vault = match (Vault::open(store, options).await, witness) {
-        (Err(VaultError::Chain(ChainError::Empty { .. })), Some(witness)) => {
+    let address = place.address.to_string();
+    let vault = match (place.open(options).await, witness) {
+        (Err(OpenError::Vault(VaultError::Chain(ChainError::Empty { .. }))), Some(witness)) => {
             return Err(OpenError::ClusterGone { address, remembered: witness.cluster.clone() });
         }
         (opened, _) => opened?,
@@ -402,14 +422,23 @@ pub async fn reliefs_since(
 pub async fn open_cluster(
     config: &Config,
     connect: &ConnectKms,
-    (store_number, cluster): (usize, ClusterId),
+    which: (usize, ClusterId),
 ) -> Result<Vault, OpenError> {
+    let place = cluster_place(config, connect, which)?;
+    place.open(place.options()?).await
+}
+
+/// The place that [`open_cluster`] opens.
+pub(crate) fn cluster_place(
+    config: &Config,
+    connect: &ConnectKms,
+    (store_number, cluster): (usize, ClusterId),
+) -> Result<VaultPlace, OpenError> {
     let mut place = VaultPlace::configured(&config.vault, connect)?;
     if let Some(index) = store_number.checked_sub(1) {
         place = place.replicas(&config.vault)?.swap_remove(index);
     }
-    let options = VaultOptions { cluster: Some(cluster), cluster_text: None, ..place.options()? };
-    Ok(Vault::open(place.store(false)?, options).await?)
+    Ok(VaultPlace { cluster: Some(cluster.to_string()), ..place })
 }
 
 /// Adds the witness and the cluster of the state file.

@@ -6,7 +6,7 @@
 //! age; if it cannot be read, it counts as unknown. The evaluation is a pure function of the
 //! findings and the time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -63,6 +63,8 @@ pub struct Findings {
     pub recovery_key_problem: Option<String>,
     /// The vault's store, and the replicas that the caller adds.
     pub stores: Vec<StorePoint>,
+    /// The least time that a lock must have left by this machine's configuration, by store.
+    pub lock_margins_ms: BTreeMap<String, i64>,
 }
 
 /// What one store holds.
@@ -110,15 +112,11 @@ impl StorePoint {
         self.holdings.as_ref().ok()?.point
     }
 
-    /// A lock that the agent should have extended by now.
-    fn lock_problem(&self, now_ms: i64, status: &Status) -> Option<String> {
-        let locks = &self
-            .holdings
-            .as_ref()
-            .ok()
-            .filter(|_| status.locked_stores.contains(&self.address))?
-            .locks;
-        let both = [(&locks.snapshot, status.lock_margin_ms), (&locks.log, 0)].into_iter();
+    /// A lock with less than `margin_ms` left. If that is unknown, one that has ended.
+    fn lock_problem(&self, now_ms: i64, margin_ms: Option<i64>) -> Option<String> {
+        let locks = &self.holdings.as_ref().ok()?.locks;
+        let was_locked = || locks.snapshot.as_ref()?.lock.map(|_| 0);
+        let both = [(&locks.snapshot, margin_ms.or_else(was_locked)?), (&locks.log, 0)].into_iter();
         let mut weakest =
             both.filter_map(|(weakest, margin_ms)| Some((weakest.as_ref()?, margin_ms)));
         let (weak, _) = weakest.find(|(it, margin_ms)| {
@@ -212,6 +210,8 @@ impl Findings {
             findings.try_keys(vault)
         );
         findings.gaps.extend(lost.map(|gap| format!("{}: {}", gap.name, gap.detail)));
+        let has_problem = holdings.as_ref().is_ok_and(|found| found.problem.is_some());
+        let hidden = if has_problem { chain.hidden(LogSearch::Whole).await } else { hidden };
         match hidden {
             Ok(hidden) => findings
                 .gaps
@@ -334,8 +334,10 @@ impl Findings {
             .skip(usize::from(self.newest_is_locked || self.unreadable.is_some()))
             .filter_map(|store| store.problem(now_ms, limit_ms))
             .for_each(|text| add(text, 0));
-        let lock_problem = |store: &StorePoint| store.lock_problem(now_ms, self.status.as_ref()?);
-        self.stores.iter().filter_map(lock_problem).for_each(|text| add(text, 0));
+        self.stores
+            .iter()
+            .filter_map(|store| self.lock_problem(store, now_ms))
+            .for_each(|text| add(text, 0));
         let reported = || self.status.iter().flat_map(|status| &status.problems);
         if let Some(text) = &self.recovery_key_problem
             && !reported().any(|problem| problem.text.ends_with(text))
@@ -352,6 +354,18 @@ impl Findings {
             }
         }
         Readiness { recoverable, problems }
+    }
+
+    /// Locks may end only if the agent says that it does not extend them. Its status is not locked,
+    /// so a missing one does not excuse them.
+    fn lock_problem(&self, store: &StorePoint, now_ms: i64) -> Option<String> {
+        let configured = self.lock_margins_ms.get(&store.address).copied();
+        let status = self.status.as_ref();
+        let recorded = status
+            .filter(|it| it.locked_stores.contains(&store.address))
+            .map(|it| it.lock_margin_ms);
+        let margin_ms = configured.max(recorded);
+        (margin_ms.is_some() || status.is_none()).then(|| store.lock_problem(now_ms, margin_ms))?
     }
 
     /// Age of the newest snapshot.

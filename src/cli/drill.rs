@@ -53,7 +53,7 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let agent = place.config.as_ref().map(|config| config.state_directory.clone());
         let mut vault = place.open().await?;
         let is_replica = place.is_replica(&vault).await?;
-        let (selected, _) = tokio::join!(
+        let (selected, is_hiding) = tokio::join!(
             arguments.which.select(vault.chain()),
             VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
         );
@@ -70,7 +70,7 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
             selected,
             sample: arguments.sample,
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
-            record: !arguments.no_record && !is_replica && !place.is_past(),
+            record: !arguments.no_record && !is_replica && !place.is_past() && !is_hiding,
             is_of_older_state: !is_newest,
             ..DrillRequest::new(number, server, &parent)
         };

@@ -141,7 +141,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         }
         eprintln!("{}", head(&vault, now_ms()));
         let which = &arguments.which;
-        let hidden = super::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Whole);
+        let hidden = super::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Missing);
         let (selected, newer, _) =
             tokio::join!(which.select(vault.chain()), elsewhere.warn(&vault, which), hidden);
         let mut selected = selected?;
@@ -230,7 +230,7 @@ fn explain_fingerprint(vault: &holdfast_vault::Vault, given: Option<&str>) {
             "No --fingerprint was given, so only the keys show that this is your vault. Its \
              fingerprint is {own}"
         ),
-        Some(given) if given.trim() != own => eprintln!(
+        Some(given) if !vault.has_fingerprint(given) => eprintln!(
             "This fingerprint is that of the vault's id. It rules out a mix-up, but a forger can \
              copy the id. If you trust this vault, write down its full fingerprint: {own}"
         ),

@@ -11,7 +11,10 @@ use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::locks::WeakestLock;
 
+use holdfast_agent::config::VaultConfig;
+use holdfast_policies::duration::millis;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -53,6 +56,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
             join_all(replicas.iter().map(in_replica))
         );
         findings.stores.extend(others);
+        findings.lock_margins_ms = place
+            .configured
+            .as_ref()
+            .filter(|_| !place.is_past())
+            .map(lock_margins_ms)
+            .unwrap_or_default();
         drop(progress);
         let readiness = findings.evaluate(now, arguments.max_age);
         match arguments.output {
@@ -61,6 +70,11 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         }
         Ok(if readiness.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
+}
+
+fn lock_margins_ms(vault: &VaultConfig) -> BTreeMap<String, i64> {
+    let period_ms = vault.object_lock.as_ref().map_or(0, |lock| millis(lock.period));
+    vault.locked_stores().iter().map(|(_, address)| (address.to_string(), period_ms / 2)).collect()
 }
 
 fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -> Value {

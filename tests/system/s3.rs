@@ -206,8 +206,10 @@ async fn store_doctor_names_a_replaced_commit_in_a_versioned_bucket() {
         let newest = commits.filter(|name| name.as_ref().contains("/commit/")).max().unwrap();
         let original = bucket.get(newest).await.unwrap();
         let version = original.meta.version.clone().expect("the bucket gives versions");
-        let bytes = original.bytes().await.unwrap();
-        let bytes = bytes.into();
+        // A heal writes the same bytes again.
+        bucket.put(newest, original.bytes().await.unwrap().into()).await.unwrap();
+        assert_eq!(hidden(examine(&site).await)["verdict"], "pass", "{kind:?}");
+        let bytes = "another commit".into();
         match kind {
             // Like S3, MinIO does not treat a delete marker as an object.
             Kind::Minio => {

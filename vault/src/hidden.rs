@@ -2,13 +2,14 @@
 //! still has their earlier versions.
 //!
 //! An object is written once, so its oldest version is the original. What a prune may delete is not
-//! looked at. The result names the moment before the first change, for [`Store::as_of`].
+//! looked at. The result names the latest moment at which [`Store::as_of`] shows them all.
 
 use crate::chain::{Chain, ChainError};
 use crate::format::ROOT_NAME;
 use crate::inventory::{self, Item, by_name};
 use crate::log::Log;
-use crate::store::{ObjectVersion, Store, StoreError};
+use crate::store::{ObjectVersion, Store, StoreError, is_written_once};
+use crate::{Vault, VaultOptions};
 use std::collections::BTreeMap;
 
 /// How many earlier moments are opened in search of a whole chain.
@@ -21,7 +22,7 @@ pub struct Hidden {
     pub count: usize,
     /// The one that was changed first.
     pub first: String,
-    /// The moment before that, by the store's clock.
+    /// The latest moment as of which none is hidden.
     pub before_ms: i64,
 }
 
@@ -41,18 +42,35 @@ impl std::fmt::Display for Hidden {
 }
 
 impl Hidden {
-    /// From names, each with the time of its change.
-    fn of(changes: &[(i64, &str)]) -> Option<Hidden> {
-        let (changed_ms, first) = changes.iter().min()?;
-        Some(Hidden { count: changes.len(), first: (*first).to_owned(), before_ms: changed_ms - 1 })
+    /// From the versions of names that `chain` needs, each with the time of its change.
+    fn of(chain: &Chain, changes: &[Change<'_>]) -> Option<Hidden> {
+        let (_, first) = changes.iter().min_by_key(|(changed_ms, _)| changed_ms)?;
+        let lasting = changes.iter().filter(|(_, all)| !is_shown_later(chain, all));
+        let before_ms = lasting.map(|(changed_ms, _)| changed_ms - 1).min();
+        let last_ms = changes.iter().map(|(changed_ms, _)| *changed_ms).max()?;
+        let before_ms = before_ms.unwrap_or(chain.access().clock().now_ms().max(last_ms));
+        Some(Hidden { count: changes.len(), first: first[0].name.clone(), before_ms })
     }
+}
+
+/// Since when a name has not shown its original, and its versions, newest first.
+type Change<'v> = (i64, &'v [ObjectVersion]);
+
+/// Whether a moment after the change still shows the original.
+fn is_shown_later(chain: &Chain, all: &[ObjectVersion]) -> bool {
+    let (head, name) = (chain.head(), &all[0].name);
+    let place = chain.access().names().parse_commit(name);
+    let mut with_bytes = all.iter().filter(|one| !one.is_marker);
+    let is_replaced = with_bytes
+        .next()
+        .zip(with_bytes.next_back())
+        .is_some_and(|(new, old)| !new.has_bytes_of(old));
+    is_written_once(name) || !is_replaced && place.is_some_and(|it| it < (head.era, head.number))
 }
 
 /// How much of the revision log is searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogSearch {
-    /// None of it.
-    Nothing,
     /// From the first object that is missing.
     Missing,
     /// Also for replaced objects.
@@ -62,10 +80,7 @@ pub enum LogSearch {
 /// Since when the versions of a name, newest first, have not shown the original.
 fn changed_ms(versions: &[ObjectVersion]) -> Option<i64> {
     let original = versions.iter().rev().find(|one| !one.is_marker)?;
-    let differs = |one: &&ObjectVersion| {
-        one.is_marker || (one.size_bytes, &one.tag) != (original.size_bytes, &original.tag)
-    };
-    versions.iter().take_while(differs).last().map(|one| one.modified_ms)
+    versions.iter().take_while(|one| !one.has_bytes_of(original)).last().map(|one| one.modified_ms)
 }
 
 /// Whether the store keeps versions and lists them for these credentials.
@@ -80,7 +95,7 @@ fn suspects<'v>(
     chain: &Chain,
     needed: &BTreeMap<String, Item>,
     versions: &'v [ObjectVersion],
-) -> Vec<(i64, &'v [ObjectVersion])> {
+) -> Vec<Change<'v>> {
     let (head, names) = (chain.head(), chain.access().names());
     let is_wanted = |name: &str| {
         name == ROOT_NAME
@@ -117,24 +132,26 @@ impl Chain {
         versions: &[ObjectVersion],
     ) -> Result<Option<Hidden>, ChainError> {
         let (needed, mut changes) = (needed(self), Vec::new());
+        let is_past = self.access().store().past_ms().is_some();
         for (changed_ms, all) in suspects(self, &needed, versions) {
+            if is_past && is_shown_later(self, all) {
+                continue;
+            }
             // Equal bytes can have different tags, and a heal replaces a damaged original.
             let name = all[0].name.as_str();
             if all[0].is_marker
                 || !changes.is_empty()
                 || !self.is_sound(name, needed.get(name)).await?
             {
-                changes.push((changed_ms, name));
+                changes.push((changed_ms, all));
             }
         }
-        Ok(Hidden::of(&changes))
+        Ok(Hidden::of(self, &changes))
     }
 
     async fn log_versions(&self, search: LogSearch) -> Result<Vec<ObjectVersion>, ChainError> {
         let mut versions = Vec::new();
-        if search == LogSearch::Nothing {
-            return Ok(versions);
-        }
+
         for run in Log::list(self).await?.runs() {
             let is_skipped =
                 |number: &u64| search == LogSearch::Missing && run.sizes.contains_key(number);
@@ -162,9 +179,13 @@ impl Chain {
     }
 }
 
-/// What is hidden of a vault that does not open whole. `open` is tried with the store as it was at
-/// the time of recent commits.
-pub async fn search(store: &Store, open: impl AsyncFn(Store) -> Option<Chain>) -> Option<Hidden> {
+/// What is hidden of a vault that does not open whole. It is opened as it was at the time of
+/// recent commits.
+#[crate::boxed]
+pub async fn search(
+    store: &Store,
+    options: &(dyn Fn() -> Option<VaultOptions> + Sync),
+) -> Option<Hidden> {
     if !lists_versions(store).await {
         return None;
     }
@@ -177,14 +198,22 @@ pub async fn search(store: &Store, open: impl AsyncFn(Store) -> Option<Chain>) -
     let mut moments: Vec<i64> = originals.map(|one| one.modified_ms).collect();
     moments.sort_unstable();
     // The newest one, then ever further back: the last commits may be forged.
-    for moment in (0..MOMENTS).filter_map(|step| moments.iter().rev().nth((1 << step) - 1)) {
-        let whole = open(store.with_versions_at(&versions, *moment)).await;
-        if let Some(chain) = whole.filter(|chain| chain.gaps().is_empty()) {
-            let changes = suspects(&chain, &needed(&chain), &versions).into_iter();
-            let later = changes.filter(|(changed_ms, _)| changed_ms >= moment);
-            return Hidden::of(&Vec::from_iter(later.map(|(ms, own)| (ms, own[0].name.as_str()))));
+    let moments: Vec<i64> = (0..MOMENTS)
+        .filter_map(|step| moments.iter().rev().nth((1 << step) - 1).copied())
+        .collect();
+    for moment in moments {
+        let opened = Vault::open(store.with_versions_at(&versions, moment), options()?).await;
+        if let Some(chain) =
+            opened.ok().map(Vault::into_chain).filter(|chain| chain.gaps().is_empty())
+        {
+            let mut changes = suspects(&chain, &needed(&chain), &versions);
+            changes.retain(|(changed_ms, own)| {
+                *changed_ms >= moment || own[0].is_marker && is_shown_later(&chain, own)
+            });
+            return Hidden::of(&chain, &changes);
         }
     }
     // Without the keys, only the root tells.
-    Hidden::of(&[(changed_ms(all.get(ROOT_NAME)?)?, ROOT_NAME)])
+    let before_ms = changed_ms(all.get(ROOT_NAME)?)? - 1;
+    Some(Hidden { count: 1, first: ROOT_NAME.to_owned(), before_ms })
 }

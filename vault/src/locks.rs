@@ -58,12 +58,15 @@ pub enum LockError {
     Chain(#[from] ChainError),
     /// The bucket has no object lock.
     #[error(
-        "{0} is not an S3 bucket with object lock; enable it there, or leave the store out of vault.objectLock.stores"
+        "{0} is not an S3 bucket with object lock; enable it there, or leave the store out of \
+         vault.objectLock.stores"
     )]
     NoObjectLock(String),
     /// A lock is weaker than it should be.
     #[error(
-        "{0} has a governance lock, which the store does not turn into a compliance lock; change the bucket's default retention and copy the vault to a new place, or set the mode governance"
+        "{0} has a governance lock, which the store does not turn into a compliance lock; change \
+         the bucket's default retention and copy the vault to a new place, or set the mode \
+         governance"
     )]
     Governance(String),
 }
@@ -133,11 +136,13 @@ impl Locker {
         let (versions, log) =
             futures::try_join!(inventory::versions(chain), self.list_log(chain, now_ms))?;
         let all = by_name(&versions);
-        let names = inventory::needed(chain)
-            .into_iter()
-            .map(|item| item.name)
-            .chain([ROOT_NAME.to_owned()]);
-        let lasting = names.filter_map(|name| all.get(name.as_str()).copied());
+        let mut names: BTreeSet<_> =
+            inventory::needed(chain).into_iter().map(|item| item.name).collect();
+        names.insert(ROOT_NAME.to_owned());
+        // A chain with a gap does not know all of its objects.
+        let shown = all.iter().filter(|(_, own)| !chain.gaps().is_empty() && !own[0].is_marker);
+        names.extend(shown.map(|(name, _)| (*name).to_owned()));
+        let lasting = names.iter().filter_map(|name| all.get(name.as_str()).copied());
         let lasting: Vec<_> =
             lasting.flat_map(|own| renewed(own, now_ms, self.policy.period_ms)).collect();
         let (once, tail) = self.wanted_of_log(chain, &log, now_ms);

@@ -277,7 +277,7 @@ fn begun_anew(keys: u64) -> String {
 fn open_kind(error: &OpenError) -> &'static str {
     match error {
         OpenError::Vault(VaultError::Chain(error)) => chain_kind(error),
-        OpenError::Store(_) | OpenError::ClusterGone { .. } => "store",
+        OpenError::Store(_) | OpenError::Hidden(_) | OpenError::ClusterGone { .. } => "store",
         OpenError::Keys { .. } | OpenError::RecoveryKey { .. } | OpenError::NoKeys => "keys",
         OpenError::Vault(_) | OpenError::OtherCluster { .. } => "configuration",
     }

@@ -5,9 +5,10 @@ use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::vaults::{self, OpenError};
 use futures::future::join_all;
-use holdfast_vault::Vault;
+use holdfast_vault::format::ClusterId;
 use holdfast_vault::hidden::Hidden;
 use holdfast_vault::locks::{LockError, LockPolicy, Locker};
+use holdfast_vault::{Vault, status};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -98,12 +99,15 @@ impl LockedStore<'_> {
                 _ = log.changed() => {}
                 () = tokio::time::sleep_until(next_look) => {}
             }
-            // The agent that writes the log does it for all.
-            if link.role() == Role::Standby || self.context.witness().is_none() {
+            if self.context.witness().is_none() {
+                next_look = Instant::now() + SOON;
+                continue;
+            }
+            if link.role() == Role::Standby && self.is_left_to_writer().await {
                 self.context.metrics.locks.forget(&self.address);
                 failing.ended();
                 hiding.ended();
-                next_look = Instant::now() + SOON;
+                next_look = Instant::now() + usual;
                 continue;
             }
             if Instant::now() >= next_look {
@@ -140,13 +144,16 @@ impl LockedStore<'_> {
 
     /// Reads the chain, and makes a pass if it has changed or one is due.
     async fn look(&mut self) -> Result<(), Failure> {
-        let Context { config, connect, metrics, .. } = self.context;
         let Some(cluster) = self.context.witness().and_then(|known| known.cluster.parse().ok())
         else {
             return Ok(());
         };
         let (passed, began) = (self.passed.take(), Instant::now());
+        let is_recent = |at: &Instant| at.elapsed() < self.interval();
+        let passed = passed.filter(|(_, at)| is_recent(at));
         let mut known = self.vault.take();
+        // An earlier moment does not change, and finding it again lists the whole bucket.
+        known.take_if(|vault| passed.is_none() && !is_whole(vault));
         if let Some(vault) = &mut known
             && vault.refresh().await.is_err()
         {
@@ -154,22 +161,50 @@ impl LockedStore<'_> {
         }
         let vault = match known {
             Some(vault) => vault,
-            None => vaults::open_cluster(config, connect, (self.number, cluster)).await?,
+            None => self.open(cluster).await?,
         };
-        let (head, interval) = (vault.head().number, self.interval());
         let vault = self.vault.insert(vault);
-        self.passed = passed.filter(|(known, at)| *known == head && at.elapsed() < interval);
+        let head = vault.head().number;
+        self.passed = passed.filter(|(known, _)| *known == head);
         if self.passed.is_some() {
             return Ok(());
         }
-        // Such a chain does not know all of its objects.
-        vault.chain().check_writable().map_err(LockError::from)?;
         let done = self.locker.extend(vault.chain()).await?;
-        metrics.locks.set(&self.address, done.until_ms, self.policy.margin_ms());
+        self.context.metrics.locks.set(&self.address, done.until_ms, self.policy.margin_ms());
         tracing::debug!(store = self.address, checked = done.checked, "Extended the object locks.");
-        self.hidden = done.hidden;
+        if is_whole(vault) {
+            self.hidden = done.hidden;
+        }
         done.error.map_or(Ok(()), Err)?;
         self.passed = Some((head, began));
         Ok(())
     }
+
+    /// Opens the vault; a hidden one as it was before, so that its originals stay locked.
+    async fn open(&mut self, cluster: ClusterId) -> Result<Vault, OpenError> {
+        let Context { config, connect, .. } = self.context;
+        let place = vaults::cluster_place(config, connect, (self.number, cluster))?;
+        let store = place.store(false)?;
+        let opened = Vault::open(store.clone(), place.options()?).await;
+        let hidden = match &opened {
+            Ok(vault) if is_whole(vault) => None,
+            Ok(_) => place.hidden(&store).await,
+            Err(error) => place.hidden_by(&store, error).await,
+        };
+        let Some(hidden) = hidden else { return Ok(opened?) };
+        let before_ms = self.hidden.insert(hidden).before_ms;
+        Ok(Vault::open(store.as_of(before_ms).await?, place.options()?).await?)
+    }
+
+    /// Whether the agent that writes the log says that it locks this store.
+    async fn is_left_to_writer(&self) -> bool {
+        let access = self.context.shared.lock().access.clone();
+        let Some(access) = access else { return false };
+        status::read(&access).await.is_ok_and(|status| status.locked_stores.contains(&self.address))
+    }
+}
+
+/// Whether it is the present vault, without a gap.
+fn is_whole(vault: &Vault) -> bool {
+    vault.store().past_ms().is_none() && vault.chain().gaps().is_empty()
 }

@@ -161,6 +161,12 @@ async fn status_shows_the_weakest_lock_and_fails_when_nobody_extends_it() {
         let first = locks.into_iter().flatten().map(|(_, until)| until.as_millisecond()).min();
         assert_eq!((weakest["until_ms"].as_i64(), &weakest["mode"]), (first, &"compliance".into()));
 
+        // Without the status, which a thief can delete, the configuration or the lock's end tells.
+        hidden::erase_status(&s3).await;
+        let config = site.path("agent.yaml");
+        assert!(!site.run(&["status", "--config", config.to_str().unwrap()]).await.succeeded);
+        eventually(async || (status(&site).await["ok"] == false).then_some(()).ok_or("ok")).await;
+
         reconfigure(&site, "20s", "1h");
         site.back_up().await;
         let screen = site.succeed(&site.on_vault(&["status"])).await.out;
@@ -295,6 +301,25 @@ async fn log_after_the_newest_snapshot_stays_locked() {
             .filter(|(_, until)| *until > stored + SignedDuration::from_secs(8))
             .map(drop)
             .ok_or(lock)
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn standby_locks_what_the_writer_of_the_log_does_not() {
+    let (s3, etcd) =
+        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let site = Site::on_s3(&s3, "backups/prod");
+    prepare(&site, &etcd).await;
+    let (_writer, other) = (active(&site).await, site.neighbour());
+    configure(&other, "", LOCK);
+    let _standby = super::running::Agent::start(&other, &[]);
+    let root =
+        s3.versions("backups").await.into_iter().find(|(key, _)| key == "prod/vault").unwrap();
+    let (_, first) = eventually(async || s3.lock("backups", &root).await.ok_or("no lock")).await;
+    eventually(async || {
+        s3.lock("backups", &root).await.filter(|(_, until)| *until > first).ok_or("not extended")
     })
     .await;
 }

@@ -107,14 +107,13 @@ impl Store {
         Ok(parse(&found.mode, &found.retain_until_date))
     }
 
-    /// Locks a version. Its end must be a whole second.
+    /// Locks a version, also one of an earlier moment. Its end must be a whole second.
     pub(crate) async fn set_lock(
         &self,
         name: &str,
         version: &str,
         lock: Lock,
     ) -> Result<(), StoreError> {
-        self.check_writable(name)?;
         let until = Timestamp::from_millisecond(lock.until_ms).unwrap_or_default();
         let body = format!(
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode>\

@@ -3,7 +3,7 @@
 //! A create succeeds over a delete marker. So a user with the right to delete can also put other
 //! bytes under a commit's name, and a plain listing does not show it. Commits are written once and
 //! deleted only from the bottom. Therefore two things are always wrong in a chain:
-//! - a name with two versions that have bytes: the older one is the original, which is masked;
+//! - a name with two versions that have different bytes: the older one is the original, which is masked;
 //! - a deleted name above an existing one.
 
 use super::versions::ObjectVersion;
@@ -42,7 +42,7 @@ pub(super) async fn search(store: &Store) -> Result<Option<(bool, String)>, Stor
         return Ok(None);
     }
     if findings.is_empty() {
-        return Ok(Some((true, format!("{commits} commits, none masked or deleted out of order"))));
+        return Ok(Some((true, format!("{shown} commits, none masked or deleted out of order"))));
     }
     let more = findings.len().saturating_sub(NAMED);
     findings.truncate(NAMED);
@@ -75,7 +75,7 @@ impl Chain<'_> {
             let with_bytes: Vec<_> = versions.iter().filter(|one| !one.is_marker).collect();
             // Newest first. Some stores give times only in whole seconds.
             let original = with_bytes.iter().rev().find(|one| !one.is_latest);
-            if let Some(original) = original.filter(|_| with_bytes.len() > 1) {
+            if let Some(original) = original.filter(|it| !with_bytes[0].has_bytes_of(it)) {
                 findings.push(format!(
                     "{}: its original, version {} of {}, is masked",
                     original.name,

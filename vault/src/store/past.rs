@@ -2,6 +2,10 @@
 //!
 //! One listing of all versions decides which of them each name stands for. Reads then ask for that
 //! version, and listings are answered from memory.
+//!
+//! An object that a vault writes only once is shown in its original version, even if it was deleted
+//! or replaced before that moment. So is a deleted commit below one that exists. One lost object
+//! therefore does not force a reader back to the time before its loss.
 
 use super::{ObjectInfo, ObjectVersion, Store, StoreError};
 use std::collections::BTreeMap;
@@ -14,12 +18,34 @@ pub(super) struct Past {
     objects: BTreeMap<String, ObjectInfo>,
 }
 
+/// Whether a name never gets other bytes. That of a commit can, after the head was lost.
+pub(crate) fn is_written_once(name: &str) -> bool {
+    let folders = ["seg", "body", "spill", "page", "ledger", "report", "keys", "keys2", "log"];
+    name.split('/').nth(2).is_some_and(|folder| folders.contains(&folder))
+}
+
 impl Past {
     /// `versions`: by name, newest first.
-    fn at(versions: &[ObjectVersion], time_ms: i64) -> Past {
-        let shown = versions.chunk_by(|a, b| a.name == b.name).filter_map(|all| {
-            let one =
-                all.iter().find(|one| one.modified_ms <= time_ms).filter(|it| !it.is_marker)?;
+    fn at<'v>(versions: &'v [ObjectVersion], time_ms: i64) -> Past {
+        let then = |all: &'v [ObjectVersion]| {
+            &all[all.iter().take_while(|it| it.modified_ms > time_ms).count()..]
+        };
+        let all: Vec<_> = versions.chunk_by(|a, b| a.name == b.name).map(then).collect();
+        let folder = |name: &'v str| name.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let existing = all.iter().filter_map(|own| own.first()).filter(|one| !one.is_marker);
+        let last: BTreeMap<_, _> = existing.map(|one| (folder(&one.name), &one.name)).collect();
+        let shown = all.iter().filter_map(|own| {
+            let (newest, mut with_bytes) = (own.first()?, own.iter().filter(|one| !one.is_marker));
+            let one = if is_written_once(&newest.name) {
+                let original = with_bytes.clone().next_back()?;
+                with_bytes.find(|one| one.has_bytes_of(original))?
+            } else if newest.name.contains("/commit/")
+                && last.get(folder(&newest.name)) > Some(&&newest.name)
+            {
+                with_bytes.next()?
+            } else {
+                Some(newest).filter(|one| !one.is_marker)?
+            };
             let (name, version) = (one.name.clone(), Some(one.id.clone()));
             Some(ObjectInfo {
                 name,

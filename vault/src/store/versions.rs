@@ -28,6 +28,11 @@ pub struct ObjectVersion {
 }
 
 impl ObjectVersion {
+    /// Whether the listing shows that both have the same bytes.
+    pub(crate) fn has_bytes_of(&self, other: &ObjectVersion) -> bool {
+        !self.is_marker && (self.size_bytes, &self.tag) == (other.size_bytes, &other.tag)
+    }
+
     /// Whether the bucket kept versions when it was written.
     pub(crate) fn has_id(&self) -> bool {
         !matches!(self.id.as_str(), "" | "null")
@@ -78,6 +83,13 @@ impl Store {
                 return Err(StoreError::Unsupported { name, detail });
             }
             after = Some(next);
+        }
+        // versitygw does not tell when it wrote a version from before the bucket kept them.
+        if found.iter().any(|one| time_of_ulid(&one.id).is_some()) {
+            found
+                .iter_mut()
+                .filter(|one| !one.has_id() && !one.is_latest)
+                .for_each(|one| one.modified_ms = 0);
         }
         let age = |one: &ObjectVersion| std::cmp::Reverse((one.is_latest, one.modified_ms));
         found.sort_by(|a, b| a.name.cmp(&b.name).then(age(a).cmp(&age(b))));
