@@ -45,7 +45,7 @@ impl Scene {
         self.vault.refresh().await.unwrap();
         let history = self.vault.history().await.unwrap();
         let precautions = Precautions {
-            interval: Some(Duration::from_secs(3600)),
+            intervals: vec![Duration::from_secs(3600)],
             window_ms: Some(history.window_ms),
             forgotten: history.forgotten,
             ..Precautions::default()

@@ -133,15 +133,13 @@ fn options(
     let grace = arguments.grace.or(own.map(|config| config.prune.grace)).unwrap_or(longest);
     let log_window_ms =
         arguments.keep.keep_log.map(duration::millis).or(config.and_then(Config::log_window_ms));
-    let first = history.policies.iter().find(|it| it.interval.is_some());
-    let interval = match own {
-        None if is_confirmed => first.unwrap_or(&policy).interval(),
-        _ => policy.interval(),
-    };
+    // The pruning machine's configuration need not have the agent's schedule.
+    let first = history.policies.iter().find_map(|it| it.interval);
+    let intervals = first.into_iter().chain([policy.interval()]).collect();
     let earlier = history.policies.into_iter().filter(|it| !is_confirmed && !policy.covers(it));
     let precautions = Precautions {
         earlier: earlier.collect(),
-        interval: Some(interval),
+        intervals,
         window_ms: Some(log_window_ms.unwrap_or(history.window_ms)),
         forgotten: history.forgotten,
         keeps_commits: false,
@@ -189,7 +187,9 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         "Keeping {}; days are counted in {}. This policy comes from {source}.",
         policy.retention, policy.zone
     );
-    let mut options = options(arguments, config.as_ref(), choice, vault.history().await?);
+    let mut history = vault.history().await?;
+    let pins = std::mem::take(&mut history.pins);
+    let mut options = options(arguments, config.as_ref(), choice, history);
     let is_grace_given =
         arguments.grace.is_some() || config.as_ref().is_some_and(|it| it.retention.is_some());
     let stronger = weakenings(&vault, &options, is_grace_given);
@@ -207,6 +207,15 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     options.broken = broken(&mut vault, state, arguments.plan_only).await?;
     let plan = vault.plan_prune(&options).await?;
     print_plan(&vault, &plan);
+    for pin in plan.verdicts.iter().filter(|it| !it.is_kept()).filter_map(|it| pins.get(&it.number))
+    {
+        if pin.expires_ms == 0 || pin.expires_ms > plan.clocks.now_ms() {
+            eprintln!(
+                "Warning: snapshot {} goes because its pin {:?} was removed.",
+                pin.snapshot, pin.reason
+            );
+        }
+    }
     if arguments.plan_only {
         return Ok(ExitCode::SUCCESS);
     }
@@ -334,9 +343,9 @@ fn print_report(report: &PruneReport) {
     if !report.spared.is_empty() {
         let numbers: Vec<String> = report.spared.iter().map(u64::to_string).collect();
         eprintln!(
-            "Warning: somebody has removed snapshots that this policy keeps: {}. Their objects \
-             are not deleted. If that was you, prune with the same options again. If not, see \
-             SECURITY.md.",
+            "Warning: an earlier prune has removed snapshots that this policy keeps: {}. Their \
+             objects are not deleted yet. That is harmless if the policy was weaker then, or after \
+             backups in quick succession. Otherwise see SECURITY.md.",
             numbers.join(", ")
         );
     }

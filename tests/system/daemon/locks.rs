@@ -66,8 +66,8 @@ async fn follow_runbook(s3: &S3, site: &Site) -> Result<(), String> {
     };
     let advice = run(blocks[0].clone()).await?;
     let time = advised_time(&advice).ok_or(advice)?;
-    let example = blocks[1].lines().next().unwrap();
-    run(blocks.concat().replace(example, &format!("AS_OF={time}"))).await.map(drop)
+    let example = advised_time(&blocks[1]).unwrap();
+    run(blocks.concat().replace(&example, &time)).await.map(drop)
 }
 
 /// Three lock periods pass, then a thief comes. Without `extends`, the first objects get the locks

@@ -205,3 +205,13 @@ async fn a_key_file_that_others_can_read_gives_a_warning() {
         assert_eq!(said.contains(&warning), warns, "{of_folder:o} {of_file:o}");
     }
 }
+
+#[tokio::test]
+async fn a_prune_names_a_snapshot_that_goes_because_its_pin_was_removed() {
+    let (_etcd, site) = three_snapshots().await;
+    site.succeed(&site.on_vault(&["vault", "pin", "2", "--reason", "audit"])).await;
+    assert_eq!(warnings(&prune(&site, &["--keep-last", "1", "--plan-only"]).await), "");
+    site.succeed(&site.on_vault(&["vault", "unpin", "2"])).await;
+    let said = warnings(&prune(&site, &["--keep-last", "1", "--plan-only"]).await);
+    assert!(said.contains("snapshot 2 goes because its pin \"audit\""), "{said}");
+}

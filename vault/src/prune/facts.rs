@@ -153,20 +153,21 @@ fn decide<'e>(
         })
         .collect();
     let corrected = without_backdating(&facts, clocks);
-    let by = |policy: &RetentionPolicy, zone: &Zone, interval: Option<Duration>| {
+    let by = |policy: &RetentionPolicy, zone: &Zone, intervals: &[Duration]| {
         let mut verdicts = evaluate(&facts, policy, clocks, zone);
-        let Some(interval) = interval else { return verdicts };
-        keep_through_flood(&mut verdicts, &facts, policy.last, interval);
-        if let Some(corrected) = &corrected {
-            let mut theirs = evaluate(corrected, policy, clocks, zone);
-            keep_through_flood(&mut theirs, corrected, policy.last, interval);
-            keep_too(&mut verdicts, &theirs, &KeepReason::BeforeBackdated);
+        for &interval in intervals {
+            keep_through_flood(&mut verdicts, &facts, policy.last, interval);
+            if let Some(corrected) = &corrected {
+                let mut theirs = evaluate(corrected, policy, clocks, zone);
+                keep_through_flood(&mut theirs, corrected, policy.last, interval);
+                keep_too(&mut verdicts, &theirs, &KeepReason::BeforeBackdated);
+            }
         }
         verdicts
     };
-    let mut verdicts = by(&options.policy, &options.zone, options.precautions.interval);
+    let mut verdicts = by(&options.policy, &options.zone, &options.precautions.intervals);
     for earlier in &options.precautions.earlier {
-        let theirs = by(&earlier.retention, &earlier.zone, Some(earlier.interval()));
+        let theirs = by(&earlier.retention, &earlier.zone, &[earlier.interval()]);
         keep_too(&mut verdicts, &theirs, &KeepReason::EarlierPolicy);
     }
     verdicts

@@ -6,7 +6,7 @@
 
 use super::AgentPolicy;
 use crate::chain::{ChainError, read_commit};
-use crate::proto::{CatalogueEntry, ObjectKind};
+use crate::proto::{CatalogueEntry, ObjectKind, Pin};
 use crate::vault::Vault;
 use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ pub struct History {
     pub policies: Vec<AgentPolicy>,
     /// The longest window of the revision log; 0: there was no log.
     pub window_ms: i64,
+    /// The last pin of each snapshot that exists and ever had one.
+    pub pins: BTreeMap<u64, Pin>,
     /// The forgotten snapshots whose objects are not deleted yet.
     pub forgotten: Vec<CatalogueEntry>,
 }
@@ -31,8 +33,8 @@ pub struct History {
 pub struct Precautions {
     /// What one of these policies keeps is kept.
     pub earlier: Vec<AgentPolicy>,
-    /// The time between two scheduled rounds: quicker ones do not push these out.
-    pub interval: Option<Duration>,
+    /// The times between two scheduled rounds: quicker ones do not push these out.
+    pub intervals: Vec<Duration>,
     /// No log object that is younger is deleted, whatever the head says.
     pub window_ms: Option<i64>,
     /// The objects of those that the policy would have kept are not deleted.
@@ -75,6 +77,8 @@ impl Vault {
             history.policies.extend(policy.filter(|it| has_room && !history.policies.contains(it)));
             let window_ms = commit.revision_log.map_or(0, |log| log.window_ms);
             history.window_ms = history.window_ms.max(window_ms);
+            let pins = commit.pins.into_iter().filter(|pin| listed.contains(&pin.snapshot));
+            history.pins.extend(pins.map(|pin| (pin.snapshot, pin)));
             for entry in commit.catalogue.into_iter().filter(is_wanted) {
                 forgotten.entry(entry.number).or_insert(entry);
             }
