@@ -292,7 +292,7 @@ impl VaultPlace {
         }
     }
 
-    /// Opens it for the agent, which tries again and again: only a loss makes it search the versions.
+    /// Opens it for the agent. That tries again and again, so only a loss starts a search.
     async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
         let (store, cluster) = (self.store(false)?, options.cluster);
         let error = match Vault::open(store.clone(), options).await {

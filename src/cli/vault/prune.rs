@@ -395,7 +395,10 @@ mod tests {
         };
         assert_eq!(precautions(&[]).earlier, [every(900)]);
         let flagged = precautions(&["--keep-last", "5"]);
-        assert_eq!((flagged.interval, flagged.earlier), (every(900).interval, vec![]));
+        assert_eq!(
+            (flagged.intervals.first().copied(), flagged.earlier),
+            (every(900).interval, vec![])
+        );
     }
 
     #[test]

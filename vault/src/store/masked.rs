@@ -3,7 +3,7 @@
 //! A create succeeds over a delete marker. So a user with the right to delete can also put other
 //! bytes under a commit's name, and a plain listing does not show it. Commits are written once and
 //! deleted only from the bottom. Therefore two things are always wrong in a chain:
-//! - a name with two versions that have different bytes: the older one is the original, which is masked;
+//! - a name with two versions of different bytes: the older one is the masked original;
 //! - a deleted name above an existing one.
 
 use super::versions::ObjectVersion;
