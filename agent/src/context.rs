@@ -5,7 +5,7 @@ use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::Problem;
 use crate::report::hooks::HookStatus;
 use crate::report::metrics::{Metrics, gauge};
-use crate::report::outage::Outage;
+use crate::report::outage::{self, Outage, Part};
 use crate::report::shared::Shared;
 use crate::report::state::{RunHistory, StateError};
 use crate::vaults::{self, ConnectKms, KeyFileDigest, OpenError};
@@ -84,6 +84,16 @@ impl Context {
     /// `part` says what does not work.
     pub(crate) fn outage(&self, part: impl Into<String>) -> Outage<'_> {
         Outage::new(&self.shared, &self.metrics, part)
+    }
+
+    /// Records that a part works.
+    pub(crate) fn works(&self, part: Part) {
+        outage::works(&self.shared, &self.metrics, part);
+    }
+
+    /// Whether an outage of the last run waits for this part to work.
+    pub(crate) fn is_unproven(&self, part: Part) -> bool {
+        self.shared.lock().unproven.contains(&part)
     }
 
     /// Takes over the run history and writes the state file.

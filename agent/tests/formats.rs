@@ -226,3 +226,14 @@ async fn files_with_a_url_or_a_key_are_read_as_people_save_them() {
         assert!(error.contains(says) && !error.contains("secret-path"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn an_alert_whose_answer_was_lost_is_ended_too() {
+    let hooks = "{format: pagerduty, url: URL, routingKeyFile: key}";
+    let hooked = Hooked::new(hooks, &[(504, ""), (504, ""), (504, ""), (202, "")]).await;
+    let trigger = hooked.report(&[(Kind::Drill, "a")]).await[0].json();
+    let resolve = hooked.report(&[]).await[0].json();
+    assert_eq!(resolve["event_action"], "resolve");
+    assert_eq!(resolve["dedup_key"], trigger["dedup_key"]);
+    assert!(hooked.report(&[]).await.is_empty());
+}

@@ -56,6 +56,10 @@ struct ConfigFile {
 }
 
 impl Reload for ConfigFile {
+    fn file(&self) -> &Path {
+        &self.path
+    }
+
     fn read(&self) -> Result<Config, ConfigError> {
         Config::load(&self.path)
     }
@@ -65,11 +69,13 @@ impl Reload for ConfigFile {
     }
 }
 
-fn reload(config: &Config) -> anyhow::Result<ExitCode> {
+fn reload(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
     let directory = &config.state_directory;
-    match super::runtime()?.block_on(socket::ask(directory, &Request::Reload)) {
+    match super::runtime()?
+        .block_on(socket::ask(directory, &Request::Reload { file: std::path::absolute(file)? }))
+    {
         Ok(Answer::Noted) => println!("The agent runs with the new configuration."),
-        Ok(Answer::Refused(reason)) => bail!("the agent keeps its old configuration: {reason}"),
+        Ok(Answer::Refused(reason)) => bail!("the agent has refused the reload: {reason}"),
         Ok(_) => bail!("the agent gave an answer that is none to this request"),
         Err(error @ AskError::NoAgent(_)) => {
             bail!("{}: {error}; a changed stateDirectory needs a restart", directory.display())
@@ -87,7 +93,7 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     logging::start(log, Some(&config.log));
     if arguments.reload {
-        return reload(&config);
+        return reload(&config, &arguments.config);
     }
     if arguments.test_hooks {
         return test_hooks(&config, &arguments.config);

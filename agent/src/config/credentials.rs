@@ -10,6 +10,7 @@ use holdfast_vault::store::Environment;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use zeroize::Zeroizing;
 
 /// The file's name.
@@ -23,6 +24,8 @@ pub struct Credentials {
     file: Option<PathBuf>,
     /// What the file had when the process began; `None`: a flag names the file.
     at_start: Option<Environment>,
+    /// The last settings with the servers of the first, and whether newer ones were refused.
+    in_force: Arc<Mutex<(Environment, bool)>>,
 }
 
 /// The file that a flag names is of no use.
@@ -37,7 +40,11 @@ impl Credentials {
     /// Those of a configuration in `folder`.
     pub fn beside(folder: &Path) -> Credentials {
         let file = folder.join(FILE);
-        Credentials { at_start: Some(read(&file).unwrap_or_default()), file: Some(file) }
+        Credentials {
+            at_start: Some(read(&file).unwrap_or_default()),
+            file: Some(file),
+            ..Credentials::default()
+        }
     }
 
     /// Those in a file that the user has named.
@@ -52,11 +59,31 @@ impl Credentials {
         if read(path).map_err(|error| wrong(error.to_string()))?.is_empty() {
             return Err(wrong("it has no line such as AWS_ACCESS_KEY_ID=…, AZURE_STORAGE_KEY=… or GOOGLE_APPLICATION_CREDENTIALS=…".to_owned()));
         }
-        Ok(Credentials { file: Some(path.to_owned()), at_start: None })
+        Ok(Credentials { file: Some(path.to_owned()), ..Credentials::default() })
     }
 
-    /// The settings as they are now.
+    /// The same source, free to name other servers.
+    #[must_use]
+    pub fn with_new_servers(&self) -> Credentials {
+        Credentials { in_force: Arc::default(), ..self.clone() }
+    }
+
+    /// The settings as they are now, unless they name other servers than at first: all stores that a
+    /// process opens must be the same ones.
     pub fn environment(&self) -> Environment {
+        let (now, mut in_force) =
+            (self.read(), self.in_force.lock().unwrap_or_else(PoisonError::into_inner));
+        if in_force.0.is_empty() || in_force.0.has_servers_of(&now) {
+            *in_force = (now, false);
+        } else if !std::mem::replace(&mut in_force.1, true) {
+            tracing::warn!(
+                "The store's settings name another server; the old ones stay until a reload."
+            );
+        }
+        in_force.0.clone()
+    }
+
+    fn read(&self) -> Environment {
         let now = self.file.as_deref().and_then(|file| read(file).ok()).unwrap_or_default();
         match &self.at_start {
             Some(at_start) => Environment::of_process().following(at_start, now),
@@ -109,6 +136,19 @@ mod tests {
         let expected = [("AWS_REGION", "eu-1"), ("AWS_SECRET_ACCESS_KEY", "a=b'c")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(variables(text), expected);
+    }
+
+    #[test]
+    fn only_a_reload_takes_another_server() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let write =
+            |host| std::fs::write(&file, format!("AWS_ENDPOINT_URL=http://{host}\n")).unwrap();
+        write("a");
+        let credentials = Credentials::named(file.path()).unwrap();
+        let first = credentials.environment();
+        write("b");
+        assert!(credentials.environment().has_servers_of(&first));
+        assert!(!credentials.with_new_servers().environment().has_servers_of(&first));
     }
 
     #[test]

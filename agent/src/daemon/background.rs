@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::log::{self, LogLink};
-use crate::report::outage::set_outage;
+use crate::report::outage::{Part, set_outage};
 use crate::stop::Shutdown;
 use crate::stores::{locks, monitor, replica};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl Background {
     pub(crate) fn start(context: &Context, link: &Arc<LogLink>) -> Background {
         let background =
             Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
-        context.metrics.log.outages.set(0);
+        context.metrics.log.outages.set(context.is_unproven(Part::Vault).into());
         if let Some(config) = context.config.revision_log {
             let link = link.clone();
             background.spawn("revision log", context, async move |context, shutdown| {

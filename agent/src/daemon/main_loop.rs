@@ -21,6 +21,7 @@ use crate::report::health::is_overdue;
 use crate::report::hooks::HookNotifier;
 use crate::report::http::{Form, Pages};
 use crate::report::metrics::{Metrics, seconds};
+use crate::report::outage::{self, Part};
 use crate::report::shared::{Shared, StateGuard};
 use crate::report::status::{self, Plan, StatusWriter};
 use futures::future::OptionFuture;
@@ -117,6 +118,7 @@ impl Daemon {
         cycle: Cycle,
         lock: StateGuard,
     ) -> Daemon {
+        outage::inherit(&context.shared, &context.metrics, &context.config);
         let hooks = HookNotifier::start(&context.config, &context.shared);
         let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));
         let daemon = Daemon {
@@ -183,6 +185,8 @@ impl Daemon {
             event = self.next_event(signals, &mut requests, watchdog).await;
         }
         let was_active = self.link.role() == Role::Active;
+        // Before the threads end, and their outages with them.
+        outage::remember(&self.context.shared);
         background.stop().await;
         self.save_state();
         if was_active {
@@ -311,7 +315,23 @@ impl Daemon {
                 );
                 (Answer::Refused(reason), Event::Wake)
             }
-            Request::Reload => return self.examine(Some(answer)),
+            Request::Reload { file } => match self.reload.as_ref().map(|reload| reload.file()) {
+                Some(own)
+                    if own
+                        .canonicalize()
+                        .is_ok_and(|own| file.canonicalize().is_ok_and(|it| it != own)) =>
+                {
+                    (
+                        Answer::Refused(format!(
+                            "it reads {}, not {}",
+                            own.display(),
+                            file.display()
+                        )),
+                        Event::Wake,
+                    )
+                }
+                _ => return self.examine(Some(answer)),
+            },
             Request::Drilled => {
                 self.link.check_wanted.send_replace(());
                 (Answer::Noted, Event::DrillReported)
@@ -413,6 +433,10 @@ impl Daemon {
 
     /// Updates the state file, the metrics, the hooks, the vault's status and systemd.
     fn publish(&mut self, now: Timestamp) {
+        if self.link.role() != Role::Undecided {
+            self.context.works(Part::Log);
+        }
+        outage::remember(&self.context.shared);
         let since = self.cycle.running().map(|(_, since)| since);
         self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
         if since.is_none() {

@@ -4,7 +4,7 @@
 //! removed. Every finding that is not a pass says what to do. Without `--connect` nothing is asked
 //! over a network. The disk is checked with the rights of the user who runs the command.
 
-use crate::config::{Config, HooksConfig, Receiver, Sealing};
+use crate::config::{Config, HooksConfig, Sealing};
 use crate::etcd::survey;
 use crate::vaults::{self, ConnectKms, VaultPlace};
 use futures::future::join_all;
@@ -77,11 +77,8 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
 
 /// Checks the hooks without calling them; `holdfast agent --test-hooks` does that.
 fn hooks(hooks: &HooksConfig) -> Finding {
-    for file in hooks.webhooks().iter().chain(&hooks.heartbeat()).flat_map(Receiver::files) {
-        if let Err(error) = std::fs::File::open(file) {
-            let detail = format!("{}: {error}", file.display());
-            return Finding::fail("hooks", detail, "correct the file's name or its permissions");
-        }
+    if let Err(detail) = crate::report::hooks::check_files(hooks) {
+        return Finding::fail("hooks", detail, "correct the file, its name or its permissions");
     }
     match &hooks.command {
         Some(command) => {

@@ -1,24 +1,29 @@
 //! Decides whether the daemon takes a changed configuration.
 //!
-//! It is refused if the file or one that it names is wrong, or if etcd or the vault, which answer
-//! now, would no longer. The checks run beside the main loop.
+//! It is refused if the file or one that it names is wrong, or if it does not reach etcd and open
+//! the vault. That holds also in an outage: the daemon has the vault open, so its log goes on to
+//! the spool and the replicas, and after a reload it could not.
 
 use super::preflight::{self, Finding};
 use super::socket::Answer;
 use crate::config::{Config, ConfigError};
 use crate::context::Context;
-use crate::vaults::{self, VaultPlace};
-use holdfast_vault::format::ROOT_NAME;
+use crate::report::http;
+use crate::vaults;
+
 use holdfast_vault::store::doctor::Verdict;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The time limit for each look into a store.
+/// The time limit for opening the vault.
 const STORE_LIMIT: Duration = Duration::from_secs(20);
 
 /// What the program that runs the daemon does at a reload.
 pub trait Reload: Send + Sync {
+    /// The configuration file.
+    fn file(&self) -> &std::path::Path;
+
     /// Reads the configuration again.
     ///
     /// # Errors
@@ -59,7 +64,7 @@ pub(super) fn refuse(client: Option<oneshot::Sender<Answer>>, reason: String) {
 async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String> {
     let (old, mut new) = (&context.config, reload.read().map_err(|error| error.to_string())?);
     // They remember which variables of this process came from the file.
-    new.vault.credentials = old.vault.credentials.clone();
+    new.vault.credentials = old.vault.credentials.with_new_servers();
     if new.state_directory != old.state_directory {
         return Err("another stateDirectory needs a restart".to_owned());
     }
@@ -68,30 +73,18 @@ async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String>
     if let Some(finding) = preflight::on_this_machine(&new).iter().find(|it| failed(it)) {
         return Err(text(finding));
     }
-    let (before, after) = tokio::join!(preflight::members(old), preflight::members(&new));
-    if after.iter().all(failed) && !before.iter().all(failed) {
-        return Err(after.first().map(text).unwrap_or_default());
+    // Its own port is free only when it has ended.
+    if let Some(address) = new.listen.filter(|it| Some(it.port()) != old.listen.map(|it| it.port()))
+    {
+        drop(http::listen(address).await.map_err(|error| error.to_string())?);
+    }
+    let members = preflight::members(&new).await;
+    if members.iter().all(failed) {
+        return Err(members.first().map(text).unwrap_or_default());
     }
     let witness = context.witness();
-    let opened =
-        tokio::time::timeout(STORE_LIMIT, vaults::open(&new, &context.connect, witness.as_ref()));
-    let reason = match opened.await {
-        Ok(Ok(_)) => return Ok(new),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the vault does not answer".to_owned(),
-    };
-    // An outage of the store is no reason to refuse.
-    let answers = tokio::time::timeout(STORE_LIMIT, has_vault(context)).await == Ok(true);
-    if answers || new.vault.url != old.vault.url { Err(reason) } else { Ok(new) }
-}
-
-/// Whether the store of the configuration in force answers, and holds a vault.
-async fn has_vault(context: &Context) -> bool {
-    // Before its first job the daemon has no open vault.
-    let access = context.shared.lock().access.clone();
-    let store = access.map(|access| access.store().clone()).or_else(|| {
-        VaultPlace::configured(&context.config.vault, &context.connect).ok()?.store(false).ok()
-    });
-    let Some(store) = store else { return false };
-    matches!(store.exists(ROOT_NAME).await, Ok(true))
+    let opening = vaults::open(&new, &context.connect, witness.as_ref());
+    let opened = tokio::time::timeout(STORE_LIMIT, opening).await;
+    opened.map_err(|_| "the vault does not answer")?.map_err(|error| error.to_string())?;
+    Ok(new)
 }

@@ -342,7 +342,7 @@ fn prepare(
     if !config.prune.enabled {
         state.prune_failure.clear();
     }
-    state.notified.retain(|name, _| config.hooks.as_ref().is_some_and(|hooks| hooks.has(name)));
+    hooks::forget_changed(&mut state, config.hooks.as_ref());
     let now = Timestamp::now();
     match state.last_round_ms {
         0 if state.waiting_since_ms == 0 => state.waiting_since_ms = now.as_millisecond(),

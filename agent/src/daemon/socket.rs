@@ -51,7 +51,10 @@ pub enum Request {
     /// A drill or a check has run; read its result from the vault and from its note.
     Drilled,
     /// Read the configuration again. The answer comes when it is in force.
-    Reload,
+    Reload {
+        /// The file that the client means, as an absolute path.
+        file: PathBuf,
+    },
 }
 
 /// An answer.

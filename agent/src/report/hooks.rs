@@ -17,10 +17,13 @@ mod webhook;
 pub use message::{Event, HookStatus, Message};
 
 use super::shared::Shared;
-use crate::config::{Config, Format, HooksConfig};
+use crate::config::{Config, Format, HooksConfig, Receiver};
 use crate::report::state::AgentState;
 use command::CommandHook;
+use holdfast_vault::access::sha256;
+use holdfast_vault::format::hex;
 use message::event;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -35,6 +38,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 /// A status that the main loop has not confirmed for this long is not repeated.
 const STALE: Duration = Duration::from_secs(120);
+
+/// Follows a kind of problem that a hook may or may not have received.
+const UNCONFIRMED: char = '?';
 
 /// The status, and when it was last confirmed.
 type Update = Option<(HookStatus, Instant)>;
@@ -199,7 +205,17 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
     };
     if let Some(event) = due {
         let message = Message::new(event, status, jiff::Timestamp::now());
-        match hook.send(&message, &notified).await {
+        if format.has_alerts() {
+            // It may take an alert and fail to say so. That alert must be ended too.
+            let unknown = status.kinds.iter().filter(|kind| !notified.contains(kind));
+            let tried = unknown
+                .map(|kind| format!("{kind}{UNCONFIRMED}"))
+                .filter(|it| !notified.contains(it));
+            remember(hook, config, shared, notified.iter().cloned().chain(tried).collect());
+        }
+        let known: BTreeSet<_> =
+            notified.iter().map(|it| it.trim_end_matches(UNCONFIRMED).to_owned()).collect();
+        match hook.send(&message, &Vec::from_iter(known)).await {
             Ok(_) if notified == status.kinds => return true,
             Ok(None) => {}
             Ok(Some(answer)) => {
@@ -213,15 +229,45 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
     } else if notified == status.kinds || !status.has_completed_round {
         return true;
     }
+    remember(hook, config, shared, status.kinds.clone());
+    true
+}
+
+fn remember(hook: &Hook, config: &Config, shared: &Shared, kinds: Vec<String>) {
     let mut current = shared.lock();
-    current.state.notified.insert(hook.name().to_owned(), status.kinds.clone());
+    current.state.notified.insert(hook.name().to_owned(), kinds);
     if let Err(error) = current.save(&config.state_directory) {
         tracing::error!(
             %error,
-            "Cannot write the state file; after a restart the hook would be called again."
-        );
+            "Cannot write the state file; after a restart the hook would be called again." );
     }
-    true
+}
+
+/// Forgets what hooks were told that are gone, or have another URL.
+pub(crate) fn forget_changed(state: &mut AgentState, config: Option<&HooksConfig>) {
+    let hash = |one: &Receiver| {
+        hex(&sha256(
+            format!("{:?}{:?}", one.url, one.url_file.as_ref().and_then(|it| it.file_name()))
+                .as_bytes(),
+        )[..4])
+    };
+    let webhooks = config.map(HooksConfig::webhooks).unwrap_or_default();
+    let urls = webhooks.iter().map(|one| (one.name().to_owned(), hash(one))).collect();
+    let old = std::mem::replace(&mut state.hook_urls, urls);
+    let is_same =
+        |name: &String| old.get(name).is_none_or(|url| state.hook_urls.get(name) == Some(url));
+    state.notified.retain(|name, _| config.is_some_and(|hooks| hooks.has(name)) && is_same(name));
+}
+
+/// Reads the files of all webhooks as a call would.
+///
+/// # Errors
+/// What is wrong with the first that is of no use.
+pub fn check_files(config: &HooksConfig) -> Result<(), String> {
+    Hook::all(config).iter().try_for_each(|hook| match hook {
+        Hook::Webhook(webhook) => webhook.check().map_err(|it| format!("{}: {it}", hook.name())),
+        Hook::Command(_) => Ok(()),
+    })
 }
 
 fn pause(failed: u32) -> Duration {
@@ -252,4 +298,22 @@ pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
         Some(HookTest { hook: hook.name().to_owned(), took: began.elapsed(), answer })
     });
     futures::future::join_all(each).await.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_webhook_with_another_url_is_told_again() {
+        let hooks =
+            |url| serde_yaml::from_str(&format!("{{url: '{url}', command: page}}")).unwrap();
+        let told =
+            ["webhook", "command", "gone"].map(|name| (name.to_owned(), vec!["drill".to_owned()]));
+        let mut state = AgentState { notified: told.into(), ..AgentState::default() };
+        for (url, known) in [("http://a", 2), ("http://a", 2), ("http://b", 1)] {
+            forget_changed(&mut state, Some(&hooks(url)));
+            assert_eq!(state.notified.len(), known, "{url}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::metrics::{Metrics, gauge};
 use super::shared::Shared;
+use crate::config::Config;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
@@ -76,6 +77,51 @@ impl<'a> Outage<'a> {
             set_outage(self.shared, self.metrics, &self.part, None);
         }
     }
+}
+
+/// What a daemon keeps up beside its rounds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    Log,
+    Vault,
+    /// By the number of the store.
+    Replica(usize),
+    Locks(usize),
+}
+
+const INHERITED: &str = "this is not known to be solved since the restart";
+
+/// A restart solves nothing, and finding an outage again takes time. So that of the last run stays
+/// an alarm until every part has worked once.
+pub(crate) fn inherit(shared: &Shared, metrics: &Metrics, config: &Config) {
+    let text = shared.lock().state.last_outage.clone();
+    if text.is_empty() {
+        return;
+    }
+    let replicas = (1..=config.vault.replicas.len()).map(Part::Replica);
+    let locks = config.vault.locked_stores().into_iter().map(|(number, _)| Part::Locks(number));
+    let log = config.revision_log.map(|_| Part::Log);
+    shared.lock().unproven = replicas.chain(locks).chain(log).chain([Part::Vault]).collect();
+    set_outage(shared, metrics, INHERITED, Some(text));
+}
+
+/// Records that a part works.
+pub(crate) fn works(shared: &Shared, metrics: &Metrics, part: Part) {
+    let mut current = shared.lock();
+    if current.unproven.remove(&part) && current.unproven.is_empty() {
+        drop(current);
+        set_outage(shared, metrics, INHERITED, None);
+    }
+}
+
+/// Puts a current outage into the state, for the next run.
+pub(crate) fn remember(shared: &Shared) {
+    let state = &mut shared.lock().state;
+    let text = |(part, error): (&String, &String)| match part.as_str() {
+        INHERITED => error.clone(),
+        _ => format!("{part}: {error}"),
+    };
+    state.last_outage = state.alarms.outages().iter().next().map(text).unwrap_or_default();
 }
 
 /// An error without the numbers and ids that change from one attempt to the next.

@@ -1,10 +1,12 @@
 //! The agent's state while it runs, for the jobs, the log, the pages and the hooks.
 
 use super::health::Health;
+use super::outage::Part;
 use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
 use holdfast_vault::access::Access;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,6 +30,8 @@ pub struct CurrentState {
     pub damaged: Vec<String>,
     /// The open vault's store and keys, for what is written outside of jobs.
     pub access: Option<Arc<Access>>,
+    /// What must work once before the outage of the last run counts as over.
+    pub(crate) unproven: BTreeSet<Part>,
     /// Whether the [`StateGuard`] was dropped.
     pub is_released: bool,
 }

@@ -156,6 +156,12 @@ pub struct AgentState {
     /// For each hook, the kinds of the current problems that it was notified of.
     #[serde(rename = "told", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notified: BTreeMap<String, Vec<String>>,
+    /// For each webhook, a hash of its URL.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hook_urls: BTreeMap<String, String>,
+    /// An outage that lasted when the daemon last ran.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub last_outage: String,
 }
 
 fn is_zero(value: &i64) -> bool {

@@ -3,6 +3,7 @@
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
+use crate::report::outage::{Part, set_outage};
 use crate::vaults::{self, OpenError};
 use futures::future::join_all;
 use holdfast_vault::format::ClusterId;
@@ -68,7 +69,7 @@ pub(crate) async fn extend_once(context: &Context) -> Vec<String> {
         let hidden = store.hidden.as_ref().map(|hidden| (store.hiding(), hidden.to_string()));
         for (part, text) in failure.into_iter().chain(hidden) {
             texts.push(format!("{part}: {text}"));
-            crate::report::outage::set_outage(&context.shared, &context.metrics, &part, Some(text));
+            set_outage(&context.shared, &context.metrics, &part, Some(text));
         }
     }
     texts
@@ -107,6 +108,7 @@ impl LockedStore<'_> {
                 self.context.metrics.locks.forget(&self.address);
                 failing.ended();
                 hiding.ended();
+                self.context.works(Part::Locks(self.number));
                 next_look = Instant::now() + usual;
                 continue;
             }
@@ -121,6 +123,9 @@ impl LockedStore<'_> {
                     Some(hidden) if was_hidden => hiding.raise(&hidden.to_string()),
                     Some(_) => self.passed = None,
                     None => hiding.ended(),
+                }
+                if looked.is_ok() && self.hidden.is_none() {
+                    self.context.works(Part::Locks(self.number));
                 }
                 let head = self.vault.as_ref().map_or(0, |vault| vault.head().number);
                 let is_behind = head < *commits.borrow() && committed.elapsed() < LOOK_EVERY;

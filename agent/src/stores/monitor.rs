@@ -4,7 +4,7 @@
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::notes;
-use crate::report::outage::Outage;
+use crate::report::outage::{Outage, Part};
 use crate::vaults::{self, OpenError, damage};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
@@ -165,6 +165,9 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 /// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), link.head.subscribe());
+    if context.is_unproven(Part::Vault) {
+        monitor.due = Instant::now();
+    }
     let mut requests = link.check_wanted.subscribe();
     let mut outage = context.outage("the vault cannot restore its newest state");
     let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
@@ -191,7 +194,10 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
         };
         match &verdict {
             Verdict::Unknown => continue,
-            Verdict::Sound => outage.ended(),
+            Verdict::Sound => {
+                outage.ended();
+                context.works(Part::Vault);
+            }
             // The first one may come from a prune or a commit at the same moment.
             Verdict::Problem(_) if !was_problem => {}
             Verdict::Problem(text) => {

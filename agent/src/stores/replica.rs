@@ -8,7 +8,7 @@ use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
-use crate::report::outage::OUTAGE_AFTER;
+use crate::report::outage::{OUTAGE_AFTER, Part};
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_vault::copy::{CopyError, CopyMode};
@@ -113,7 +113,8 @@ impl Replica<'_> {
         let link = self.link;
         let (mut vault, mut commits) = (None, link.head.subscribe());
         // The log may have taken over before this thread began.
-        if *commits.borrow() > 0 {
+        let part = Part::Replica(self.index + 1);
+        if *commits.borrow() > 0 || self.context.is_unproven(part) {
             commits.mark_changed();
         }
 
@@ -141,6 +142,7 @@ impl Replica<'_> {
                 }
             }
             outage.ended();
+            self.context.works(part);
         }
     }
 

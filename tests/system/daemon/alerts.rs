@@ -166,3 +166,37 @@ async fn the_heartbeat_is_called_only_while_the_cluster_is_protected() {
     drop(agent);
     site.assert_not_printed(&[b"secret-path"]);
 }
+
+#[tokio::test]
+async fn a_restart_in_an_outage_is_no_recovery() {
+    let ((_etcd, site), pings) = (cluster(5).await, Pings::start());
+    site.init().await;
+    let url = &pings.url;
+    let hooks = format!(
+        "{QUICK}hooks:\n  interval: 1s\n  heartbeat: {{url: '{url}/beat'}}\n  receivers:\n  \
+         - {{format: healthchecks, url: '{url}'}}\n"
+    );
+    site.back_up().await;
+    configure(&site, &hooks, "");
+    let (beats, fails) = (|| pings.count("GET /beat"), || pings.count("POST /fail"));
+    let mut agent = Agent::start(&site, &[]);
+    agent.wait("a heartbeat", |_| beats() > 0).await;
+    agent.signal("TERM");
+    agent.ended().await;
+    // As a daemon leaves it that is stopped while its monitor has this alarm.
+    let file = site.path("state/agent.json");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replacen('{', "{\"lastOutage\": \"no keys\",", 1)).unwrap();
+    rename(&site, "vault", "away");
+    let before = beats();
+    for _ in 0..2 {
+        let (failed, mut agent) = (fails(), Agent::start(&site, &[]));
+        agent.wait("repeated failures", |_| fails() >= failed + 2).await;
+        agent.signal("TERM");
+        agent.ended().await;
+        assert!(std::fs::read_to_string(&file).unwrap().contains("lastOutage"));
+    }
+    assert!(beats() <= before + 1, "only one that was on its way may arrive");
+    rename(&site, "away", "vault");
+    Agent::start(&site, &[]).wait("heartbeats", |_| beats() > before + 1).await;
+}

@@ -119,6 +119,7 @@ async fn a_wrong_file_leaves_the_old_configuration_in_force() {
         (&etcd.endpoint()[..], &nobody[..], &nobody[..]),
         ("/vault\n", "/elsewhere\n", "elsewhere"),
         (&listen(&site), &taken, "in use"),
+        ("retention:", "hooks: {urlFile: keys.yaml}\nretention:", "exactly one line"),
         ("stateDirectory: state", "stateDirectory: moved", "needs a restart"),
     ] {
         assert!(good.contains(old), "{old}");
@@ -138,9 +139,13 @@ async fn a_wrong_file_leaves_the_old_configuration_in_force() {
     assert_eq!(agent.metric("holdfast_jobs_completed_total{job=\"round\"}"), Some(1.0));
     assert!(!agent.log().contains(IN_FORCE));
 
-    // An outage of the store is no fault of the file.
+    let (own, copy) = (site.path("agent.yaml"), site.path("copy.yaml"));
+    fs::copy(own, &copy).unwrap();
+    let refusal = site.refuse(&["agent", "--reload", "--config", copy.to_str().unwrap()]).await;
+    assert!(refusal.contains("agent.yaml, not"), "{refusal}");
+    // In an outage it could not open the vault again.
     fs::rename(site.path("vault"), site.path("away")).unwrap();
-    reload(&site).await;
+    assert!(!configured(&site, "agent --reload").await.succeeded);
     agent.signal("TERM");
     assert_eq!(agent.ended().await.code(), Some(0));
 }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use zeroize::Zeroizing;
 
 /// The beginnings of the names that count. Each is a family of its own.
-const FAMILIES: [&str; 5] = ["AWS_", "AZURE_", "GOOGLE_", "REPLICA", CA_FILE];
+const FAMILIES: [&str; 6] = ["AWS_CA_BUNDLE", "AWS_", "AZURE_", "GOOGLE_", "REPLICA", CA_FILE];
 /// Names further certificate authorities for every store.
 pub(super) const CA_FILE: &str = "SSL_CERT_FILE";
 /// The variables that name a file which is read when a store is opened.
@@ -98,6 +98,17 @@ impl Environment {
             }
         }
         self.or(now)
+    }
+
+    /// Whether both have the same endpoints and accounts of Azure.
+    pub fn has_servers_of(&self, other: &Environment) -> bool {
+        let is_server = |(name, _): &(&String, &String)| {
+            name.contains("ENDPOINT")
+                || ["BASE_URL", "STORAGE_ACCOUNT", "STORAGE_ACCOUNT_NAME"]
+                    .iter()
+                    .any(|end| name.ends_with(end))
+        };
+        self.variables.iter().filter(is_server).eq(other.variables.iter().filter(is_server))
     }
 
     /// Whether it has no variable.

@@ -88,7 +88,7 @@ impl Receiver {
     }
 
     /// The files that it names.
-    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
+    pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.url_file, &self.routing_key_file, &self.headers_file, &self.ca_file]
             .into_iter()
             .flatten()

@@ -113,7 +113,7 @@ async fn connection(stream: UnixStream, requests: mpsc::Sender<PendingRequest>) 
         Err(error) => Answer::Refused(format!("this agent cannot read the request: {error}")),
         Ok(request) => {
             let (answer, mut answered) = oneshot::channel();
-            let ending = || Answer::Refused("the agent is stopping".to_owned());
+            let ending = || Answer::Refused("it is stopping or reloading; try again".to_owned());
             if requests.send(PendingRequest { request, answer }).await.is_err() {
                 ending()
             } else {

@@ -39,6 +39,13 @@ impl Webhook {
         Ok(answer)
     }
 
+    /// Prepares a request without sending it.
+    pub(super) fn check(&self) -> Result<(), String> {
+        self.headers()?;
+        self.receiver.routing_key_file.as_deref().map(read_line).transpose()?;
+        self.client(&self.url("host")?).map(drop)
+    }
+
     async fn call(&self, mut url: Url, request: Request) -> Result<String, String> {
         let client = self.client(&url)?;
         let json = |url, body: String| {
