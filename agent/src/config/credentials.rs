@@ -68,8 +68,8 @@ impl Credentials {
         Credentials { in_force: Arc::default(), ..self.clone() }
     }
 
-    /// The settings as they are now, unless they name other servers than at first: all stores that a
-    /// process opens must be the same ones.
+    /// The settings as they are now, unless they name other servers than at first: all stores that
+    /// a process opens must be the same ones.
     pub fn environment(&self) -> Environment {
         let (now, mut in_force) =
             (self.read(), self.in_force.lock().unwrap_or_else(PoisonError::into_inner));
