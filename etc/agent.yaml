@@ -94,7 +94,7 @@ drill:
 # restarts. `holdfast agent --test-hooks` sends a test message.
 # hooks:
 #   url: https://hooks.example.com/holdfast    # or urlFile: a file with the URL, if that is a secret
-#   format: holdfast                 # default: JSON by POST. Or slack, discord, teams, pagerduty, alertmanager, healthchecks
+#   format: slack                    # left out: our own JSON. Or discord, teams, pagerduty, alertmanager, healthchecks
 #   headersFile: hook-headers        # one `Name: value` a line, such as `Authorization: Bearer ...`; mode 0600
 #   caFile: hook-ca.crt              # the only certificate authority that is trusted for the url; left out: the system's
 #   command: [/usr/local/bin/page, --team, ops]    # gets the same JSON on standard input; runs without a shell, without the stores' secrets and within the limits of the systemd unit

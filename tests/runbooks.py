@@ -295,7 +295,9 @@ def main():
     if reason := missing():
         print(f"runbooks: SKIPPED: {reason}", file=sys.stderr)
         raise SystemExit(77)
-    blocks = {path.name: pages.read(path.name, path.read_text()) for path in sorted(PAGES.glob("*.md"))}
+    # That page needs a bucket with object lock; tests/system/daemon/locks.rs runs it.
+    paths = sorted(path for path in PAGES.glob("*.md") if path.name != "stolen-credentials.md")
+    blocks = {path.name: pages.read(path.name, path.read_text()) for path in paths}
     done, failures, lock = set(), 0, threading.Lock()
     words = sys.argv[1:]
     plays = [(emergency, kind) for emergency in subclasses(Emergency) for kind in emergency.kinds
@@ -315,8 +317,6 @@ def main():
         for future in [pool.submit(play, *one) for one in plays]:
             future.result()
     if not words:
-        # That page needs a bucket with object lock; tests/system/daemon/locks.rs runs it.
-        del blocks["stolen-credentials.md"]
         for block in (block for page in blocks.values() for block in page):
             if not block.needs_kubernetes and block not in done:
                 failures += 1

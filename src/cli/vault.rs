@@ -9,7 +9,7 @@ mod prune;
 use super::access::{KeyArguments, VaultArguments, VaultPlace};
 use super::runtime;
 use clap::{Args, Subcommand};
-use futures::StreamExt;
+
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::hidden::LogSearch;
@@ -123,10 +123,11 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         if !store.exists(ROOT_NAME).await?
             && let Some(hidden) = place.hidden(&store).await
         {
-            // After the loss of the root alone, the advice would be to write it again.
+            // What is left of it would be taken for a vault that lacks only its root.
+            let is_empty = store.folders("c").await?.is_empty();
             anyhow::ensure!(
-                store.list("c", None).next().await.is_none(),
-                "there is a vault here: {hidden}"
+                is_empty,
+                "choose another prefix, since there is a vault here: {hidden}"
             );
             eprintln!("Warning: there was a vault here before: {hidden}");
         }

@@ -120,6 +120,8 @@ impl Site {
     pub fn write_keys(&self, providers: &[Provider]) {
         let text = encryption_config(providers);
         std::fs::write(self.keys(), text).expect("the folder is ours");
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+        std::fs::set_permissions(self.keys(), private).expect("the file is ours");
     }
 
     /// Writes the agent's configuration for a cluster.

@@ -65,7 +65,7 @@ fn is_shown_later(chain: &Chain, all: &[ObjectVersion]) -> bool {
         .next()
         .zip(with_bytes.next_back())
         .is_some_and(|(new, old)| !new.has_bytes_of(old));
-    is_written_once(name) || !is_replaced && place.is_some_and(|it| it < (head.era, head.number))
+    !is_replaced && (is_written_once(name) || place.is_some_and(|it| it < (head.era, head.number)))
 }
 
 /// How much of the revision log is searched.

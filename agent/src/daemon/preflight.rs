@@ -343,7 +343,7 @@ async fn try_store(field: &str, store: &Store, token: &str) -> Vec<Finding> {
             advice: outcome.advice.to_owned(),
         })
         .collect();
-    if findings.is_empty() {
+    if findings.iter().all(|finding| finding.detail.starts_with("not checked")) {
         let detail = format!("{}: objects can be written, read and deleted", report.address);
         findings.push(Finding::pass(field, detail));
     }

@@ -142,7 +142,10 @@ impl Replica<'_> {
                 }
             }
             outage.ended();
-            self.context.works(part);
+            // Otherwise the check that follows the copy tells.
+            if link.role() == Role::Standby {
+                self.context.works(part);
+            }
         }
     }
 
@@ -209,6 +212,7 @@ impl Replica<'_> {
             let is_doubted = is_fresh || proven.is_some_and(|proven| proven != stretch);
             if self.link.role() == Role::Standby {
                 loss.ended();
+                self.context.works(Part::Replica(self.index + 1));
                 monitor = Monitor::new(self.context, self.index + 1);
                 proven = None;
             } else if is_doubted || Instant::now() >= monitor.due {
@@ -216,7 +220,10 @@ impl Replica<'_> {
                     monitor.check(newest.as_ref().map(|one| (one.place.0, one.through))).await;
                 proven = (verdict == Verdict::Sound).then_some(stretch);
                 match verdict {
-                    Verdict::Sound => loss.ended(),
+                    Verdict::Sound => {
+                        loss.ended();
+                        self.context.works(Part::Replica(self.index + 1));
+                    }
                     Verdict::Unknown => {}
                     Verdict::Problem(text) => {
                         loss.note(&text);

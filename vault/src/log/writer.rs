@@ -67,11 +67,22 @@ impl Vault {
         // A store that was rolled back may have objects of epochs that its chain does not know.
         let folders = access.store().folders(&access.names().logs()).await?;
         let used = folders.iter().filter_map(|name| name.parse::<u32>().ok()).max().unwrap_or(0);
+        let mut used = self.head().epoch.max(used.into());
+        // Or had them: the names that a versioned bucket hides are not used again either.
+        let folder = |epoch: u64| format!("{}/{epoch}/", access.names().logs());
+        while access
+            .store()
+            .versions(&folder(used + 1))
+            .await
+            .is_ok_and(|it| it.is_some_and(|it| !it.is_empty()))
+        {
+            used += 1;
+        }
         let mut epoch = 0;
         let draft = |chain: &Chain| {
             has_room(chain)?;
             let (head, time_ms) = (chain.head(), access.clock().now_ms());
-            epoch = head.epoch.max(used.into()) + 1;
+            epoch = head.epoch.max(used) + 1;
             let mut log = head.revision_log.clone().unwrap_or_default();
             log.window_ms = new.window_ms;
             log.epochs.push(LogEpoch {

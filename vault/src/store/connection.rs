@@ -6,11 +6,15 @@
 use super::{Environment, Service, StoreError, azure, google, http, s3};
 use object_store::ObjectStore;
 use object_store::multipart::MultipartStore;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The shortest time between two looks at the settings.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Whether this process has warned of plain http. An agent opens its stores again and again.
+static WARNED: AtomicBool = AtomicBool::new(false);
 
 /// Reads the settings of a store as they are now.
 pub type Settings = Box<dyn Fn() -> Environment + Send + Sync>;
@@ -85,7 +89,7 @@ impl Connector {
         let first = settings();
         let (seen, looked) = (first.digest(), Instant::now());
         let connection = Connection::open(service, bucket, &first)?;
-        if http::is_plain(connection.server.as_deref()) {
+        if http::is_plain(connection.server.as_deref()) && !WARNED.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "the {service:?} endpoint uses plain http: contents are encrypted, but names and \
                  sizes are not"

@@ -75,7 +75,10 @@ impl Chain<'_> {
             let with_bytes: Vec<_> = versions.iter().filter(|one| !one.is_marker).collect();
             // Newest first. Some stores give times only in whole seconds.
             let original = with_bytes.iter().rev().find(|one| !one.is_latest);
-            if let Some(original) = original.filter(|it| !with_bytes[0].has_bytes_of(it)) {
+            let newest = with_bytes.iter().find(|one| one.is_latest).or(with_bytes.first());
+            if let Some(original) =
+                original.filter(|it| newest.is_some_and(|new| !new.has_bytes_of(it)))
+            {
                 findings.push(format!(
                     "{}: its original, version {} of {}, is masked",
                     original.name,
@@ -108,7 +111,7 @@ mod tests {
             is_marker: what.contains("marker"),
             modified_ms: i64::from(time) * 1000,
             size_bytes: 1,
-            tag: String::new(),
+            tag: what.to_owned(),
         }
     }
 

@@ -3,9 +3,9 @@
 //! One listing of all versions decides which of them each name stands for. Reads then ask for that
 //! version, and listings are answered from memory.
 //!
-//! An object that a vault writes only once is shown in its original version, even if it was deleted
-//! or replaced before that moment. So is a deleted commit below one that exists. One lost object
-//! therefore does not force a reader back to the time before its loss.
+//! An object that a vault writes only once is shown even if it was deleted before that moment. So
+//! is a deleted commit below one that exists. One lost object therefore does not force a reader
+//! back to the time before its loss. A replaced one does: the newer version may be a heal.
 
 use super::{ObjectInfo, ObjectVersion, Store, StoreError};
 use std::collections::BTreeMap;
@@ -36,16 +36,10 @@ impl Past {
         let last: BTreeMap<_, _> = existing.map(|one| (folder(&one.name), &one.name)).collect();
         let shown = all.iter().filter_map(|own| {
             let (newest, mut with_bytes) = (own.first()?, own.iter().filter(|one| !one.is_marker));
-            let one = if is_written_once(&newest.name) {
-                let original = with_bytes.clone().next_back()?;
-                with_bytes.find(|one| one.has_bytes_of(original))?
-            } else if newest.name.contains("/commit/")
-                && last.get(folder(&newest.name)) > Some(&&newest.name)
-            {
-                with_bytes.next()?
-            } else {
-                Some(newest).filter(|one| !one.is_marker)?
-            };
+            let is_below = newest.name.contains("/commit/")
+                && last.get(folder(&newest.name)) > Some(&&newest.name);
+            let is_shown = !newest.is_marker || is_below || is_written_once(&newest.name);
+            let one = with_bytes.next().filter(|_| is_shown)?;
             let (name, version) = (one.name.clone(), Some(one.id.clone()));
             Some(ObjectInfo {
                 name,

@@ -199,3 +199,49 @@ async fn agent_keeps_a_hidden_vault_locked() {
         }
     }
 }
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn healed_object_is_read_in_its_sound_version() {
+    let (s3, etcd) =
+        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let site = backed_up(&s3, &etcd, "").await;
+    let (key, id) =
+        s3.versions("backups").await.into_iter().find(|(key, _)| key.contains("/seg/")).unwrap();
+    let copy = site.path("copy").display().to_string();
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", &copy])).await;
+    s3.call("PUT", &format!("backups/{key}"), "pay us", None).await;
+    s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", None).await;
+    let keys = site.keys().display().to_string();
+    site.succeed(&[
+        "vault",
+        "copy",
+        "--heal",
+        "--from",
+        &copy,
+        "--to",
+        site.url(),
+        "--keys",
+        &keys,
+    ])
+    .await;
+    site.back_up().await;
+    delete_all(&s3).await;
+    assert_way_out(&site, "first").await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn log_takes_no_epoch_whose_objects_are_hidden() {
+    for kind in KINDS {
+        let (s3, etcd) =
+            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let site = Site::on_s3(&s3, "backups/prod");
+        prepare(&site, &etcd).await;
+        let old = last(&s3, "/hint").await.replace("hint", "log/2/00000000000000000001");
+        s3.call("PUT", &old, "of a chain that was rolled back", None).await;
+        s3.call("DELETE", &old, "", None).await;
+        active(&site).await.stored(write(&etcd.client(), [put("new", "", 0)]).await).await;
+        assert!(last(&s3, "/log/").await.contains("/log/3/"), "{kind:?}");
+    }
+}
