@@ -1,8 +1,11 @@
 //! Finds objects that a vault needs, and that somebody has deleted or replaced in a bucket that
 //! still has their earlier versions.
 //!
-//! An object is written once, so its oldest version is the original. What a prune may delete is not
-//! looked at. The result names the latest moment at which [`Store::as_of`] shows them all.
+//! An object is written once, so its oldest version is the original. Only a commit can be created
+//! again, after a rollback.
+//!
+//! What a prune may delete is not looked at. The result names the latest moment at which
+//! [`Store::as_of`] shows them all.
 
 use crate::chain::{Chain, ChainError};
 use crate::format::ROOT_NAME;
@@ -42,30 +45,43 @@ impl std::fmt::Display for Hidden {
 }
 
 impl Hidden {
-    /// From the versions of names that `chain` needs, each with the time of its change.
+    /// From the changes of names that `chain` needs.
     fn of(chain: &Chain, changes: &[Change<'_>]) -> Option<Hidden> {
-        let (_, first) = changes.iter().min_by_key(|(changed_ms, _)| changed_ms)?;
-        let lasting = changes.iter().filter(|(_, all)| !is_shown_later(chain, all));
-        let before_ms = lasting.map(|(changed_ms, _)| changed_ms - 1).min();
-        let last_ms = changes.iter().map(|(changed_ms, _)| *changed_ms).max()?;
+        let first = changes.iter().min_by_key(|it| it.since_ms)?.newest.name.clone();
+        let last_ms = changes.iter().map(|it| it.since_ms).max()?;
+        let before_ms = changes.iter().filter_map(|it| Some(it.unreadable_ms? - 1)).min();
         let before_ms = before_ms.unwrap_or(chain.access().clock().now_ms().max(last_ms));
-        Some(Hidden { count: changes.len(), first: first[0].name.clone(), before_ms })
+        Some(Hidden { count: changes.len(), first, before_ms })
     }
 }
 
-/// Since when a name has not shown its original, and its versions, newest first.
-type Change<'v> = (i64, &'v [ObjectVersion]);
+/// A name that does not show its original.
+struct Change<'v> {
+    newest: &'v ObjectVersion,
+    since_ms: i64,
+    /// From when on [`Store::as_of`] does not show it either; `None`: it always does.
+    unreadable_ms: Option<i64>,
+}
 
-/// Whether a moment after the change still shows the original.
-fn is_shown_later(chain: &Chain, all: &[ObjectVersion]) -> bool {
-    let (head, name) = (chain.head(), &all[0].name);
-    let place = chain.access().names().parse_commit(name);
-    let mut with_bytes = all.iter().filter(|one| !one.is_marker);
-    let is_replaced = with_bytes
-        .next()
-        .zip(with_bytes.next_back())
-        .is_some_and(|(new, old)| !new.has_bytes_of(old));
-    !is_replaced && (is_written_once(name) || place.is_some_and(|it| it < (head.era, head.number)))
+impl<'v> Change<'v> {
+    /// `all`: newest first. `ignores_markers`: whether [`Store::as_of`] does so for this name.
+    fn of(
+        all: &'v [ObjectVersion],
+        original: &ObjectVersion,
+        ignores_markers: bool,
+    ) -> Option<Change<'v>> {
+        let others = || all.iter().take_while(|one| !one.has_bytes_of(original));
+        let hiding = others().filter(|one| !(one.is_marker && ignores_markers)).last();
+        let (since_ms, unreadable_ms) =
+            (others().last()?.modified_ms, hiding.map(|it| it.modified_ms));
+        Some(Change { newest: &all[0], since_ms, unreadable_ms })
+    }
+}
+
+/// The versions that were written where the name was free, newest first.
+fn created(all: &[ObjectVersion]) -> impl DoubleEndedIterator<Item = &ObjectVersion> {
+    let was_free = |at: &usize| all.get(at + 1).is_none_or(|before| before.is_marker);
+    (0..all.len()).filter(was_free).map(|at| &all[at]).filter(|one| !one.is_marker)
 }
 
 /// How much of the revision log is searched.
@@ -77,10 +93,9 @@ pub enum LogSearch {
     Whole,
 }
 
-/// Since when the versions of a name, newest first, have not shown the original.
-fn changed_ms(versions: &[ObjectVersion]) -> Option<i64> {
-    let original = versions.iter().rev().find(|one| !one.is_marker)?;
-    versions.iter().take_while(|one| !one.has_bytes_of(original)).last().map(|one| one.modified_ms)
+/// Since when the versions of a name, newest first, have not shown the oldest.
+fn changed_ms(all: &[ObjectVersion]) -> Option<i64> {
+    Change::of(all, created(all).next_back()?, false).map(|change| change.since_ms)
 }
 
 /// Whether the store keeps versions and lists them for these credentials.
@@ -91,20 +106,36 @@ async fn lists_versions(store: &Store) -> bool {
 }
 
 /// The names that `chain` needs, or that follow its head, and whose original is not shown.
+/// `read_ms`: the moment that the chain was read from.
 fn suspects<'v>(
     chain: &Chain,
     needed: &BTreeMap<String, Item>,
     versions: &'v [ObjectVersion],
+    read_ms: i64,
 ) -> Vec<Change<'v>> {
-    let (head, names) = (chain.head(), chain.access().names());
-    let is_wanted = |name: &str| {
-        name == ROOT_NAME
+    let (head, names, listed) = (chain.head(), chain.access().names(), by_name(versions));
+    let of_head =
+        listed.get(names.commit(head.era, head.number).as_str()).copied().unwrap_or_default();
+    let head_ms =
+        created(of_head).map(|it| it.modified_ms).find(|ms| *ms <= read_ms).unwrap_or(i64::MIN);
+    let change = |(name, all): (&str, &'v [ObjectVersion])| {
+        let is_needed = name == ROOT_NAME
             || needed.contains_key(name)
-            || names.parse_commit(name).is_some_and(|place| place > (head.era, head.number))
-            || names.parse_log(name).is_some_and(|place| !head.has_expired(place))
+            || names.parse_log(name).is_some_and(|place| !head.has_expired(place));
+        match names.parse_commit(name) {
+            // One that is older than the head belongs to a history that was given up.
+            Some(place) if place > (head.era, head.number) => {
+                Change::of(all, created(all).rfind(|it| it.modified_ms >= head_ms)?, false)
+            }
+            _ if !is_needed => None,
+            Some(place) => {
+                let used = created(all).find(|it| it.modified_ms <= head_ms);
+                Change::of(all, used.or(created(all).next_back())?, place < (head.era, head.number))
+            }
+            None => Change::of(all, created(all).next_back()?, is_written_once(name)),
+        }
     };
-    let wanted = by_name(versions).into_iter().filter(|(name, _)| is_wanted(name));
-    wanted.filter_map(|(_, all)| Some((changed_ms(all)?, all))).collect()
+    listed.into_iter().filter_map(change).collect()
 }
 
 fn needed(chain: &Chain) -> BTreeMap<String, Item> {
@@ -133,17 +164,17 @@ impl Chain {
     ) -> Result<Option<Hidden>, ChainError> {
         let (needed, mut changes) = (needed(self), Vec::new());
         let is_past = self.access().store().past_ms().is_some();
-        for (changed_ms, all) in suspects(self, &needed, versions) {
-            if is_past && is_shown_later(self, all) {
+        for change in suspects(self, &needed, versions, i64::MAX) {
+            if is_past && change.unreadable_ms.is_none() {
                 continue;
             }
             // Equal bytes can have different tags, and a heal replaces a damaged original.
-            let name = all[0].name.as_str();
-            if all[0].is_marker
+            let name = change.newest.name.as_str();
+            if change.newest.is_marker
                 || !changes.is_empty()
                 || !self.is_sound(name, needed.get(name)).await?
             {
-                changes.push((changed_ms, all));
+                changes.push(change);
             }
         }
         Ok(Hidden::of(self, &changes))
@@ -194,7 +225,7 @@ pub async fn search(
     let is_overwritten = |name: &str| name.ends_with("/hint") || name.ends_with("/status");
     all.iter().find(|(name, own)| !is_overwritten(name) && changed_ms(own).is_some())?;
     let commits = all.iter().filter(|(name, _)| name.contains("/commit/"));
-    let originals = commits.filter_map(|(_, own)| own.iter().rev().find(|one| !one.is_marker));
+    let originals = commits.flat_map(|(_, own)| created(own));
     let mut moments: Vec<i64> = originals.map(|one| one.modified_ms).collect();
     moments.sort_unstable();
     // The newest one, then ever further back: the last commits may be forged.
@@ -206,10 +237,8 @@ pub async fn search(
         if let Some(chain) =
             opened.ok().map(Vault::into_chain).filter(|chain| chain.gaps().is_empty())
         {
-            let mut changes = suspects(&chain, &needed(&chain), &versions);
-            changes.retain(|(changed_ms, own)| {
-                *changed_ms >= moment || own[0].is_marker && is_shown_later(&chain, own)
-            });
+            let mut changes = suspects(&chain, &needed(&chain), &versions, moment);
+            changes.retain(|it| it.unreadable_ms.is_none_or(|since_ms| since_ms >= moment));
             return Hidden::of(&chain, &changes);
         }
     }

@@ -245,3 +245,48 @@ async fn log_takes_no_epoch_whose_objects_are_hidden() {
         assert!(last(&s3, "/log/").await.contains("/log/3/"), "{kind:?}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn name_that_was_deleted_and_later_overwritten_costs_nothing_in_between() {
+    for part in ["/body/", "/commit/0/00000000000000000001"] {
+        let (s3, etcd) =
+            (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let site = Site::on_s3(&s3, "backups/prod");
+        prepare(&site, &etcd).await;
+        let (name, mut agent) = (last(&s3, part).await, active(&site).await);
+        agent.stored(write(&etcd.client(), [put("before", "", 0)]).await).await;
+        s3.call("DELETE", &name, "", None).await;
+        agent.stored(write(&etcd.client(), [put("between", "", 0)]).await).await;
+        drop(agent);
+        s3.call("PUT", &name, "pay us", None).await;
+        assert_way_out(&site, "between").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn history_that_was_given_up_is_neither_missed_nor_advised() {
+    let (s3, etcd) =
+        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let site = backed_up(&s3, &etcd, "").await;
+    let kept = s3.versions("backups").await;
+    let back_up = async |key: &str| {
+        write(&etcd.client(), [put(key, "", 0)]).await;
+        site.back_up().await;
+    };
+    for key in ["a", "b", "c", "d"] {
+        back_up(key).await;
+    }
+    for (key, _) in s3.versions("backups").await.iter().filter(|it| !kept.contains(it)) {
+        s3.call("DELETE", &format!("backups/{key}"), "", None).await;
+    }
+    std::fs::remove_file(site.path("state/agent.json")).unwrap();
+    back_up("new").await;
+    back_up("newer").await;
+    site.succeed(&site.on_vault(&["vault", "check"])).await;
+    s3.call("PUT", &last(&s3, "/commit/0/00000000000000000003").await, "pay us", None).await;
+    assert_way_out(&site, "newer").await;
+    delete_all(&s3).await;
+    assert_way_out(&site, "newer").await;
+}
