@@ -280,43 +280,28 @@ impl VaultPlace {
 
     /// What a versioned bucket hides of a vault that does not open whole in `store`.
     pub async fn hidden(&self, store: &Store) -> Option<Hidden> {
-        hidden::search(store, &|| self.options().ok()).await
+        hidden::search(store, &|| self.options()).await.ok()?
     }
 
     /// The same, if a deletion can explain `error`.
     pub async fn hidden_by(&self, store: &Store, error: &VaultError) -> Option<Hidden> {
-        match error {
-            VaultError::Chain(ChainError::Store(error)) if !error.is_loss() => None,
-            error if key_service_away(error).is_some() => None,
-            _ => self.hidden(store).await,
+        if error.may_be_loss() { self.hidden(store).await } else { None }
+    }
+
+    /// Opens it for the agent.
+    async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
+        let cluster = options.cluster.map(|it| it.to_string()).or(self.cluster.clone());
+        let (store, place) = (self.store(false)?, VaultPlace { cluster, ..self.clone() });
+        match Vault::open(store.clone(), options).await {
+            Ok(vault) => Ok(vault),
+            Err(error) => {
+                Err(place.hidden_by(&store, &error).await.map_or(error.into(), OpenError::Hidden))
+            }
         }
     }
 
-    /// Opens it for the agent. That tries again and again, so only a loss starts a search.
-    async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
-        let (store, cluster) = (self.store(false)?, options.cluster);
-        let error = match Vault::open(store.clone(), options).await {
-            Ok(vault) => return Ok(vault),
-            Err(error) => error,
-        };
-        let is_loss = match &error {
-            VaultError::Chain(ChainError::Empty { .. } | ChainError::RolledBack { .. }) => true,
-            VaultError::Chain(error) => error.is_loss(),
-            _ => true,
-        };
-        let place = VaultPlace {
-            cluster: cluster.map(|it| it.to_string()).or(self.cluster.clone()),
-            ..self.clone()
-        };
-        let hidden = if is_loss { place.hidden(&store).await } else { None };
-        Err(hidden.map_or(error.into(), OpenError::Hidden))
-    }
-
     /// The options for opening it.
-    ///
-    /// # Errors
-    /// None today.
-    pub fn options(&self) -> Result<VaultOptions, OpenError> {
+    pub fn options(&self) -> VaultOptions {
         let mut options = VaultOptions::new(self.providers.clone());
         if let Some(text) = &self.cluster {
             match text.parse() {
@@ -324,7 +309,7 @@ impl VaultPlace {
                 Err(_) => options.cluster_text = Some(text.clone()),
             }
         }
-        Ok(options)
+        options
     }
 }
 
@@ -359,7 +344,7 @@ pub async fn open(
         );
     }
     let options =
-        VaultOptions { agent_policy: Some(policy), ..with_witness(place.options()?, witness)? };
+        VaultOptions { agent_policy: Some(policy), ..with_witness(place.options(), witness)? };
     let address = place.address.to_string();
     let vault = match (place.open(options).await, witness) {
         (Err(OpenError::Vault(VaultError::Chain(ChainError::Empty { .. }))), Some(witness)) => {
@@ -395,7 +380,7 @@ pub async fn begin_relief(
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
-    let options = VaultOptions { witness: None, ..with_witness(place.options()?, witness)? };
+    let options = VaultOptions { witness: None, ..with_witness(place.options(), witness)? };
     Ok(Vault::begin_relief(place.store(false)?, options).await?)
 }
 
@@ -410,7 +395,7 @@ pub async fn reliefs_since(
     since_ms: i64,
 ) -> Result<Vec<ListedRelief>, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
-    let options = with_witness(place.options()?, witness)?;
+    let options = with_witness(place.options(), witness)?;
     Ok(begun_since(&place.store(false)?, options.cluster, since_ms).await?)
 }
 
@@ -425,7 +410,7 @@ pub async fn open_cluster(
     which: (usize, ClusterId),
 ) -> Result<Vault, OpenError> {
     let place = cluster_place(config, connect, which)?;
-    place.open(place.options()?).await
+    place.open(place.options()).await
 }
 
 /// The place that [`open_cluster`] opens.

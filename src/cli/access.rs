@@ -216,7 +216,7 @@ impl VaultPlace {
         self.as_of.is_some()
     }
 
-    /// Prints the way out if a versioned bucket hides objects of `vault`; whether it does.
+    /// Prints the way out if a versioned bucket hides objects of `vault`; whether it may.
     pub(crate) async fn warn_of_hidden(vault: &Vault, search: LogSearch) -> bool {
         // With a gap, it was printed when the vault was opened.
         if !vault.chain().gaps().is_empty() {
@@ -226,7 +226,7 @@ impl VaultPlace {
             Ok(hidden) => hidden.inspect(|hidden| eprintln!("Warning: {hidden}")).is_some(),
             Err(error) => {
                 eprintln!("Warning: cannot search for deleted objects: {error}");
-                false
+                true
             }
         }
     }
@@ -277,7 +277,7 @@ impl VaultPlace {
         &self,
         configure: impl FnOnce(&mut VaultOptions),
     ) -> anyhow::Result<Vault> {
-        let mut options = self.place.options()?;
+        let mut options = self.place.options();
         configure(&mut options);
         let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
         if let Some(time) = self.as_of {

@@ -32,7 +32,7 @@ pub(super) async fn read<T>(
 }
 
 async fn open(vault: &Vault, replica: &vaults::VaultPlace) -> anyhow::Result<Vault> {
-    let options = VaultOptions { cluster: Some(vault.access().cluster()), ..replica.options()? };
+    let options = VaultOptions { cluster: Some(vault.access().cluster()), ..replica.options() };
     let no_vault = || anyhow::anyhow!("there is no vault; {}", replica.first_copy_advice());
     if replica.is_unused_folder() {
         return Err(no_vault());

@@ -13,6 +13,7 @@ use holdfast_vault::locks::WeakestLock;
 
 use holdfast_agent::config::VaultConfig;
 use holdfast_policies::duration::millis;
+use holdfast_vault::locks::lock_margin_ms;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -73,8 +74,8 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
 }
 
 fn lock_margins_ms(vault: &VaultConfig) -> BTreeMap<String, i64> {
-    let period_ms = vault.object_lock.as_ref().map_or(0, |lock| millis(lock.period));
-    vault.locked_stores().iter().map(|(_, address)| (address.to_string(), period_ms / 2)).collect()
+    let margin_ms = vault.object_lock.as_ref().map_or(0, |it| lock_margin_ms(millis(it.period)));
+    vault.locked_stores().iter().map(|(_, address)| (address.to_string(), margin_ms)).collect()
 }
 
 fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -> Value {

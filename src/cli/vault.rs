@@ -91,7 +91,7 @@ pub(crate) struct InitArguments {
 
 async fn rebuild_root(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let place = arguments.keys.resolve(arguments.url.as_deref())?.place;
-    let vault = Vault::rebuild_root(place.store(false)?, place.options()?).await?;
+    let vault = Vault::rebuild_root(place.store(false)?, place.options()).await?;
     println!("Wrote the root object at {} again.", vault.store().address());
     VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
     println!("  fingerprint  {}: compare it with your copy", vault.fingerprint());
@@ -112,7 +112,7 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     // behind.
     let unsealed = place.providers.unsealed();
     place.providers.check_wraps(unsealed)?;
-    let mut options = place.options()?;
+    let mut options = place.options();
     options.name.clone_from(&arguments.name);
     let vault = if arguments.add_cluster {
         let vault = Vault::add_cluster(place.store(false)?, options).await?;

@@ -12,7 +12,7 @@ pub mod catalogue;
 mod commit;
 pub mod draft;
 mod gap;
-mod load;
+pub(crate) mod load;
 pub mod names;
 pub mod rules;
 pub mod state;
@@ -318,7 +318,7 @@ pub(crate) async fn read_commit(
 
 /// A commit with the SHA-256 of its stored bytes.
 #[derive(Debug, Clone)]
-struct StoredCommit {
+pub(crate) struct StoredCommit {
     commit: Commit,
     sha256: Digest,
     write_guard: Option<u32>,

@@ -1,87 +1,58 @@
 //! Finds objects that a vault needs, and that somebody has deleted or replaced in a bucket that
 //! still has their earlier versions.
 //!
-//! An object is written once, so its oldest version is the original. Only a commit can be created
-//! again, after a rollback.
-//!
 //! What a prune may delete is not looked at. The result names the latest moment at which
 //! [`Store::as_of`] shows them all.
 
-use crate::chain::{Chain, ChainError};
-use crate::format::ROOT_NAME;
-use crate::inventory::{self, Item, by_name};
-use crate::log::Log;
-use crate::store::{ObjectVersion, Store, StoreError, is_written_once};
-use crate::{Vault, VaultOptions};
-use std::collections::BTreeMap;
+mod changes;
+mod moments;
 
-/// How many earlier moments are opened in search of a whole chain.
-const MOMENTS: u32 = 10;
+pub use moments::search;
+
+use crate::access::AccessError;
+use crate::chain::{Chain, ChainError, load};
+use crate::format::ROOT_NAME;
+use crate::init::make_access;
+use crate::inventory;
+use crate::log::Log;
+use crate::root::{matches_sealed_root, read_root};
+use crate::store::{ObjectVersion, Store, StoreError};
+use crate::{VaultError, VaultOptions};
+use changes::{Change, Versions};
+
+/// So many versions of a name are read in search of a heal.
+const HEALS: usize = 4;
 
 /// Objects whose originals are hidden.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hidden {
     /// How many were found.
     pub count: usize,
-    /// The one that was changed first.
+    /// The one that decides the moment.
     pub first: String,
     /// The latest moment as of which none is hidden.
     pub before_ms: i64,
+    /// When the last commit or log object was added, if that was after this moment.
+    pub continued_ms: Option<i64>,
 }
 
 impl std::fmt::Display for Hidden {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let time = jiff::Timestamp::from_millisecond(self.before_ms).unwrap_or_default();
-        let what = match self.count {
-            1 => format!("{} was", self.first),
-            count => format!("{} and {} more were", self.first, count - 1),
-        };
+        let time = |ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default();
+        match self.count {
+            1 => write!(f, "{} was", self.first)?,
+            count => write!(f, "{} and {} more were", self.first, count - 1)?,
+        }
         write!(
             f,
-            "{what} deleted or replaced, but the bucket still has earlier versions. Write nothing to \
-             it, and read the vault with --as-of {time:.3} (docs/runbooks/stolen-credentials.md)"
-        )
+            " deleted or replaced, but the bucket still has earlier versions. Write nothing to it, \
+             and read the vault with --as-of {:.3} (docs/runbooks/stolen-credentials.md)",
+            time(self.before_ms)
+        )?;
+        self.continued_ms.map(time).map_or(Ok(()), |end| {
+            write!(f, ". Backups went on until {end:.3}; that page says how to get those too")
+        })
     }
-}
-
-impl Hidden {
-    /// From the changes of names that `chain` needs.
-    fn of(chain: &Chain, changes: &[Change<'_>]) -> Option<Hidden> {
-        let first = changes.iter().min_by_key(|it| it.since_ms)?.newest.name.clone();
-        let last_ms = changes.iter().map(|it| it.since_ms).max()?;
-        let before_ms = changes.iter().filter_map(|it| Some(it.unreadable_ms? - 1)).min();
-        let before_ms = before_ms.unwrap_or(chain.access().clock().now_ms().max(last_ms));
-        Some(Hidden { count: changes.len(), first, before_ms })
-    }
-}
-
-/// A name that does not show its original.
-struct Change<'v> {
-    newest: &'v ObjectVersion,
-    since_ms: i64,
-    /// From when on [`Store::as_of`] does not show it either; `None`: it always does.
-    unreadable_ms: Option<i64>,
-}
-
-impl<'v> Change<'v> {
-    /// `all`: newest first. `ignores_markers`: whether [`Store::as_of`] does so for this name.
-    fn of(
-        all: &'v [ObjectVersion],
-        original: &ObjectVersion,
-        ignores_markers: bool,
-    ) -> Option<Change<'v>> {
-        let others = || all.iter().take_while(|one| !one.has_bytes_of(original));
-        let hiding = others().filter(|one| !(one.is_marker && ignores_markers)).last();
-        let (since_ms, unreadable_ms) =
-            (others().last()?.modified_ms, hiding.map(|it| it.modified_ms));
-        Some(Change { newest: &all[0], since_ms, unreadable_ms })
-    }
-}
-
-/// The versions that were written where the name was free, newest first.
-fn created(all: &[ObjectVersion]) -> impl DoubleEndedIterator<Item = &ObjectVersion> {
-    let was_free = |at: &usize| all.get(at + 1).is_none_or(|before| before.is_marker);
-    (0..all.len()).filter(was_free).map(|at| &all[at]).filter(|one| !one.is_marker)
 }
 
 /// How much of the revision log is searched.
@@ -93,60 +64,40 @@ pub enum LogSearch {
     Whole,
 }
 
-/// Since when the versions of a name, newest first, have not shown the oldest.
-fn changed_ms(all: &[ObjectVersion]) -> Option<i64> {
-    Change::of(all, created(all).next_back()?, false).map(|change| change.since_ms)
+impl VaultError {
+    /// Whether deleted or replaced objects can explain it.
+    pub fn may_be_loss(&self) -> bool {
+        match self {
+            VaultError::Chain(ChainError::Store(error)) => error.is_loss(),
+            VaultError::Chain(ChainError::Keys(AccessError::Store(error))) => error.is_loss(),
+            error => crate::relief::key_service_away(error).is_none(),
+        }
+    }
+}
+
+/// Whether a read gave a sound object. It is an error if the read tells nothing about that.
+fn is_read<T>(read: Result<T, impl Into<VaultError>>) -> Result<bool, VaultError> {
+    match read.map_err(Into::into) {
+        Err(error) if !error.may_be_loss() => Err(error),
+        read => Ok(read.is_ok()),
+    }
 }
 
 /// Whether the store keeps versions and lists them for these credentials.
-async fn lists_versions(store: &Store) -> bool {
-    let root = store.versions(ROOT_NAME).await.ok().flatten().unwrap_or_default();
-    // The root may be older than the bucket's versioning.
-    root.iter().any(ObjectVersion::has_id) || !root.is_empty() && store.keeps_versions().await
-}
-
-/// The names that `chain` needs, or that follow its head, and whose original is not shown.
-/// `read_ms`: the moment that the chain was read from.
-fn suspects<'v>(
-    chain: &Chain,
-    needed: &BTreeMap<String, Item>,
-    versions: &'v [ObjectVersion],
-    read_ms: i64,
-) -> Vec<Change<'v>> {
-    let (head, names, listed) = (chain.head(), chain.access().names(), by_name(versions));
-    let of_head =
-        listed.get(names.commit(head.era, head.number).as_str()).copied().unwrap_or_default();
-    let head_ms =
-        created(of_head).map(|it| it.modified_ms).find(|ms| *ms <= read_ms).unwrap_or(i64::MIN);
-    let change = |(name, all): (&str, &'v [ObjectVersion])| {
-        let is_needed = name == ROOT_NAME
-            || needed.contains_key(name)
-            || names.parse_log(name).is_some_and(|place| !head.has_expired(place));
-        match names.parse_commit(name) {
-            // One that is older than the head belongs to a history that was given up.
-            Some(place) if place > (head.era, head.number) => {
-                Change::of(all, created(all).rfind(|it| it.modified_ms >= head_ms)?, false)
-            }
-            _ if !is_needed => None,
-            Some(place) => {
-                let used = created(all).find(|it| it.modified_ms <= head_ms);
-                Change::of(all, used.or(created(all).next_back())?, place < (head.era, head.number))
-            }
-            None => Change::of(all, created(all).next_back()?, is_written_once(name)),
-        }
+async fn lists_versions(store: &Store) -> Result<bool, StoreError> {
+    let root = match store.versions(ROOT_NAME).await {
+        Err(error) if error.is_temporary() => return Err(error),
+        listed => listed.ok().flatten().unwrap_or_default(),
     };
-    listed.into_iter().filter_map(change).collect()
-}
-
-fn needed(chain: &Chain) -> BTreeMap<String, Item> {
-    inventory::needed(chain).into_iter().map(|item| (item.name.clone(), item)).collect()
+    // The root may be older than the bucket's versioning.
+    Ok(root.iter().any(ObjectVersion::has_id) || !root.is_empty() && store.keeps_versions().await)
 }
 
 impl Chain {
     /// What is hidden of a chain that opens. `None` also if the store lists no versions.
     #[crate::boxed]
-    pub async fn hidden(&self, search: LogSearch) -> Result<Option<Hidden>, ChainError> {
-        if !lists_versions(self.access().store()).await {
+    pub async fn hidden(&self, search: LogSearch) -> Result<Option<Hidden>, VaultError> {
+        if !lists_versions(self.access().store()).await? {
             return Ok(None);
         }
         let (mut versions, log) = futures::try_join!(
@@ -158,31 +109,29 @@ impl Chain {
     }
 
     /// The same from a listing.
+    #[crate::boxed]
     pub(crate) async fn hidden_among(
         &self,
         versions: &[ObjectVersion],
-    ) -> Result<Option<Hidden>, ChainError> {
-        let (needed, mut changes) = (needed(self), Vec::new());
-        let is_past = self.access().store().past_ms().is_some();
-        for change in suspects(self, &needed, versions, i64::MAX) {
-            if is_past && change.unreadable_ms.is_none() {
-                continue;
-            }
-            // Equal bytes can have different tags, and a heal replaces a damaged original.
-            let name = change.newest.name.as_str();
-            if change.newest.is_marker
-                || !changes.is_empty()
-                || !self.is_sound(name, needed.get(name)).await?
-            {
-                changes.push(change);
+    ) -> Result<Option<Hidden>, VaultError> {
+        let own = Versions::new(self, versions, i64::MAX);
+        if own.has_later_commit() {
+            let found = search(self.access().store(), &|| self.options()).await?;
+            if found.is_some() {
+                return Ok(found);
             }
         }
-        Ok(Hidden::of(self, &changes))
+        self.confirm_hidden(&own, own.changes(), self.access().store().past_ms().is_some()).await
+    }
+
+    /// The options that open this cluster again.
+    fn options(&self) -> VaultOptions {
+        let cluster = Some(self.access().cluster());
+        VaultOptions { cluster, ..VaultOptions::new(self.access().providers().clone()) }
     }
 
     async fn log_versions(&self, search: LogSearch) -> Result<Vec<ObjectVersion>, ChainError> {
         let mut versions = Vec::new();
-
         for run in Log::list(self).await?.runs() {
             let is_skipped =
                 |number: &u64| search == LogSearch::Missing && run.sizes.contains_key(number);
@@ -195,54 +144,62 @@ impl Chain {
         Ok(versions)
     }
 
-    async fn is_sound(&self, name: &str, item: Option<&Item>) -> Result<bool, StoreError> {
-        if let Some((epoch, number)) = self.access().names().parse_log(name) {
-            return match self.access().read_log(epoch, number).await {
-                Err(ChainError::Store(error)) if !error.is_loss() => Err(error),
-                read => Ok(read.is_ok()),
-            };
+    /// Leaves out the changes that were heals. Equal bytes can have different tags, and the oldest
+    /// version may be the damaged one. Only changes that would decide the moment are read.
+    async fn confirm_hidden<'v>(
+        &self,
+        versions: &Versions<'v>,
+        mut changes: Vec<Change<'v>>,
+        is_past: bool,
+    ) -> Result<Option<Hidden>, VaultError> {
+        changes.sort_by_key(Change::rank);
+        let (mut confirmed, mut until_ms) = (Vec::new(), i64::MAX);
+        for change in changes {
+            let mut left = Some(change);
+            if change.rank().0 < until_ms {
+                for version in change.replacements().take(HEALS) {
+                    if self.is_sound(versions, version).await? {
+                        left = change.since(version);
+                        break;
+                    }
+                }
+            }
+            if let Some(change) = left.filter(|it| !is_past || it.unreadable_ms.is_some()) {
+                until_ms = until_ms.min(change.rank().0);
+                confirmed.push(change);
+            }
         }
-        match item {
-            _ if self.gaps().iter().any(|gap| gap.name == name) => Ok(false),
-            Some(item) => item.is_sound(self.access().store()).await,
-            None => Ok(true),
-        }
+        let Some(first) = confirmed.iter().min_by_key(|it| it.rank()) else { return Ok(None) };
+        let now_ms = self.access().clock().now_ms().max(versions.last_ms());
+        Ok(Some(Hidden {
+            count: confirmed.len(),
+            first: first.name().to_owned(),
+            before_ms: versions
+                .before_later_commits(first.unreadable_ms.map_or(now_ms, |ms| ms - 1)),
+            continued_ms: None,
+        }))
     }
-}
 
-/// What is hidden of a vault that does not open whole. It is opened as it was at the time of
-/// recent commits.
-#[crate::boxed]
-pub async fn search(
-    store: &Store,
-    options: &(dyn Fn() -> Option<VaultOptions> + Sync),
-) -> Option<Hidden> {
-    if !lists_versions(store).await {
-        return None;
-    }
-    let versions = store.versions("").await.ok()??;
-    let all = by_name(&versions);
-    let is_overwritten = |name: &str| name.ends_with("/hint") || name.ends_with("/status");
-    all.iter().find(|(name, own)| !is_overwritten(name) && changed_ms(own).is_some())?;
-    let commits = all.iter().filter(|(name, _)| name.contains("/commit/"));
-    let originals = commits.flat_map(|(_, own)| created(own));
-    let mut moments: Vec<i64> = originals.map(|one| one.modified_ms).collect();
-    moments.sort_unstable();
-    // The newest one, then ever further back: the last commits may be forged.
-    let moments: Vec<i64> = (0..MOMENTS)
-        .filter_map(|step| moments.iter().rev().nth((1 << step) - 1).copied())
-        .collect();
-    for moment in moments {
-        let opened = Vault::open(store.with_versions_at(&versions, moment), options()?).await;
-        if let Some(chain) =
-            opened.ok().map(Vault::into_chain).filter(|chain| chain.gaps().is_empty())
-        {
-            let mut changes = suspects(&chain, &needed(&chain), &versions, moment);
-            changes.retain(|it| it.unreadable_ms.is_none_or(|since_ms| since_ms >= moment));
-            return Hidden::of(&chain, &changes);
+    async fn is_sound(
+        &self,
+        versions: &Versions<'_>,
+        version: &ObjectVersion,
+    ) -> Result<bool, VaultError> {
+        let (name, names) = (version.name.as_str(), self.access().names());
+        let shown = [versions.wraps(), vec![version.clone()]].concat();
+        let store = self.access().store().with_versions_at(&shown, i64::MAX);
+        if name == ROOT_NAME {
+            let root = read_root(&store).await;
+            let is_own = root.as_ref().is_ok_and(|root| matches_sealed_root(root, self.head()));
+            return Ok(is_read(root)? && is_own);
+        }
+        let identity = self.head().identity.clone().unwrap_or_default();
+        let access = make_access(store, &identity, self.access().cluster(), self.options())?;
+        match (names.parse_log(name), names.parse_commit(name), versions.item(name)) {
+            (Some((epoch, number)), ..) => is_read(access.read_log(epoch, number).await),
+            (_, Some((era, number)), _) => is_read(load::read(&access, era, number).await),
+            (.., Some(item)) => Ok(item.is_sound(access.store()).await?),
+            (.., None) => Ok(false),
         }
     }
-    // Without the keys, only the root tells.
-    let before_ms = changed_ms(all.get(ROOT_NAME)?)? - 1;
-    Some(Hidden { count: 1, first: ROOT_NAME.to_owned(), before_ms })
 }

@@ -8,6 +8,7 @@ mod weakest;
 
 pub use weakest::{Locks, WeakestLock};
 
+use crate::VaultError;
 use crate::chain::{Chain, ChainError};
 use crate::format::ROOT_NAME;
 use crate::hidden::Hidden;
@@ -35,12 +36,12 @@ pub struct LockPolicy {
     pub grace_ms: i64,
 }
 
-impl LockPolicy {
-    /// A lock with less time left was not extended in time.
-    pub fn margin_ms(&self) -> i64 {
-        self.period_ms / 2
-    }
+/// A lock with less time left was not extended in time.
+pub fn lock_margin_ms(period_ms: i64) -> i64 {
+    period_ms / 2
+}
 
+impl LockPolicy {
     /// The longest time between two calls of [`Locker::extend`].
     pub fn interval_ms(&self) -> i64 {
         (self.period_ms.min(self.grace_ms) / 8).min(3_600_000)
@@ -56,6 +57,9 @@ pub enum LockError {
     /// The chain cannot be read.
     #[error(transparent)]
     Chain(#[from] ChainError),
+    /// The search for hidden objects has failed.
+    #[error(transparent)]
+    Search(#[from] VaultError),
     /// The bucket has no object lock.
     #[error(
         "{0} is not an S3 bucket with object lock; enable it there, or leave the store out of \

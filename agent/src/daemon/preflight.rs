@@ -282,10 +282,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
         }
     }
     findings.extend(object_locks(config, &place).await);
-    let opened = match place.options() {
-        Ok(options) => Vault::open(store.clone(), options).await,
-        Err(error) => return vec![Finding::fail("vault", error, "correct the key files first")],
-    };
+    let opened = Vault::open(store.clone(), place.options()).await;
     if let Err(error) = &opened
         && let Some(hidden) = place.hidden_by(&store, error).await
     {

@@ -8,6 +8,7 @@ use crate::report::health::overdue_at;
 use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
+use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Status};
 use holdfast_vault::status::{read, write};
@@ -54,7 +55,9 @@ impl Plan {
                 .iter()
                 .map(|(_, it)| it.to_string())
                 .collect(),
-            lock_margin_ms: config.lock_policy().map_or(0, |policy| policy.margin_ms()),
+            lock_margin_ms: config
+                .lock_policy()
+                .map_or(0, |policy| lock_margin_ms(policy.period_ms)),
             ..Plan::default()
         }
     }

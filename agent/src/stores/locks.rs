@@ -8,7 +8,7 @@ use crate::vaults::{self, OpenError};
 use futures::future::join_all;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::hidden::Hidden;
-use holdfast_vault::locks::{LockError, LockPolicy, Locker};
+use holdfast_vault::locks::{LockError, LockPolicy, Locker, lock_margin_ms};
 use holdfast_vault::{Vault, status};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -175,7 +175,8 @@ impl LockedStore<'_> {
             return Ok(());
         }
         let done = self.locker.extend(vault.chain()).await?;
-        self.context.metrics.locks.set(&self.address, done.until_ms, self.policy.margin_ms());
+        let margin_ms = lock_margin_ms(self.policy.period_ms);
+        self.context.metrics.locks.set(&self.address, done.until_ms, margin_ms);
         tracing::debug!(store = self.address, checked = done.checked, "Extended the object locks.");
         if is_whole(vault) {
             self.hidden = done.hidden;
@@ -190,7 +191,7 @@ impl LockedStore<'_> {
         let Context { config, connect, .. } = self.context;
         let place = vaults::cluster_place(config, connect, (self.number, cluster))?;
         let store = place.store(false)?;
-        let opened = Vault::open(store.clone(), place.options()?).await;
+        let opened = Vault::open(store.clone(), place.options()).await;
         let hidden = match &opened {
             Ok(vault) if is_whole(vault) => None,
             Ok(_) => place.hidden(&store).await,
@@ -198,7 +199,7 @@ impl LockedStore<'_> {
         };
         let Some(hidden) = hidden else { return Ok(opened?) };
         let before_ms = self.hidden.insert(hidden).before_ms;
-        Ok(Vault::open(store.as_of(before_ms).await?, place.options()?).await?)
+        Ok(Vault::open(store.as_of(before_ms).await?, place.options()).await?)
     }
 
     /// Whether the agent that writes the log says that it locks this store.

@@ -103,11 +103,8 @@ impl OtherNeeds {
 
         for id in vault.other_clusters().await? {
             let reading = async {
-                let options = VaultOptions {
-                    cluster: Some(id),
-                    cluster_text: None,
-                    ..place.place.options()?
-                };
+                let options =
+                    VaultOptions { cluster: Some(id), cluster_text: None, ..place.place.options() };
                 anyhow::Ok(Vault::open(vault.store().clone(), options).await?.key_uses().await?)
             };
             match reading.await {

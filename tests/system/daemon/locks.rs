@@ -17,6 +17,11 @@ const PERIOD: SignedDuration = SignedDuration::from_secs(20);
 const LOCK: &str = "  objectLock: {period: 20s}\n";
 const RUNBOOK: &str = include_str!("../../../docs/runbooks/stolen-credentials.md");
 
+/// A store with object lock in its bucket `backups`, and an etcd.
+async fn servers(kind: Kind) -> (S3, Etcd) {
+    (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await)
+}
+
 /// Deletes every version that the store lets go of. Returns how many it has kept.
 async fn delete_versions(s3: &S3) -> usize {
     let bypass = Some(("x-amz-bypass-governance-retention", "true"));
@@ -73,8 +78,7 @@ async fn follow_runbook(s3: &S3, site: &Site) -> Result<(), String> {
 /// Three lock periods pass, then a thief comes. Without `extends`, the first objects get the locks
 /// that a bucket's default would give them, and keep only these.
 async fn robbed(kind: Kind, extends: bool) -> Result<(), String> {
-    let (s3, mut etcd) =
-        (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let (s3, mut etcd) = servers(kind).await;
     let site = Site::on_s3(&s3, "backups/prod");
     prepare(&site, &etcd).await;
     configure(&site, "", LOCK);
@@ -146,8 +150,7 @@ async fn status(site: &Site) -> Value {
 #[ignore = "needs S3 servers"]
 async fn status_shows_the_weakest_lock_and_fails_when_nobody_extends_it() {
     join_all(KINDS.map(async |kind| {
-        let (s3, etcd) =
-            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(kind).await;
         let site = backed_up(&s3, &etcd, LOCK).await;
         let old = s3.versions("backups").await;
         let overdue = eventually(async || {
@@ -239,8 +242,7 @@ async fn longer_default_retention_is_enough_and_a_weaker_one_is_an_alarm() {
     let modes =
         [("COMPLIANCE", "YG6HFK4uoXswIuno1i5ptA=="), ("GOVERNANCE", "gp5in/XBxPBU1x/IlP1xXw==")];
     for (kind, (mode, md5)) in KINDS.into_iter().flat_map(|kind| modes.map(|mode| (kind, mode))) {
-        let (s3, etcd) =
-            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(kind).await;
         let rule = format!(
             "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
              <DefaultRetention><Mode>{mode}</Mode><Days>9</Days></DefaultRetention></Rule>\
@@ -269,8 +271,7 @@ async fn log_after_the_newest_snapshot_stays_locked() {
     use holdfast_vault::store::{Environment, LockMode, locate};
     use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
 
-    let (s3, etcd) =
-        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let (s3, etcd) = servers(Kind::Minio).await;
     let site = Site::on_s3(&s3, "backups/prod");
     prepare(&site, &etcd).await;
     active(&site).await.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
@@ -308,8 +309,7 @@ async fn log_after_the_newest_snapshot_stays_locked() {
 #[tokio::test]
 #[ignore = "needs S3 servers"]
 async fn standby_locks_what_the_writer_of_the_log_does_not() {
-    let (s3, etcd) =
-        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let (s3, etcd) = servers(Kind::Minio).await;
     let site = Site::on_s3(&s3, "backups/prod");
     prepare(&site, &etcd).await;
     let (_writer, other) = (active(&site).await, site.neighbour());

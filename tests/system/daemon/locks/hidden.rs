@@ -1,12 +1,16 @@
 //! Commands notice what a versioned bucket hides, and `--as-of` reads it.
 
-use super::{advised_time, backed_up, status};
+use super::{advised_time, backed_up, servers, status};
 use crate::daemon::logged::*;
 use crate::daemon::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::s3::{KINDS, Kind, S3};
 use holdfast_tests::site::Site;
+use object_store::ObjectStoreExt;
+use std::collections::BTreeMap;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 /// The last key in the bucket that contains `part`.
 async fn last(s3: &S3, part: &str) -> String {
@@ -14,12 +18,29 @@ async fn last(s3: &S3, part: &str) -> String {
     format!("backups/{}", keys.filter(|key| key.contains(part)).max().unwrap())
 }
 
+/// Removes all versions of the keys that end in `end`.
+async fn erase(s3: &S3, end: &str) {
+    for (key, id) in s3.versions("backups").await {
+        if format!("backups/{key}").ends_with(end) {
+            s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", None).await;
+        }
+    }
+}
+
 /// Removes the only other evidence of a lost end.
 pub(super) async fn erase_status(s3: &S3) {
-    for (key, id) in s3.versions("backups").await.iter().filter(|(key, _)| key.ends_with("/status"))
-    {
-        s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", None).await;
-    }
+    erase(s3, "/status").await;
+}
+
+async fn back_up(site: &Site, etcd: &Etcd, key: &str) {
+    write(&etcd.client(), [put(key, "", 0)]).await;
+    site.back_up().await;
+}
+
+async fn heal(site: &Site, from: &str) {
+    let keys = site.keys().display().to_string();
+    site.succeed(&["vault", "copy", "--heal", "--from", from, "--to", site.url(), "--keys", &keys])
+        .await;
 }
 
 /// `status` and `vault check` fail and name a time, as of which the vault is whole and has `key`.
@@ -68,8 +89,7 @@ async fn each_kind_of_hidden_object_is_noticed_and_read_as_of_before() {
 #[ignore = "needs S3 servers"]
 async fn hidden_end_of_the_log_is_noticed_by_commands_and_a_hidden_segment_by_the_agent() {
     for kind in KINDS {
-        let (s3, etcd) =
-            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(kind).await;
         let site = Site::on_s3(&s3, "backups/prod");
         prepare(&site, &etcd).await;
         let mut agent = active(&site).await;
@@ -97,8 +117,7 @@ async fn hidden_end_of_the_log_is_noticed_by_commands_and_a_hidden_segment_by_th
             .find(|(key, _)| key.starts_with("zone/") && key.contains("/seg/"))
             .unwrap();
         let path = segment.0.as_str().into();
-        let size =
-            object_store::ObjectStoreExt::head(&s3.client("backups"), &path).await.unwrap().size;
+        let size = s3.client("backups").head(&path).await.unwrap().size;
         s3.call("PUT", &format!("backups/{path}"), &"x".repeat(size.try_into().unwrap()), None)
             .await;
         active(&site).await.says(503, "--as-of").await;
@@ -110,8 +129,7 @@ async fn hidden_end_of_the_log_is_noticed_by_commands_and_a_hidden_segment_by_th
 #[ignore = "needs S3 servers"]
 async fn prune_hides_nothing_and_the_past_is_only_read() {
     for kind in KINDS {
-        let (s3, etcd) =
-            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(kind).await;
         let site = backed_up(&s3, &etcd, "  objectLock: {period: 1h}\n").await;
         let before = format!("{:.3}", jiff::Timestamp::now());
         write(&etcd.client(), [delete("first"), put("second", "", 0)]).await;
@@ -167,14 +185,11 @@ async fn an_early_loss_does_not_cost_later_backups_nor_does_late_versioning() {
         let site = backed_up(&s3, &etcd, "").await;
         s3.keep_versions("backups").await;
         s3.call("DELETE", &last(&s3, "/body/").await, "", None).await;
-        write(&etcd.client(), [put("later", "", 0)]).await;
-        site.back_up().await;
+        back_up(&site, &etcd, "later").await;
         assert_way_out(&site, "later").await;
         delete_all(&s3).await;
         assert_way_out(&site, "later").await;
-        let round = site
-            .refuse(&["agent", "--once", "--config", site.path("agent.yaml").to_str().unwrap()])
-            .await;
+        let round = site.refuse(&["agent", "--once", "--config", &config(&site)]).await;
         assert!(advised_time(&round).is_some() && !round.contains("--rebuild-root"), "{round}");
     }
 }
@@ -183,8 +198,7 @@ async fn an_early_loss_does_not_cost_later_backups_nor_does_late_versioning() {
 #[ignore = "needs S3 servers"]
 async fn agent_keeps_a_hidden_vault_locked() {
     for kind in KINDS {
-        let (s3, etcd) =
-            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(kind).await;
         let site = backed_up(&s3, &etcd, "  objectLock: {period: 1h}\n").await;
         let versions = s3.versions("backups").await;
         delete_all(&s3).await;
@@ -203,8 +217,7 @@ async fn agent_keeps_a_hidden_vault_locked() {
 #[tokio::test]
 #[ignore = "needs S3 servers"]
 async fn healed_object_is_read_in_its_sound_version() {
-    let (s3, etcd) =
-        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+    let (s3, etcd) = servers(Kind::Minio).await;
     let site = backed_up(&s3, &etcd, "").await;
     let (key, id) =
         s3.versions("backups").await.into_iter().find(|(key, _)| key.contains("/seg/")).unwrap();
@@ -212,30 +225,23 @@ async fn healed_object_is_read_in_its_sound_version() {
     site.succeed(&site.on_vault(&["vault", "copy", "--to", &copy])).await;
     s3.call("PUT", &format!("backups/{key}"), "pay us", None).await;
     s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", None).await;
-    let keys = site.keys().display().to_string();
-    site.succeed(&[
-        "vault",
-        "copy",
-        "--heal",
-        "--from",
-        &copy,
-        "--to",
-        site.url(),
-        "--keys",
-        &keys,
-    ])
-    .await;
-    site.back_up().await;
+    heal(&site, &copy).await;
+    back_up(&site, &etcd, "later").await;
+    site.succeed(&site.on_vault(&["vault", "check"])).await;
+    erase_status(&s3).await;
+    s3.call("DELETE", &last(&s3, "/body/").await, "", None).await;
+    assert_way_out(&site, "later").await;
+    s3.call("DELETE", &format!("backups/{key}"), "", None).await;
+    assert_way_out(&site, "later").await;
     delete_all(&s3).await;
-    assert_way_out(&site, "first").await;
+    assert_way_out(&site, "later").await;
 }
 
 #[tokio::test]
 #[ignore = "needs S3 servers"]
 async fn log_takes_no_epoch_whose_objects_are_hidden() {
     for kind in KINDS {
-        let (s3, etcd) =
-            (S3::with_object_lock(kind, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(kind).await;
         let site = Site::on_s3(&s3, "backups/prod");
         prepare(&site, &etcd).await;
         let old = last(&s3, "/hint").await.replace("hint", "log/2/00000000000000000001");
@@ -250,8 +256,7 @@ async fn log_takes_no_epoch_whose_objects_are_hidden() {
 #[ignore = "needs S3 servers"]
 async fn name_that_was_deleted_and_later_overwritten_costs_nothing_in_between() {
     for part in ["/body/", "/commit/0/00000000000000000001"] {
-        let (s3, etcd) =
-            (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+        let (s3, etcd) = servers(Kind::Minio).await;
         let site = Site::on_s3(&s3, "backups/prod");
         prepare(&site, &etcd).await;
         let (name, mut agent) = (last(&s3, part).await, active(&site).await);
@@ -264,29 +269,147 @@ async fn name_that_was_deleted_and_later_overwritten_costs_nothing_in_between() 
     }
 }
 
-#[tokio::test]
-#[ignore = "needs S3 servers"]
-async fn history_that_was_given_up_is_neither_missed_nor_advised() {
-    let (s3, etcd) =
-        (S3::with_object_lock(Kind::Minio, &["backups"]).await, Etcd::start(any_etcd()).await);
+/// Four backups are deleted and the operator accepts that. Then each of `keys` gets a backup.
+async fn rolled_back(keys: &[&str]) -> (S3, Site) {
+    let (s3, etcd) = servers(Kind::Minio).await;
     let site = backed_up(&s3, &etcd, "").await;
     let kept = s3.versions("backups").await;
-    let back_up = async |key: &str| {
-        write(&etcd.client(), [put(key, "", 0)]).await;
-        site.back_up().await;
-    };
     for key in ["a", "b", "c", "d"] {
-        back_up(key).await;
+        back_up(&site, &etcd, key).await;
     }
     for (key, _) in s3.versions("backups").await.iter().filter(|it| !kept.contains(it)) {
         s3.call("DELETE", &format!("backups/{key}"), "", None).await;
     }
     std::fs::remove_file(site.path("state/agent.json")).unwrap();
-    back_up("new").await;
-    back_up("newer").await;
+    for key in keys {
+        back_up(&site, &etcd, key).await;
+    }
     site.succeed(&site.on_vault(&["vault", "check"])).await;
+    (s3, site)
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn history_that_was_given_up_is_neither_missed_nor_advised() {
+    let (s3, site) = rolled_back(&["new", "newer"]).await;
     s3.call("PUT", &last(&s3, "/commit/0/00000000000000000003").await, "pay us", None).await;
     assert_way_out(&site, "newer").await;
     delete_all(&s3).await;
     assert_way_out(&site, "newer").await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn first_commit_after_a_rollback_is_found_below_markers_and_junk() {
+    let (s3, site) = rolled_back(&["new"]).await;
+    erase_status(&s3).await;
+    s3.call("DELETE", &last(&s3, "/commit/0/00000000000000000003").await, "", None).await;
+    assert_way_out(&site, "new").await;
+    delete_all(&s3).await;
+    for (key, _) in s3.versions("backups").await.into_iter().collect::<BTreeMap<_, _>>() {
+        s3.call("PUT", &format!("backups/{key}"), "pay us", None).await;
+    }
+    assert_way_out(&site, "new").await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn junk_after_the_head_and_commits_of_another_cluster_do_not_mislead() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = backed_up(&s3, &etcd, "").await;
+    back_up(&site, &etcd, "last").await;
+    erase_status(&s3).await;
+    let head = last(&s3, "/commit/").await;
+    let junk = format!("{}9", &head[..head.len() - 1]);
+    s3.call("PUT", &junk, "pay us", None).await;
+    s3.call("DELETE", &junk, "", None).await;
+    site.succeed(&site.on_vault(&["vault", "check"])).await;
+    s3.call("PUT", &junk, "pay us", None).await;
+    s3.call("DELETE", &head, "", None).await;
+    assert_way_out(&site, "last").await;
+
+    s3.call("DELETE", &junk, "", None).await;
+    site.succeed(&[
+        "vault",
+        "init",
+        "--add-cluster",
+        "--name",
+        "other",
+        "--config",
+        &config(&site),
+    ])
+    .await;
+    let cluster = head.split('/').nth(3).unwrap();
+    let said = site.run(&site.on_vault(&["vault", "check", "--cluster", cluster])).await.err;
+    let time = advised_time(&said).unwrap_or_else(|| panic!("{said}"));
+    site.succeed(&site.on_vault(&["get", "last", "--cluster", cluster, "--as-of", &time])).await;
+}
+
+fn config(site: &Site) -> String {
+    site.path("agent.yaml").display().to_string()
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn log_that_went_on_after_the_loss_of_the_head_is_named_and_comes_back_with_it() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = Site::on_s3(&s3, "backups/prod");
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("before", "", 0)]).await).await;
+    agent.stored(write(&etcd.client(), [put("after", "", 0)]).await).await;
+    drop(agent);
+    // The last log object is stored again, so that the order does not depend on the agent's timers.
+    let (late, client) = (last(&s3, "/log/").await, s3.client("backups"));
+    let path = late.strip_prefix("backups/").unwrap().into();
+    let bytes = client.get(&path).await.unwrap().bytes().await.unwrap();
+    erase(&s3, &late).await;
+    erase_status(&s3).await;
+    s3.call("DELETE", &last(&s3, "/commit/").await, "", None).await;
+    client.put(&path, bytes.into()).await.unwrap();
+
+    assert_way_out(&site, "before").await;
+    let said = site.run(&site.on_vault(&["vault", "check"])).await.err;
+    assert!(said.contains("Backups went on until"), "{said}");
+    let (time, copy) = (advised_time(&said).unwrap(), site.path("copy").display().to_string());
+    site.succeed(&site.on_vault(&["vault", "copy", "--as-of", &time, "--to", &copy])).await;
+    heal(&site, &copy).await;
+    site.succeed(&site.on_vault(&["get", "after"])).await;
+}
+
+/// Passes requests on to `target`, but refuses to list the versions of commits.
+async fn refuse_listing(mut near: TcpStream, target: String) -> std::io::Result<()> {
+    let mut far = TcpStream::connect(target).await?;
+    let (mut request, mut answer) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    loop {
+        tokio::select! {
+            Ok(length @ 1..) = near.read(&mut request) => {
+                if String::from_utf8_lossy(&request[..length]).contains("commit%2F&versions") {
+                    return near.write_all(b"HTTP/1.1 403 No\r\nconnection: close\r\n\r\n").await;
+                }
+                far.write_all(&request[..length]).await?;
+            }
+            Ok(length @ 1..) = far.read(&mut answer) => near.write_all(&answer[..length]).await?,
+            else => return Ok(()),
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn check_fails_if_it_cannot_search() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = backed_up(&s3, &etcd, "").await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, target) = (listener.local_addr().unwrap(), s3.endpoint().replace("http://", ""));
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            tokio::spawn(refuse_listing(near, target.clone()));
+        }
+    });
+    let mut check =
+        tokio::process::Command::from(site.command(&site.on_vault(&["vault", "check"])));
+    let output = check.env("AWS_ENDPOINT_URL", format!("http://{address}")).output().await.unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("cannot search"), "{said}");
 }
