@@ -12,7 +12,7 @@ pub mod catalogue;
 mod commit;
 pub mod draft;
 mod gap;
-pub(crate) mod load;
+mod load;
 pub mod names;
 pub mod rules;
 pub mod state;
@@ -83,6 +83,15 @@ pub enum ChainError {
     )]
     LostHead {
         /// The first commit that is missing.
+        name: String,
+    },
+    /// A bucket with versions has a deleted commit that followed the head.
+    #[error(
+        "{name} was deleted, but the bucket still has it. Nothing is written. `holdfast vault \
+         check` names the way back; a new backup gives that commit up"
+    )]
+    HiddenHead {
+        /// The commit.
         name: String,
     },
     /// The commit with this number is not the one that was seen before.
@@ -318,7 +327,7 @@ pub(crate) async fn read_commit(
 
 /// A commit with the SHA-256 of its stored bytes.
 #[derive(Debug, Clone)]
-pub(crate) struct StoredCommit {
+struct StoredCommit {
     commit: Commit,
     sha256: Digest,
     write_guard: Option<u32>,

@@ -1,8 +1,8 @@
 //! Finds objects that a vault needs, and that somebody has deleted or replaced in a bucket that
 //! still has their earlier versions.
 //!
-//! What a prune may delete is not looked at. The result names the latest moment at which
-//! [`Store::as_of`] shows them all.
+//! What a prune may delete is not looked at. The result names a moment as of which
+//! [`Store::as_of`] shows them all, with every backup that was made.
 
 mod changes;
 mod moments;
@@ -10,30 +10,34 @@ mod moments;
 pub use moments::search;
 
 use crate::access::AccessError;
-use crate::chain::{Chain, ChainError, load};
+use crate::chain::{Chain, ChainError};
 use crate::format::ROOT_NAME;
-use crate::init::make_access;
-use crate::inventory;
+
+use crate::inventory::{self, Item};
 use crate::log::Log;
-use crate::root::{matches_sealed_root, read_root};
+
 use crate::store::{ObjectVersion, Store, StoreError};
 use crate::{VaultError, VaultOptions};
-use changes::{Change, Versions};
-
-/// So many versions of a name are read in search of a heal.
-const HEALS: usize = 4;
+use changes::Versions;
 
 /// Objects whose originals are hidden.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hidden {
     /// How many were found.
     pub count: usize,
-    /// The one that decides the moment.
+    /// The one that was changed first.
     pub first: String,
-    /// The latest moment as of which none is hidden.
+    /// A moment as of which the vault is whole.
     pub before_ms: i64,
-    /// When the last commit or log object was added, if that was after this moment.
+    /// When the last log object was added, if that was after this moment.
     pub continued_ms: Option<i64>,
+}
+
+impl Hidden {
+    fn of(changes: &[&ObjectVersion], before_ms: i64) -> Option<Hidden> {
+        let first = changes.first()?.name.clone();
+        Some(Hidden { count: changes.len(), first, before_ms, continued_ms: None })
+    }
 }
 
 impl std::fmt::Display for Hidden {
@@ -50,7 +54,7 @@ impl std::fmt::Display for Hidden {
             time(self.before_ms)
         )?;
         self.continued_ms.map(time).map_or(Ok(()), |end| {
-            write!(f, ". Backups went on until {end:.3}; that page says how to get those too")
+            write!(f, ". The revision log goes on until {end:.3}, but the vault is not whole then")
         })
     }
 }
@@ -75,20 +79,19 @@ impl VaultError {
     }
 }
 
-/// Whether a read gave a sound object. It is an error if the read tells nothing about that.
-fn is_read<T>(read: Result<T, impl Into<VaultError>>) -> Result<bool, VaultError> {
-    match read.map_err(Into::into) {
-        Err(error) if !error.may_be_loss() => Err(error),
-        read => Ok(read.is_ok()),
+/// No versions, if the store does not list them for these credentials.
+fn listed(
+    answer: Result<Option<Vec<ObjectVersion>>, StoreError>,
+) -> Result<Vec<ObjectVersion>, StoreError> {
+    match answer {
+        Err(error) if error.is_temporary() => Err(error),
+        answer => Ok(answer.ok().flatten().unwrap_or_default()),
     }
 }
 
 /// Whether the store keeps versions and lists them for these credentials.
 async fn lists_versions(store: &Store) -> Result<bool, StoreError> {
-    let root = match store.versions(ROOT_NAME).await {
-        Err(error) if error.is_temporary() => return Err(error),
-        listed => listed.ok().flatten().unwrap_or_default(),
-    };
+    let root = listed(store.versions(ROOT_NAME).await)?;
     // The root may be older than the bucket's versioning.
     Ok(root.iter().any(ObjectVersion::has_id) || !root.is_empty() && store.keeps_versions().await)
 }
@@ -97,7 +100,8 @@ impl Chain {
     /// What is hidden of a chain that opens. `None` also if the store lists no versions.
     #[crate::boxed]
     pub async fn hidden(&self, search: LogSearch) -> Result<Option<Hidden>, VaultError> {
-        if !lists_versions(self.access().store()).await? {
+        let store = self.access().store();
+        if store.past_ms().is_some() || !lists_versions(store).await? {
             return Ok(None);
         }
         let (mut versions, log) = futures::try_join!(
@@ -114,14 +118,35 @@ impl Chain {
         &self,
         versions: &[ObjectVersion],
     ) -> Result<Option<Hidden>, VaultError> {
-        let own = Versions::new(self, versions, i64::MAX);
-        if own.has_later_commit() {
-            let found = search(self.access().store(), &|| self.options()).await?;
+        let (store, own) = (self.access().store(), Versions::new(self, versions, i64::MAX));
+        if store.past_ms().is_some() {
+            return Ok(None);
+        }
+        if own.later_commit().is_some() {
+            let options = || self.options();
+            let found = moments::search_beside(store, &options, Some(self.witness())).await?;
             if found.is_some() {
                 return Ok(found);
             }
         }
-        self.confirm_hidden(&own, own.changes(), self.access().store().past_ms().is_some()).await
+        // Equal bytes can have different tags, and a heal replaces a damaged original.
+        let mut changes = &own.changes()[..];
+        while let [first, rest @ ..] = changes
+            && !first.is_marker
+            && self.is_sound(&first.name, own.item(&first.name)).await?
+        {
+            changes = rest;
+        }
+        Ok(Hidden::of(changes, self.access().clock().now_ms().max(own.last_ms())))
+    }
+
+    /// The name of a deleted commit that followed the head, if the store shows that.
+    #[crate::boxed]
+    pub(crate) async fn hidden_successor(&self) -> Result<Option<String>, StoreError> {
+        let (head, names) = (self.head(), self.access().names());
+        let (folder, below) = (names.commits() + "/", names.commit(head.era, head.number - 1));
+        let versions = listed(self.access().store().versions_after(&folder, &below).await)?;
+        Ok(Versions::new(self, &versions, i64::MAX).later_commit().map(str::to_owned))
     }
 
     /// The options that open this cluster again.
@@ -144,62 +169,17 @@ impl Chain {
         Ok(versions)
     }
 
-    /// Leaves out the changes that were heals. Equal bytes can have different tags, and the oldest
-    /// version may be the damaged one. Only changes that would decide the moment are read.
-    async fn confirm_hidden<'v>(
-        &self,
-        versions: &Versions<'v>,
-        mut changes: Vec<Change<'v>>,
-        is_past: bool,
-    ) -> Result<Option<Hidden>, VaultError> {
-        changes.sort_by_key(Change::rank);
-        let (mut confirmed, mut until_ms) = (Vec::new(), i64::MAX);
-        for change in changes {
-            let mut left = Some(change);
-            if change.rank().0 < until_ms {
-                for version in change.replacements().take(HEALS) {
-                    if self.is_sound(versions, version).await? {
-                        left = change.since(version);
-                        break;
-                    }
-                }
-            }
-            if let Some(change) = left.filter(|it| !is_past || it.unreadable_ms.is_some()) {
-                until_ms = until_ms.min(change.rank().0);
-                confirmed.push(change);
-            }
+    async fn is_sound(&self, name: &str, item: Option<&Item>) -> Result<bool, VaultError> {
+        if let Some((epoch, number)) = self.access().names().parse_log(name) {
+            return match self.access().read_log(epoch, number).await.map_err(VaultError::from) {
+                Err(error) if !error.may_be_loss() => Err(error),
+                read => Ok(read.is_ok()),
+            };
         }
-        let Some(first) = confirmed.iter().min_by_key(|it| it.rank()) else { return Ok(None) };
-        let now_ms = self.access().clock().now_ms().max(versions.last_ms());
-        Ok(Some(Hidden {
-            count: confirmed.len(),
-            first: first.name().to_owned(),
-            before_ms: versions
-                .before_later_commits(first.unreadable_ms.map_or(now_ms, |ms| ms - 1)),
-            continued_ms: None,
-        }))
-    }
-
-    async fn is_sound(
-        &self,
-        versions: &Versions<'_>,
-        version: &ObjectVersion,
-    ) -> Result<bool, VaultError> {
-        let (name, names) = (version.name.as_str(), self.access().names());
-        let shown = [versions.wraps(), vec![version.clone()]].concat();
-        let store = self.access().store().with_versions_at(&shown, i64::MAX);
-        if name == ROOT_NAME {
-            let root = read_root(&store).await;
-            let is_own = root.as_ref().is_ok_and(|root| matches_sealed_root(root, self.head()));
-            return Ok(is_read(root)? && is_own);
-        }
-        let identity = self.head().identity.clone().unwrap_or_default();
-        let access = make_access(store, &identity, self.access().cluster(), self.options())?;
-        match (names.parse_log(name), names.parse_commit(name), versions.item(name)) {
-            (Some((epoch, number)), ..) => is_read(access.read_log(epoch, number).await),
-            (_, Some((era, number)), _) => is_read(load::read(&access, era, number).await),
-            (.., Some(item)) => Ok(item.is_sound(access.store()).await?),
-            (.., None) => Ok(false),
+        match item {
+            _ if self.gaps().iter().any(|gap| gap.name == name) => Ok(false),
+            Some(item) => Ok(item.is_sound(self.access().store()).await?),
+            None => Ok(true),
         }
     }
 }

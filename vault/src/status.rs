@@ -49,7 +49,11 @@ impl AgentStatus {
 impl Chain {
     /// Fails if a commit would take the number of a lost one. Only a backup may do that.
     pub async fn check_head(&self) -> Result<(), ChainError> {
-        self.lost_head().await.map_or(Ok(()), |lost| Err(ChainError::LostHead { name: lost.name }))
+        match futures::join!(self.hidden_successor(), self.lost_head()) {
+            (Ok(Some(name)), _) => Err(ChainError::HiddenHead { name }),
+            (_, Some(lost)) => Err(ChainError::LostHead { name: lost.name }),
+            (hidden, None) => Ok(hidden.map(drop)?),
+        }
     }
 
     /// The newest commit, if the store has lost it. Only the agent's status shows that.

@@ -156,7 +156,7 @@ pub(super) async fn newest(access: &Access) -> Result<(u64, u64), ChainError> {
     newest.ok_or_else(|| ChainError::Empty { folder: access.names().folder() })
 }
 
-pub(crate) async fn read(
+pub(super) async fn read(
     access: &Access,
     era: u64,
     number: u64,

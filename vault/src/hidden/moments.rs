@@ -1,92 +1,153 @@
 //! Finds the last commit with which a vault opened whole, by opening the bucket as it was when
 //! commits were written.
 
-use super::changes::{Change, Versions, created};
+use super::changes::{Versions, created};
 use super::{Hidden, lists_versions};
-use crate::chain::Chain;
+use crate::chain::{Chain, Witness};
 use crate::format::ROOT_NAME;
 use crate::inventory::by_name;
-use crate::store::{ObjectVersion, Store};
+use crate::store::{ObjectVersion, Store, Usage};
 use crate::{Vault, VaultError, VaultOptions};
+use std::collections::BTreeMap;
 
 /// So many of the newest moments are all tried: a vault can be whole between two that are not.
 const ONE_BY_ONE: usize = 16;
+/// The most clusters at whose commits the wanted one is looked for.
+const CLUSTERS: usize = 64;
 
-/// What is hidden of a vault that does not open whole, or that has lost its head.
+/// What is hidden of a vault that does not open whole.
 ///
 /// # Errors
 /// The store or the key service has failed, so nothing is known.
-#[crate::boxed]
 pub async fn search(
     store: &Store,
     options: &(dyn Fn() -> VaultOptions + Sync),
+) -> Result<Option<Hidden>, VaultError> {
+    search_beside(store, options, None).await
+}
+
+/// The same. Nothing is found if the last whole head is the `known` one.
+#[crate::boxed]
+pub(super) async fn search_beside(
+    store: &Store,
+    options: &(dyn Fn() -> VaultOptions + Sync),
+    known: Option<Witness>,
 ) -> Result<Option<Hidden>, VaultError> {
     if !lists_versions(store).await? {
         return Ok(None);
     }
     let versions = store.versions("").await?.unwrap_or_default();
     let all = by_name(&versions);
-    let is_overwritten = |name: &str| name.ends_with("/hint") || name.ends_with("/status");
-    if !all.iter().any(|(name, own)| !is_overwritten(name) && Change::of_oldest(own).is_some()) {
+    let is_changed = |name: &str, own: &[ObjectVersion]| {
+        Usage::of(name) != Usage::Changing
+            && created(own).next().is_some_and(|it| !own[0].has_bytes_of(it))
+    };
+    if !all.iter().any(|(name, own)| is_changed(name, own)) {
         return Ok(None);
     }
-    let moments = |start: &str| {
-        let commits = all.iter().filter(|(it, _)| it.starts_with(start) && it.contains("/commit/"));
-        let mut times: Vec<_> =
-            commits.flat_map(|(_, own)| created(own)).map(|it| it.modified_ms).collect();
-        times.sort_unstable_by(|a, b| b.cmp(a));
-        times
-    };
-    let Some(mut found) = last_whole(store, &versions, &moments(""), options).await? else {
+    // Opening reads no log, and that has the most objects.
+    let opened = Vec::from_iter(versions.iter().filter(|it| !it.name.contains("/log/")).cloned());
+    let bucket = Bucket { store, originals: store.originals(&opened).await? };
+    let Some((moments, at, chain)) = bucket.find(options).await? else {
         // Without the keys, only the root tells.
-        let change = all.get(ROOT_NAME).and_then(|own| Change::of_oldest(own));
-        return Ok(change.and_then(|it| it.unreadable_ms).map(|since_ms| Hidden {
+        let root = all.get(ROOT_NAME).filter(|own| is_changed(ROOT_NAME, own));
+        let is_past = store.past_ms().is_some();
+        return Ok(root.filter(|_| !is_past).map(|own| Hidden {
             count: 1,
             first: ROOT_NAME.to_owned(),
-            before_ms: since_ms - 1,
+            before_ms: own[0].modified_ms - 1,
             continued_ms: None,
         }));
     };
-    // At the time of another cluster's commit, this one may have lost its head already.
-    let own = moments(&found.1.access().names().commits());
-    if own != moments("") {
-        let again = last_whole(store, &versions, &own, &|| found.1.options()).await?;
-        found = again.unwrap_or(found);
+    let own = Versions::new(&chain, &versions, moments[at]);
+    let Some(hidden) = Hidden::of(&own.changes(), moments[at]) else { return Ok(None) };
+    if known == Some(chain.witness()) {
+        return Ok(None);
     }
-    let (moment, chain) = found;
-    let own = Versions::new(&chain, &versions, moment);
-    let mut changes = own.changes();
-    // The vault has gone on in spite of the earlier ones.
-    changes.retain(|it| it.unreadable_ms.is_none_or(|since_ms| since_ms >= moment));
-    let hidden = chain.confirm_hidden(&own, changes, store.past_ms().is_some()).await?;
-    Ok(hidden.map(|hidden| Hidden {
-        continued_ms: own.last_added_ms().filter(|ms| *ms > hidden.before_ms),
-        ..hidden
-    }))
+    let last_ms = own.last_added_ms();
+    let end_ms = last_ms.min(at.checked_sub(1).map_or(i64::MAX, |later| moments[later] - 1));
+    let then = bucket.open(end_ms, &|| chain.options()).await?;
+    let is_same = then.is_some_and(|it| it.witness() == chain.witness());
+    let before_ms = if is_same { end_ms } else { moments[at] };
+    Ok(Some(Hidden { before_ms, continued_ms: (last_ms > before_ms).then_some(last_ms), ..hidden }))
 }
 
-/// The latest of `moments`, newest first, at which the vault opens without a gap. It goes back in
-/// steps that double, since there may be many forged commits, and then bisects.
-async fn last_whole(
-    store: &Store,
-    versions: &[ObjectVersion],
-    moments: &[i64],
-    options: &(dyn Fn() -> VaultOptions + Sync),
-) -> Result<Option<(i64, Chain)>, VaultError> {
-    let (mut untried, mut found) = (0..moments.len(), None);
-    while !untried.is_empty() {
-        let at = match found {
-            None if untried.start < ONE_BY_ONE => untried.start,
-            None => (untried.start * 2).min(untried.end - 1),
-            Some(_) => untried.start.midpoint(untried.end - 1),
-        };
-        match Vault::open(store.with_versions_at(versions, moments[at]), options()).await {
-            Ok(vault) if vault.chain().gaps().is_empty() => {
-                (untried.end, found) = (at, Some((moments[at], vault.into_chain())));
+struct Bucket<'a> {
+    store: &'a Store,
+    originals: Vec<ObjectVersion>,
+}
+
+impl Bucket<'_> {
+    /// The moments of the wanted cluster, the last whole one among them, and its chain.
+    async fn find(
+        &self,
+        options: &(dyn Fn() -> VaultOptions + Sync),
+    ) -> Result<Option<(Vec<i64>, usize, Chain)>, VaultError> {
+        let mut clusters = self.moments();
+        let mut order = Vec::from_iter(clusters.iter());
+        let wanted = options().cluster.map(|it| it.to_string());
+        order.retain(|(cluster, _)| wanted.as_ref().is_none_or(|it| it == *cluster));
+        order.sort_by_key(|(_, moments)| std::cmp::Reverse(moments.get(1).copied()));
+        let mut found = None;
+        for (cluster, moments) in order.into_iter().take(CLUSTERS) {
+            if let Some((at, chain)) = self.last_whole(moments, options).await? {
+                if chain.access().cluster().to_string() == *cluster {
+                    return Ok(Some((moments.clone(), at, chain)));
+                }
+                found = Some(chain);
+                break;
             }
-            Err(error) if !error.may_be_loss() => return Err(error),
-            _ => untried.start = at + 1,
+        }
+        let Some(chain) = found else { return Ok(None) };
+        let moments = clusters.remove(&*chain.access().cluster().to_string()).unwrap_or_default();
+        let again = self.last_whole(&moments, &|| chain.options()).await?;
+        Ok(again.map(|(at, chain)| (moments, at, chain)))
+    }
+
+    /// For each cluster the present and the times of its commits, newest first.
+    fn moments(&self) -> BTreeMap<&str, Vec<i64>> {
+        let last_ms = self.originals.iter().map(|it| it.modified_ms).max().unwrap_or(0);
+        let mut clusters = BTreeMap::new();
+        for one in self.originals.iter().filter(|it| Usage::of(&it.name) == Usage::Commit) {
+            let cluster = one.name.split('/').nth(1).unwrap_or_default();
+            let moments = clusters.entry(cluster).or_insert_with(|| vec![last_ms]);
+            moments.extend((!one.is_marker).then_some(one.modified_ms));
+        }
+        clusters.values_mut().for_each(|moments| moments.sort_unstable_by(|a, b| b.cmp(a)));
+        clusters
+    }
+
+    /// The first of `moments` at which the vault opens. It goes back in steps that double, since
+    /// there may be many forged commits, and then bisects.
+    async fn last_whole(
+        &self,
+        moments: &[i64],
+        options: &(dyn Fn() -> VaultOptions + Sync),
+    ) -> Result<Option<(usize, Chain)>, VaultError> {
+        let (mut untried, mut found) = (0..moments.len(), None);
+        while !untried.is_empty() {
+            let at = match found {
+                None if untried.start < ONE_BY_ONE => untried.start,
+                None => (untried.start * 2).min(untried.end - 1),
+                Some(_) => untried.start.midpoint(untried.end - 1),
+            };
+            match self.open(moments[at], options).await? {
+                Some(chain) => (untried.end, found) = (at, Some((at, chain))),
+                None => untried.start = at + 1,
+            }
+        }
+        Ok(found)
+    }
+
+    /// The chain of a moment, if it has no gap.
+    async fn open(
+        &self,
+        time_ms: i64,
+        options: &(dyn Fn() -> VaultOptions + Sync),
+    ) -> Result<Option<Chain>, VaultError> {
+        match Vault::open(self.store.with_versions_at(&self.originals, time_ms), options()).await {
+            Err(error) if !error.may_be_loss() => Err(error),
+            opened => Ok(opened.ok().map(Vault::into_chain).filter(|it| it.gaps().is_empty())),
         }
     }
-    Ok(found)
 }

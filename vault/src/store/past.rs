@@ -3,12 +3,14 @@
 //! One listing of all versions decides which of them each name stands for. Reads then ask for that
 //! version, and listings are answered from memory.
 //!
-//! An object that a vault writes only once is shown even if it was deleted before that moment. So
-//! is a deleted commit below one that exists. One lost object therefore does not force a reader
-//! back to the time before its loss. A replaced one does: the newer version may be a heal.
+//! It shows the vault as its writers had left it by then: objects that others had deleted or
+//! replaced are read in their originals. So one early loss does not cost the later backups. Only
+//! what the writers went on without stays away: the commits that a rollback gave up, and a deleted
+//! cluster once another one has committed.
 
+use super::originals::Usage;
 use super::{ObjectInfo, ObjectVersion, Store, StoreError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The objects of that moment, by name.
@@ -18,37 +20,61 @@ pub(super) struct Past {
     objects: BTreeMap<String, ObjectInfo>,
 }
 
-/// Whether a name never gets other bytes. That of a commit can, after the head was lost.
-pub(crate) fn is_written_once(name: &str) -> bool {
-    let folders = ["seg", "body", "spill", "page", "ledger", "report", "keys", "keys2", "log"];
-    name.split('/').nth(2).is_some_and(|folder| folders.contains(&folder))
+/// The last version of a name that has bytes, and when it was deleted.
+#[derive(Clone, Copy)]
+struct Last<'v> {
+    version: &'v ObjectVersion,
+    deleted_ms: Option<i64>,
+}
+
+impl Last<'_> {
+    fn cluster(&self) -> &str {
+        self.version.name.split('/').nth(1).unwrap_or_default()
+    }
+}
+
+/// The commits of one cluster, in order, without those that were given up. A chain is written in
+/// order, so a deleted commit that is older than the one below it belongs to another history.
+fn chain<'c, 'v>(commits: &'c [Last<'v>]) -> &'c [Last<'v>] {
+    let top = commits.iter().rposition(|it| it.deleted_ms.is_none()).unwrap_or(0);
+    let follows = |pair: &&[Last<'_>]| pair[0].version.modified_ms <= pair[1].version.modified_ms;
+    &commits[..=top + commits[top..].windows(2).take_while(follows).count()]
 }
 
 impl Past {
-    /// `versions`: by name, newest first.
-    fn at<'v>(versions: &'v [ObjectVersion], time_ms: i64) -> Past {
-        let then = |all: &'v [ObjectVersion]| {
-            &all[all.iter().take_while(|it| it.modified_ms > time_ms).count()..]
-        };
-        let all: Vec<_> = versions.chunk_by(|a, b| a.name == b.name).map(then).collect();
-        let folder = |name: &'v str| name.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let existing = all.iter().filter_map(|own| own.first()).filter(|one| !one.is_marker);
-        let last: BTreeMap<_, _> = existing.map(|one| (folder(&one.name), &one.name)).collect();
-        let shown = all.iter().filter_map(|own| {
-            let (newest, mut with_bytes) = (own.first()?, own.iter().filter(|one| !one.is_marker));
-            let is_below = newest.name.contains("/commit/")
-                && last.get(folder(&newest.name)) > Some(&&newest.name);
-            let is_shown = !newest.is_marker || is_below || is_written_once(&newest.name);
-            let one = with_bytes.next().filter(|_| is_shown)?;
-            let (name, version) = (one.name.clone(), Some(one.id.clone()));
-            Some(ObjectInfo {
-                name,
-                size_bytes: one.size_bytes,
-                modified_ms: one.modified_ms,
-                version,
-            })
+    /// `versions`: those of [`Store::originals`].
+    fn at(versions: &[ObjectVersion], time_ms: i64) -> Past {
+        let names = versions.chunk_by(|a, b| a.name == b.name).filter_map(|all| {
+            let mut then = all.iter().filter(|it| it.modified_ms <= time_ms).peekable();
+            let deleted_ms = then.peek().filter(|it| it.is_marker).map(|it| it.modified_ms);
+            Some(Last { version: then.find(|it| !it.is_marker)?, deleted_ms })
         });
-        Past { time_ms, objects: shown.map(|info| (info.name.clone(), info)).collect() }
+        let (commits, mut shown): (Vec<_>, Vec<_>) =
+            names.partition(|it| Usage::of(&it.version.name) == Usage::Commit);
+        let last_ms = commits.iter().map(|it| it.version.modified_ms).max();
+        let is_removed = |own: &&[Last<'_>]| {
+            own.iter().all(|it| it.deleted_ms.is_some() && it.deleted_ms < last_ms)
+        };
+        let clusters = commits.chunk_by(|a, b| a.cluster() == b.cluster());
+        let commits: Vec<_> = clusters.filter(|own| !is_removed(own)).flat_map(chain).collect();
+        let clusters: BTreeSet<_> = commits.iter().map(|it| it.cluster()).collect();
+        shown.retain(|Last { version: ObjectVersion { name, .. }, deleted_ms }| {
+            let relief = name.strip_prefix("relief/").and_then(|it| it.rsplit('/').next());
+            deleted_ms.is_none()
+                || Usage::of(name) != Usage::Changing
+                || relief.is_some_and(|it| clusters.contains(it))
+        });
+        Past::of(shown.iter().chain(commits.clone()).map(|it| it.version), time_ms)
+    }
+
+    fn of<'v>(shown: impl Iterator<Item = &'v ObjectVersion>, time_ms: i64) -> Past {
+        let info = |one: &ObjectVersion| ObjectInfo {
+            name: one.name.clone(),
+            size_bytes: one.size_bytes,
+            modified_ms: one.modified_ms,
+            version: Some(one.id.clone()),
+        };
+        Past { time_ms, objects: shown.map(|one| (one.name.clone(), info(one))).collect() }
     }
 
     /// The objects below a folder, in order.
@@ -84,7 +110,7 @@ impl Store {
     pub async fn as_of(&self, time_ms: i64) -> Result<Store, StoreError> {
         let is_versioned =
             |all: &Vec<ObjectVersion>| all.is_empty() || all.iter().any(ObjectVersion::has_id);
-        let Some(versions) = self.versions("").await?.filter(is_versioned) else {
+        let Some(mut versions) = self.versions("").await?.filter(is_versioned) else {
             let detail = "--as-of needs an S3 bucket that keeps versions; --time chooses an \
                           earlier state of etcd in any vault";
             return Err(StoreError::Unsupported {
@@ -92,12 +118,19 @@ impl Store {
                 detail: detail.to_owned(),
             });
         };
-        Ok(self.with_versions_at(&versions, time_ms))
+        versions.retain(|one| one.modified_ms <= time_ms);
+        Ok(self.with_versions_at(&self.originals(&versions).await?, time_ms))
     }
 
-    /// The same from a listing of all versions.
+    /// The same from a listing of [`Store::originals`].
     pub(crate) fn with_versions_at(&self, versions: &[ObjectVersion], time_ms: i64) -> Store {
         Store { past: Some(Arc::new(Past::at(versions, time_ms))), ..self.clone() }
+    }
+
+    /// This bucket with nothing but one version.
+    pub(super) fn with_only(&self, version: &ObjectVersion) -> Store {
+        let past = Past::of([version].into_iter(), version.modified_ms);
+        Store { past: Some(Arc::new(past)), ..self.clone() }
     }
 
     /// The earlier moment that it shows, if any.
@@ -125,9 +158,8 @@ impl Store {
 mod tests {
     use super::*;
 
-    #[test]
-    fn each_name_has_the_version_of_that_moment() {
-        let version = |(name, modified_ms, is_marker): (&str, i64, bool)| ObjectVersion {
+    fn version((name, modified_ms, is_marker): (&str, i64, bool)) -> ObjectVersion {
+        ObjectVersion {
             name: name.to_owned(),
             id: modified_ms.to_string(),
             is_latest: false,
@@ -135,7 +167,34 @@ mod tests {
             modified_ms,
             size_bytes: 1,
             tag: String::new(),
+        }
+    }
+
+    #[test]
+    fn deleted_commits_are_shown_until_the_writers_go_on_without_them() {
+        let all = [
+            ("c/a/commit/0/1", 60, true),
+            ("c/a/commit/0/1", 10, false),
+            ("c/a/commit/0/2", 50, true),
+            ("c/a/commit/0/2", 40, false),
+            ("c/a/commit/0/2", 11, false),
+            ("c/a/commit/0/3", 30, true),
+            ("c/a/commit/0/3", 12, false),
+            ("c/b/commit/0/1", 70, false),
+        ]
+        .map(version);
+        let shown = |time| {
+            let past = Past::at(&all, time);
+            past.list("c", None).map(|it| it.modified_ms).collect::<Vec<_>>()
         };
+        assert_eq!(shown(39), [10, 11, 12]);
+        assert_eq!(shown(40), [10, 40]);
+        assert_eq!(shown(69), [10, 40]);
+        assert_eq!(shown(70), [70]);
+    }
+
+    #[test]
+    fn each_name_has_the_version_of_that_moment() {
         let all = [
             ("a/b/1", 30, false),
             ("a/b/1", 20, true),

@@ -340,6 +340,19 @@ async fn junk_after_the_head_and_commits_of_another_cluster_do_not_mislead() {
     ])
     .await;
     let cluster = head.split('/').nth(3).unwrap();
+    for (key, _) in s3.versions("backups").await.iter().filter(|it| it.0.contains(cluster)) {
+        s3.call("DELETE", &format!("backups/{key}"), "", None).await;
+    }
+    for _ in 0..20 {
+        site.succeed(&site.on_vault(&[
+            "vault",
+            "rewrap",
+            "--new-index-seed",
+            "--cluster",
+            "other",
+        ]))
+        .await;
+    }
     let said = site.run(&site.on_vault(&["vault", "check", "--cluster", cluster])).await.err;
     let time = advised_time(&said).unwrap_or_else(|| panic!("{said}"));
     site.succeed(&site.on_vault(&["get", "last", "--cluster", cluster, "--as-of", &time])).await;
@@ -351,7 +364,7 @@ fn config(site: &Site) -> String {
 
 #[tokio::test]
 #[ignore = "needs S3 servers"]
-async fn log_that_went_on_after_the_loss_of_the_head_is_named_and_comes_back_with_it() {
+async fn log_that_went_on_after_the_loss_of_the_head_is_read_too() {
     let (s3, etcd) = servers(Kind::Minio).await;
     let site = Site::on_s3(&s3, "backups/prod");
     prepare(&site, &etcd).await;
@@ -368,13 +381,44 @@ async fn log_that_went_on_after_the_loss_of_the_head_is_named_and_comes_back_wit
     s3.call("DELETE", &last(&s3, "/commit/").await, "", None).await;
     client.put(&path, bytes.into()).await.unwrap();
 
-    assert_way_out(&site, "before").await;
-    let said = site.run(&site.on_vault(&["vault", "check"])).await.err;
-    assert!(said.contains("Backups went on until"), "{said}");
-    let (time, copy) = (advised_time(&said).unwrap(), site.path("copy").display().to_string());
-    site.succeed(&site.on_vault(&["vault", "copy", "--as-of", &time, "--to", &copy])).await;
+    assert_way_out(&site, "after").await;
+    for line in [&["vault", "prune"][..], &["vault", "pin", "2", "--reason", "why"]] {
+        assert!(site.refuse(&site.on_vault(line)).await.contains("was deleted"), "{line:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn replaced_object_does_not_cost_the_backups_after_it() {
+    for (kind, part) in KINDS.into_iter().flat_map(|it| ["/log/", "/keys/"].map(|part| (it, part)))
+    {
+        let (s3, etcd) = servers(kind).await;
+        let site = Site::on_s3(&s3, "backups/prod");
+        prepare(&site, &etcd).await;
+        let mut agent = active(&site).await;
+        agent.stored(write(&etcd.client(), [put("before", "", 0)]).await).await;
+        s3.call("PUT", &last(&s3, part).await, "pay us", None).await;
+        agent.stored(write(&etcd.client(), [put("after", "", 0)]).await).await;
+        drop(agent);
+        let said = site.run(&site.on_vault(&["vault", "check"])).await.err;
+        let time = advised_time(&said).unwrap_or_else(|| panic!("{kind:?} {part}: {said}"));
+        site.succeed(&site.on_vault(&["get", "after", "--as-of", &time])).await;
+        delete_all(&s3).await;
+        assert_way_out(&site, "after").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn older_copy_in_place_of_a_deleted_vault_does_not_hide_the_newer_backups() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = backed_up(&s3, &etcd, "").await;
+    let copy = site.path("copy").display().to_string();
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", &copy])).await;
+    back_up(&site, &etcd, "later").await;
+    delete_all(&s3).await;
     heal(&site, &copy).await;
-    site.succeed(&site.on_vault(&["get", "after"])).await;
+    assert_way_out(&site, "later").await;
 }
 
 /// Passes requests on to `target`, but refuses to list the versions of commits.
