@@ -161,10 +161,9 @@ impl Chain {
             let is_skipped =
                 |number: &u64| search == LogSearch::Missing && run.sizes.contains_key(number);
             let first = run.numbers.clone().find(|number| !is_skipped(number));
-            versions.extend(
-                inventory::log_versions(self, run.epoch(), first.unwrap_or(run.numbers.end))
-                    .await?,
-            );
+            // The one before it shows whether the rest is left from an earlier use of the epoch.
+            let before = first.unwrap_or(run.numbers.end).saturating_sub(1);
+            versions.extend(inventory::log_versions(self, run.epoch(), before).await?);
         }
         Ok(versions)
     }

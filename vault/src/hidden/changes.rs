@@ -39,15 +39,29 @@ impl<'v> Versions<'v> {
     /// oldest of them comes first.
     pub(super) fn changes(&self) -> Vec<&'v ObjectVersion> {
         let (head, names) = (self.chain.head(), self.chain.access().names());
-        let is_changed = |(name, all): &(&&str, &&[ObjectVersion])| {
-            let is_needed = **name == ROOT_NAME
-                || self.needed.contains_key(**name)
-                || names.parse_log(name).is_some_and(|place| !head.has_expired(place));
+        let (mut found, mut written) = (Vec::new(), BTreeMap::new());
+        for (name, all) in &self.listed {
+            let is_needed = match names.parse_log(name) {
+                // Deleted before a lower number was written: the epoch was used again.
+                Some(place) => {
+                    let below_ms = written.entry(place.0).or_insert(i64::MIN);
+                    let is_given_up = all[0].is_marker && all[0].modified_ms < *below_ms;
+                    *below_ms = created(all).fold(*below_ms, |ms, it| ms.max(it.modified_ms));
+                    !is_given_up && !head.has_expired(place)
+                }
+                None => *name == ROOT_NAME || self.needed.contains_key(*name),
+            };
+            // An earlier moment knows which version it shows.
+            let shown = self.chain.access().store().past_version(name);
             let is_commit = Usage::of(name) == Usage::Commit;
             let used = created(all).filter(|it| is_commit && it.modified_ms <= self.head_ms).last();
-            is_needed && used.or(created(all).next()).is_some_and(|it| !all[0].has_bytes_of(it))
-        };
-        let mut found = Vec::from_iter(self.listed.iter().filter(is_changed).map(|it| &it.1[0]));
+            let original = all.iter().find(|it| Some(&*it.id) == shown).or(used);
+            if is_needed
+                && original.or(created(all).next()).is_some_and(|it| !all[0].has_bytes_of(it))
+            {
+                found.push(&all[0]);
+            }
+        }
         found.sort_by_key(|it| it.modified_ms);
         found
     }
@@ -68,7 +82,7 @@ impl<'v> Versions<'v> {
     pub(super) fn last_added_ms(&self) -> i64 {
         let names = self.chain.access().names();
         let log = self.listed.iter().filter(|(name, _)| names.parse_log(name).is_some());
-        let times = log.filter_map(|(_, all)| Some(created(all).next()?.modified_ms));
+        let times = log.filter_map(|(_, all)| Some(created(all).last()?.modified_ms));
         times.fold(self.head_ms, i64::max)
     }
 

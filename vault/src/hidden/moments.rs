@@ -4,6 +4,7 @@
 use super::changes::{Versions, created};
 use super::{Hidden, lists_versions};
 use crate::chain::{Chain, Witness};
+use crate::clusters;
 use crate::format::ROOT_NAME;
 use crate::inventory::by_name;
 use crate::store::{ObjectVersion, Store, Usage};
@@ -48,16 +49,21 @@ pub(super) async fn search_beside(
     // Opening reads no log, and that has the most objects.
     let opened = Vec::from_iter(versions.iter().filter(|it| !it.name.contains("/log/")).cloned());
     let bucket = Bucket { store, originals: store.originals(&opened).await? };
-    let Some((moments, at, chain)) = bucket.find(options).await? else {
-        // Without the keys, only the root tells.
-        let root = all.get(ROOT_NAME).filter(|own| is_changed(ROOT_NAME, own));
-        let is_past = store.past_ms().is_some();
-        return Ok(root.filter(|_| !is_past).map(|own| Hidden {
-            count: 1,
-            first: ROOT_NAME.to_owned(),
-            before_ms: own[0].modified_ms - 1,
-            continued_ms: None,
-        }));
+    let found = match bucket.find(options).await {
+        Err(VaultError::Cluster { .. }) => None,
+        found => found?,
+    };
+    let Some((moments, at, chain)) = found else {
+        // Without the keys, or with several clusters to choose from, only a plain loss tells.
+        let mut commits = all.iter().filter(|it| Usage::of(it.0) == Usage::Commit);
+        let is_lost = |(name, own): (&&str, &&[ObjectVersion])| is_changed(name, own);
+        let root = all.get(ROOT_NAME).filter(|own| !bucket.is_own(&own[0]));
+        let lost =
+            root.or(commits.clone().next_back().map(|it| it.1).filter(|_| commits.all(is_lost)));
+        let added = all.iter().filter(|it| matches!(Usage::of(it.0), Usage::Commit | Usage::Log));
+        let last_ms = added.filter_map(|it| Some(created(it.1).last()?.modified_ms)).max();
+        let lost = lost.filter(|_| store.past_ms().is_none()).zip(last_ms);
+        return Ok(lost.and_then(|(own, last_ms)| Hidden::of(&[&own[0]], last_ms)));
     };
     let own = Versions::new(&chain, &versions, moments[at]);
     let Some(hidden) = Hidden::of(&own.changes(), moments[at]) else { return Ok(None) };
@@ -78,6 +84,12 @@ struct Bucket<'a> {
 }
 
 impl Bucket<'_> {
+    /// Whether a version has the bytes that the vault last gave its name.
+    fn is_own(&self, version: &ObjectVersion) -> bool {
+        let last = self.originals.iter().find(|it| it.name == version.name && !it.is_marker);
+        last.is_some_and(|it| version.has_bytes_of(it))
+    }
+
     /// The moments of the wanted cluster, the last whole one among them, and its chain.
     async fn find(
         &self,
@@ -145,7 +157,16 @@ impl Bucket<'_> {
         time_ms: i64,
         options: &(dyn Fn() -> VaultOptions + Sync),
     ) -> Result<Option<Chain>, VaultError> {
-        match Vault::open(self.store.with_versions_at(&self.originals, time_ms), options()).await {
+        let options = options();
+        let is_chosen = options.cluster.is_some() || options.cluster_text.is_some();
+        let store = self.store.with_versions_at(&self.originals, time_ms);
+        match Vault::open(store.clone(), options).await {
+            // Going back until only one is left would choose for the operator.
+            Err(error @ VaultError::Cluster { .. })
+                if !is_chosen && clusters::with_commits(&store).await?.len() > 1 =>
+            {
+                Err(error)
+            }
             Err(error) if !error.may_be_loss() => Err(error),
             opened => Ok(opened.ok().map(Vault::into_chain).filter(|it| it.gaps().is_empty())),
         }

@@ -1,8 +1,8 @@
 //! Tells a vault's own versions of an object from what others have written to its name.
 //!
 //! A vault writes an object once, so the oldest version is the original. There are two exceptions.
-//! After a rollback a commit is created again, and a rebuilt or new vault has a new root. And if
-//! the original has expired, the oldest version may be the damage that a later one has healed.
+//! A commit, a log object or a root that was deleted can be created again, after a rollback or for
+//! a new vault. And if the original has expired, the oldest version may be damage that was healed.
 //! Where the listing leaves a doubt, the beginnings of the versions are read; that needs no key.
 
 use super::{ObjectVersion, Store, StoreError};
@@ -23,6 +23,7 @@ const CLEAR_BYTES: u64 = 64 << 10;
 pub(crate) enum Usage {
     Root,
     Commit,
+    Log,
     Wrap,
     /// Any other object that is written once.
     Sealed,
@@ -35,6 +36,7 @@ impl Usage {
         match name.strip_prefix("c/").and_then(|rest| rest.split('/').nth(1)) {
             _ if name == ROOT_NAME => Usage::Root,
             Some("commit") => Usage::Commit,
+            Some("log") => Usage::Log,
             Some("keys" | "keys2") => Usage::Wrap,
             None | Some("hint" | "status" | "statuses" | "replica" | "probe") => Usage::Changing,
             Some(_) => Usage::Sealed,
@@ -54,8 +56,8 @@ pub(crate) fn distinct(all: &[ObjectVersion]) -> impl Iterator<Item = (&ObjectVe
 }
 
 impl Store {
-    /// A listing of versions without those that are not the vault's own. Of the markers of
-    /// a name the last one stays, unless the object is back.
+    /// A listing of versions without those that are not the vault's own. A name that is
+    /// deleted keeps the first marker after its last own version.
     pub(crate) async fn originals(
         &self,
         versions: &[ObjectVersion],
@@ -79,27 +81,38 @@ impl Store {
     }
 
     async fn originals_of(&self, all: &[ObjectVersion]) -> Result<Vec<ObjectVersion>, StoreError> {
-        let (usage, written) = (Usage::of(&all[0].name), Vec::from_iter(distinct(all)));
+        let usage = Usage::of(&all[0].name);
         if usage == Usage::Changing {
             return Ok(all.to_vec());
         }
-        let (mut own, mut known) = (Vec::new(), Vec::new());
-        for (version, was_free) in written.iter().take(MOST_READ).filter(|_| written.len() > 1) {
+        let (is_certain, can_recur) =
+            (distinct(all).count() < 2, matches!(usage, Usage::Root | Usage::Commit | Usage::Log));
+        let (mut own, mut known, mut marker) = (Vec::new(), Vec::new(), None);
+        for (at, version) in all.iter().enumerate().rev().take(MOST_READ) {
+            if version.is_marker {
+                marker = marker.or(Some(version));
+                continue;
+            }
+            let was_free = all.get(at + 1).is_none_or(|before| before.is_marker);
             // Equal bytes can have different tags, so a heal is recognised by what it begins with.
-            if (own.is_empty() || *was_free && matches!(usage, Usage::Root | Usage::Commit))
-                && let Some(identity) = self.identity(version).await?
-                && !known.contains(&identity)
-            {
-                own.push(*version);
+            let identity = match own.first() {
+                _ if is_certain => Some(Bytes::new()),
+                Some(_) if !can_recur && marker.is_none() => None,
+                _ => self.identity(version).await?,
+            };
+            let Some(identity) = identity else { continue };
+            if known.last() == Some(&identity) {
+                marker = None;
+            } else if own.is_empty() || can_recur && (was_free || known.contains(&identity)) {
+                own.push(version);
                 known.push(identity);
+                marker = None;
             }
         }
         if own.is_empty() {
-            own.extend(written.first().map(|(oldest, _)| *oldest));
+            own.extend(distinct(all).next().map(|(oldest, _)| oldest));
         }
-        let is_back = own.iter().any(|it| all[0].has_bytes_of(it));
-        own.extend(all.iter().find(|one| one.is_marker && !is_back));
-        Ok(all.iter().filter(|one| own.contains(one)).cloned().collect())
+        Ok(own.into_iter().chain(marker).rev().cloned().collect())
     }
 
     /// The header of a version, or all of a root or a wrap; `None`: it is no such thing.

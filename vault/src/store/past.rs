@@ -5,8 +5,8 @@
 //!
 //! It shows the vault as its writers had left it by then: objects that others had deleted or
 //! replaced are read in their originals. So one early loss does not cost the later backups. Only
-//! what the writers went on without stays away: the commits that a rollback gave up, and a deleted
-//! cluster once another one has committed.
+//! what the writers went on without stays away: the commits and log objects that a rollback gave
+//! up, and a deleted cluster once another one has committed.
 
 use super::originals::Usage;
 use super::{ObjectInfo, ObjectVersion, Store, StoreError};
@@ -28,17 +28,24 @@ struct Last<'v> {
 }
 
 impl Last<'_> {
+    fn folder(&self) -> Option<&str> {
+        Some(self.version.name.rsplit_once('/')?.0)
+    }
+
     fn cluster(&self) -> &str {
         self.version.name.split('/').nth(1).unwrap_or_default()
     }
 }
 
-/// The commits of one cluster, in order, without those that were given up. A chain is written in
-/// order, so a deleted commit that is older than the one below it belongs to another history.
-fn chain<'c, 'v>(commits: &'c [Last<'v>]) -> &'c [Last<'v>] {
-    let top = commits.iter().rposition(|it| it.deleted_ms.is_none()).unwrap_or(0);
-    let follows = |pair: &&[Last<'_>]| pair[0].version.modified_ms <= pair[1].version.modified_ms;
-    &commits[..=top + commits[top..].windows(2).take_while(follows).count()]
+/// The commits of a cluster or the objects of an epoch, in order, without those that were given up:
+/// after their deletion, one with a lower number was written anew.
+fn continued<'c, 'v>(numbered: &'c [Last<'v>]) -> impl Iterator<Item = &'c Last<'v>> {
+    let mut written_ms = i64::MIN;
+    numbered.iter().filter(move |it| {
+        let is_given_up = it.deleted_ms.is_some_and(|deleted_ms| deleted_ms < written_ms);
+        written_ms = written_ms.max(it.version.modified_ms);
+        !is_given_up
+    })
 }
 
 impl Past {
@@ -49,14 +56,17 @@ impl Past {
             let deleted_ms = then.peek().filter(|it| it.is_marker).map(|it| it.modified_ms);
             Some(Last { version: then.find(|it| !it.is_marker)?, deleted_ms })
         });
-        let (commits, mut shown): (Vec<_>, Vec<_>) =
+        let (commits, others): (Vec<_>, Vec<_>) =
             names.partition(|it| Usage::of(&it.version.name) == Usage::Commit);
+        let (log, mut shown): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|it| Usage::of(&it.version.name) == Usage::Log);
+        let log = log.chunk_by(|a, b| a.folder() == b.folder()).flat_map(continued);
         let last_ms = commits.iter().map(|it| it.version.modified_ms).max();
         let is_removed = |own: &&[Last<'_>]| {
             own.iter().all(|it| it.deleted_ms.is_some() && it.deleted_ms < last_ms)
         };
         let clusters = commits.chunk_by(|a, b| a.cluster() == b.cluster());
-        let commits: Vec<_> = clusters.filter(|own| !is_removed(own)).flat_map(chain).collect();
+        let commits: Vec<_> = clusters.filter(|own| !is_removed(own)).flat_map(continued).collect();
         let clusters: BTreeSet<_> = commits.iter().map(|it| it.cluster()).collect();
         shown.retain(|Last { version: ObjectVersion { name, .. }, deleted_ms }| {
             let relief = name.strip_prefix("relief/").and_then(|it| it.rsplit('/').next());
@@ -64,7 +74,7 @@ impl Past {
                 || Usage::of(name) != Usage::Changing
                 || relief.is_some_and(|it| clusters.contains(it))
         });
-        Past::of(shown.iter().chain(commits.clone()).map(|it| it.version), time_ms)
+        Past::of(shown.iter().chain(commits.clone()).chain(log).map(|it| it.version), time_ms)
     }
 
     fn of<'v>(shown: impl Iterator<Item = &'v ObjectVersion>, time_ms: i64) -> Past {
@@ -136,6 +146,11 @@ impl Store {
     /// The earlier moment that it shows, if any.
     pub fn past_ms(&self) -> Option<i64> {
         self.past.as_ref().map(|past| past.time_ms)
+    }
+
+    /// The id of the version that an earlier moment shows.
+    pub(crate) fn past_version(&self, name: &str) -> Option<&str> {
+        self.past.as_ref()?.objects.get(name)?.version.as_deref()
     }
 
     /// The version that `name` had then; `None`: this store shows the present.

@@ -340,6 +340,8 @@ async fn junk_after_the_head_and_commits_of_another_cluster_do_not_mislead() {
     ])
     .await;
     let cluster = head.split('/').nth(3).unwrap();
+    let said = site.refuse(&site.on_vault(&["status"])).await;
+    assert!(said.contains("--cluster") && advised_time(&said).is_none(), "{said}");
     for (key, _) in s3.versions("backups").await.iter().filter(|it| it.0.contains(cluster)) {
         s3.call("DELETE", &format!("backups/{key}"), "", None).await;
     }
@@ -419,6 +421,58 @@ async fn older_copy_in_place_of_a_deleted_vault_does_not_hide_the_newer_backups(
     delete_all(&s3).await;
     heal(&site, &copy).await;
     assert_way_out(&site, "later").await;
+}
+
+/// Stores the newest version of a key again, as the only one.
+async fn upload_again(s3: &S3, key: &str) {
+    let (client, path) = (s3.client("backups"), key.strip_prefix("backups/").unwrap().into());
+    let bytes = client.get(&path).await.unwrap().bytes().await.unwrap();
+    erase(s3, key).await;
+    client.put(&path, bytes.into()).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn order_of_uploads_does_not_matter() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = backed_up(&s3, &etcd, "").await;
+    back_up(&site, &etcd, "later").await;
+    upload_again(&s3, &last(&s3, "/commit/0/00000000000000000001").await).await;
+    delete_all(&s3).await;
+    assert_way_out(&site, "later").await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn store_that_is_filled_with_another_history_is_read_in_the_last_one() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = Site::on_disk();
+    prepare(&site, &etcd).await;
+    let (keys, bucket) = (site.keys().display().to_string(), Site::on_s3(&s3, "backups/prod"));
+    std::fs::copy(site.keys(), bucket.keys()).unwrap();
+    let copy = async |from: &str, to: &str| {
+        bucket.succeed(&["vault", "copy", "--from", from, "--to", to, "--keys", &keys]).await;
+    };
+    let [base, long] = ["base", "long"].map(|name| bucket.path(name).display().to_string());
+    copy(site.url(), &base).await;
+    let log = async |keys: &[&str]| {
+        let mut agent = active(&site).await;
+        for key in keys {
+            agent.stored(write(&etcd.client(), [put(key, "", 0)]).await).await;
+        }
+    };
+    log(&["a", "b", "c", "d"]).await;
+    copy(site.url(), &long).await;
+    std::fs::remove_dir_all(site.url().trim_start_matches("file://")).unwrap();
+    std::fs::remove_dir_all(site.path("state")).unwrap();
+    copy(&base, site.url()).await;
+    log(&["short"]).await;
+    for (from, key) in [(&*long, "d"), (site.url(), "short"), (&long, "d")] {
+        copy(from, bucket.url()).await;
+        bucket.succeed(&bucket.on_vault(&["vault", "check"])).await;
+        delete_all(&s3).await;
+        assert_way_out(&bucket, key).await;
+    }
 }
 
 /// Passes requests on to `target`, but refuses to list the versions of commits.
