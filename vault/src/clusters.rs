@@ -65,6 +65,17 @@ impl Vault {
         Ok(others)
     }
 
+    /// The chains of which the store lists a folder, but no commit.
+    pub async fn removed_clusters(&self) -> Result<Vec<ClusterId>, StoreError> {
+        let mut all = all(self.store()).await?;
+        if all.len() < 2 {
+            return Ok(Vec::new());
+        }
+        let living = keep_with_commits(self.store(), all.clone()).await?;
+        all.retain(|cluster| !living.contains(cluster));
+        Ok(all)
+    }
+
     /// Whether `text` selects this cluster: by its name, or by the beginning of its id.
     pub fn is_selected_by(&self, text: &str) -> bool {
         let id = self.access().cluster().to_string();
@@ -85,17 +96,25 @@ pub(crate) async fn all(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
 
 /// The clusters that have a chain, including relief chains.
 pub(crate) async fn with_commits(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
-    let mut found = Vec::new();
-    for cluster in all(store).await? {
-        if has_commits(store, cluster).await? {
-            found.push(cluster);
-        }
-    }
-    Ok(found)
+    let all = all(store).await?;
+    keep_with_commits(store, all).await
 }
 
-async fn has_commits(store: &Store, cluster: ClusterId) -> Result<bool, StoreError> {
-    Ok(!store.folders(&Names::new(cluster).commits()).await?.is_empty())
+async fn keep_with_commits(
+    store: &Store,
+    all: Vec<ClusterId>,
+) -> Result<Vec<ClusterId>, StoreError> {
+    let mut found = Vec::new();
+    for cluster in &all {
+        // A bucket with versions also lists the folders of a removed chain. That matters only
+        // beside another chain, so the usual vault is spared the longer listing.
+        let has_commits = match all.len() {
+            1 => !store.folders(&Names::new(*cluster).commits()).await?.is_empty(),
+            _ => newest_listed(store, *cluster).await?.is_some(),
+        };
+        found.extend(has_commits.then_some(*cluster));
+    }
+    Ok(found)
 }
 
 /// The selected cluster, or the only one that is not a relief chain.
@@ -106,14 +125,9 @@ pub(crate) async fn choose(
     if let Some(cluster) = wanted {
         return Ok(cluster);
     }
-    let (reliefs, all) = futures::try_join!(crate::relief::reliefs(store), all(store))?;
-    let mut there = Vec::new();
-    for cluster in all {
-        let is_relief = reliefs.iter().any(|relief| relief.cluster == cluster);
-        if !is_relief && has_commits(store, cluster).await? {
-            there.push(cluster);
-        }
-    }
+    let (reliefs, mut all) = futures::try_join!(crate::relief::reliefs(store), all(store))?;
+    all.retain(|cluster| reliefs.iter().all(|relief| relief.cluster != *cluster));
+    let there = keep_with_commits(store, all).await?;
     let address = store.address().to_owned();
     match there[..] {
         [only] => Ok(only),

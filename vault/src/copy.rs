@@ -11,6 +11,7 @@ use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
 use crate::inventory::{Item, commits, objects};
 use crate::log::Log;
 use crate::prune::unnamed;
+use crate::relief::Relief;
 use crate::status;
 use crate::store::{Deletions, ObjectInfo, Store, StoreError};
 use crate::vault::Vault;
@@ -100,6 +101,9 @@ impl Vault {
         chain.check_writable()?;
         let root = missing_root(chain, target).await?;
         check_same_chain(chain, target, &listed, mode).await?;
+        if let Some(stands_for) = self.relief_of() {
+            Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
+        }
         let present: BTreeMap<&str, u64> =
             listed.iter().map(|item| (item.name.as_str(), item.size_bytes)).collect();
         let sizes = small_sizes(chain).await?;
@@ -125,6 +129,9 @@ impl Vault {
         }
         if let Some(root) = root {
             target.put(ROOT_NAME, root).await?;
+            if missing_root(chain, target).await?.is_some() {
+                return Err(transfer::not_returned(target, ROOT_NAME).into());
+            }
         }
         if mode == CopyMode::Mirror && report.unavailable.is_empty() {
             // In the vault an agent may be writing. A replica knows neither its uploads nor its

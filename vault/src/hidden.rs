@@ -29,7 +29,7 @@ pub struct Hidden {
     pub first: String,
     /// A moment as of which the vault is whole.
     pub before_ms: i64,
-    /// When the last log object was added, if that was after this moment.
+    /// When the last log object or relief commit was added, if that was after this moment.
     pub continued_ms: Option<i64>,
 }
 
@@ -54,7 +54,7 @@ impl std::fmt::Display for Hidden {
             time(self.before_ms)
         )?;
         self.continued_ms.map(time).map_or(Ok(()), |end| {
-            write!(f, ". The revision log goes on until {end:.3}, but the vault is not whole then")
+            write!(f, ". Backups go on until {end:.3}, but the vault is not whole then")
         })
     }
 }

@@ -51,7 +51,7 @@ pub struct ListedRelief {
 /// All relief chains of a vault.
 pub async fn reliefs(store: &Store) -> Result<Vec<Relief>, StoreError> {
     let listed = store.list_all(RELIEFS, LIST_LIMIT).await?;
-    Ok(listed.iter().filter_map(|item| parse(&item.name)).collect())
+    Ok(listed.iter().filter_map(|item| Relief::of_name(&item.name)).collect())
 }
 
 /// The relief chains of a cluster, or of the vault's only one, that were begun at `since_ms` or
@@ -64,7 +64,7 @@ pub async fn begun_since(
     let stands_for = choose(store, cluster).await?;
     let mut begun = Vec::new();
     for item in store.list_all(&format!("{RELIEFS}/{stands_for}"), LIST_LIMIT).await? {
-        let relief = parse(&item.name).filter(|_| item.modified_ms >= since_ms);
+        let relief = Relief::of_name(&item.name).filter(|_| item.modified_ms >= since_ms);
         let Some(Relief { cluster, .. }) = relief else { continue };
         // A name without any commit is no chain: its writer stopped before the first commit.
         let Some((_, number)) = newest_listed(store, cluster).await? else { continue };
@@ -74,9 +74,22 @@ pub async fn begun_since(
     Ok(begun)
 }
 
-fn parse(name: &str) -> Option<Relief> {
-    let (stands_for, cluster) = name.strip_prefix(RELIEFS)?.strip_prefix('/')?.split_once('/')?;
-    Some(Relief { cluster: cluster.parse().ok()?, stands_for: stands_for.parse().ok()? })
+impl Relief {
+    pub(crate) fn of_name(name: &str) -> Option<Relief> {
+        let (stands_for, cluster) =
+            name.strip_prefix(RELIEFS)?.strip_prefix('/')?.split_once('/')?;
+        Some(Relief { cluster: cluster.parse().ok()?, stands_for: stands_for.parse().ok()? })
+    }
+
+    /// Writes its name. That comes first, so that an unfinished relief chain is never taken for a
+    /// second cluster of the vault.
+    pub(crate) async fn mark(self, store: &Store) -> Result<(), StoreError> {
+        let name = format!("{RELIEFS}/{}/{}", self.stands_for, self.cluster);
+        if store.exists(&name).await? {
+            return Ok(());
+        }
+        store.put(&name, Bytes::from_static(CONTENT)).await
+    }
 }
 
 impl Vault {
@@ -90,10 +103,7 @@ impl Vault {
         let mut options = options;
         let cluster = ClusterId::random(&mut *options.entropy);
         let access = make_access(store, &root, cluster, options)?;
-        let name = format!("{RELIEFS}/{stands_for}/{cluster}");
-        // The name is written first, so that an unfinished relief chain is never taken for a second
-        // cluster of the vault.
-        access.store().put(&name, Bytes::from_static(CONTENT)).await?;
+        Relief { cluster, stands_for }.mark(access.store()).await?;
         begin_chain(access, root, Some(stands_for), "").await
     }
 

@@ -52,10 +52,14 @@ impl Item {
         }
         // Otherwise the next copy would take the name for a sound object.
         target.delete(name).await?;
-        Err(StoreError::Unreachable {
-            name: format!("{}/{name}", target.address()),
-            detail: "it does not return what was written".to_owned(),
-        })
+        Err(not_returned(target, name))
+    }
+}
+
+pub(super) fn not_returned(target: &Store, name: &str) -> StoreError {
+    StoreError::Unreachable {
+        name: format!("{}/{name}", target.address()),
+        detail: "it does not return what was written".to_owned(),
     }
 }
 

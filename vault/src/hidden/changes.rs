@@ -1,8 +1,9 @@
 //! Reads from a listing of versions which names do not show their originals.
 
-use crate::chain::Chain;
+use crate::chain::{Chain, Names};
 use crate::format::ROOT_NAME;
 use crate::inventory::{self, Item, by_name};
+use crate::relief::Relief;
 use crate::store::{ObjectVersion, Usage, distinct};
 use std::collections::BTreeMap;
 
@@ -78,11 +79,17 @@ impl<'v> Versions<'v> {
         found.map(|(name, _)| *name)
     }
 
-    /// When the last commit or log object of this cluster was written.
+    /// When the last commit or log object of this cluster, or of its relief chains, was written.
     pub(super) fn last_added_ms(&self) -> i64 {
-        let names = self.chain.access().names();
-        let log = self.listed.iter().filter(|(name, _)| names.parse_log(name).is_some());
-        let times = log.filter_map(|(_, all)| Some(created(all).last()?.modified_ms));
+        let (names, own) = (self.chain.access().names(), self.chain.access().cluster());
+        let reliefs = self.listed.keys().filter_map(|name| Relief::of_name(name));
+        let reliefs = reliefs.filter(|it| it.stands_for == own).map(|it| Names::new(it.cluster));
+        let reliefs = Vec::from_iter(reliefs);
+        let added = self.listed.iter().filter(|(name, _)| {
+            names.parse_log(name).is_some()
+                || reliefs.iter().any(|it| it.parse_commit(name).is_some())
+        });
+        let times = added.filter_map(|(_, all)| Some(created(all).last()?.modified_ms));
         times.fold(self.head_ms, i64::max)
     }
 
