@@ -99,8 +99,27 @@ const MINORITY: u64 = 10;
 /// file. So a member's raft index may be lower by this much although the member is not behind.
 const IDLE_ENTRIES: u64 = 16;
 
-/// Why a source that shares no record with the base is another cluster; `None`: it may be the same.
+/// An API server begins every empty etcd with the same few records.
+const EQUAL_BY_CHANCE: u64 = 3;
+
+/// Whether the source has begun anew, and shares only its very first records with a full base.
+fn has_begun_anew(base: &BaseFacts, source: &SourceFacts) -> bool {
+    let is_lower = source.revision < base.revision && (source.linearizable || source.changed > 0);
+    (1..=EQUAL_BY_CHANCE).contains(&source.common)
+        && source.highest_common.unsigned_abs() <= MINORITY
+        && source.base_live >= 10 * MINORITY
+        && (is_lower || source.changed > MINORITY)
+}
+
+/// Why a source that shares next to nothing with the base is another cluster; `None`: it may be the
+/// same.
 fn unrelated_reason(base: &BaseFacts, source: &SourceFacts) -> Option<String> {
+    if has_begun_anew(base, source) {
+        return Some(format!(
+            "only its first records, up to revision {}, are equal",
+            source.highest_common
+        ));
+    }
     if source.common > 0 || source.base_live == 0 {
         return None;
     }
@@ -323,6 +342,17 @@ mod tests {
         // A term never falls while the index grows.
         let anew = SourceFacts { raft_term: 3, ..healthy() };
         assert!(matches!(compare(&BASE, &anew), HistoryMatch::Diverged { fork: 1000, .. }));
+    }
+
+    #[test]
+    fn a_wiped_cluster_is_unrelated_although_its_first_record_is_the_same() {
+        let first = SourceFacts { common: 1, highest_common: 2, ..healthy() };
+        assert_eq!(compare(&BASE, &first), HistoryMatch::Same, "all others were compacted");
+        for (revision, changed) in [(2, 0), (5, 3), (200, 150), (2000, 150)] {
+            let wiped =
+                SourceFacts { revision, changed, raft_index: 9, linearizable: true, ..first };
+            assert!(matches!(compare(&BASE, &wiped), HistoryMatch::Unrelated { .. }), "{wiped:?}");
+        }
     }
 
     #[test]
