@@ -22,6 +22,7 @@
 #   make upgrade     a rolling upgrade under load from the release FROM (f914213), which is built from git
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
 #   make runbooks    the commands of docs/runbooks on three nodes, in the emergency of each page
+#   make recovery    `holdfast recover` on real kubeadm, in every scenario or in those of T; needs root, cgroup v1, micromamba
 #   make installing  the Debian package in a clean root, the container image, the Helm chart, cargo install
 #   make fuzz    every reader under libFuzzer, FUZZ_SECONDS (60) each; needs a C++ compiler
 #   make format  cargo fmt
@@ -33,7 +34,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade
+	lifecycle upgrade recovery
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -111,6 +112,10 @@ monitoring: packages development-binary
 runbooks: packages development-binary
 	tests/peers/build.sh etcd-3.6 versitygw
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/runbooks.py
+
+recovery: packages development-binary
+	tests/peers/build.sh etcd-3.6 versitygw
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/recovery.py $(T)
 
 installing: packages development-binary
 	tests/peers/build.sh helm

@@ -8,16 +8,17 @@
 #
 # A slow stage is due unless it has passed on this machine with the same inputs. SEED chooses one that runs anyway, and
 # the inputs of the property tests; its default comes from the commit.
-# A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure.
+# A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure, except for `recovery`.
 # shellcheck disable=SC2317,SC2329  # the stages are called by their names
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
 regular=(lint test upstream lifecycle monitoring packages)
 # `install` replaces the binary, so it is the last.
-slow=(runbooks common faults e2e install)
+slow=(runbooks recovery common faults e2e install)
 declare -A inputs=(
   [runbooks]='docs/runbooks tests/runbooks* etc/*.yaml systemd src restore/src ctl/src'
+  [recovery]='tests/recovery* restore/src/recover* restore/src/control_plane* src/cli/recover.rs src/cli/setup*'
   [common]='server/src server/*/src/* server/api/proto tests/conformance tests/peers/build.sh'
   [faults]='server/src/engine* server/src/peer* server/*/src/* tests/src/bin/faults tests/src/history.rs tests/src/workload.rs'
   [e2e]='server/src/config* server/src/run* tests/conformance tests/peers/build.sh'
@@ -41,6 +42,7 @@ stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
+stage_recovery() { tests/recovery.py --turn "$((seed / 6))"; }
 stage_install() { tests/installing.sh cargo; }
 
 suite() { tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"; }
@@ -83,6 +85,8 @@ run() { # stage
   echo "check: $1"
   # A stage that fails in its turn stays due.
   rm -f "$stamps/$1"
+  # The rig needs cgroup v1, which CI cannot install.
+  [ "$1" != recovery ] || local CI=
   "stage_$1" > >(tee "$logs/$1") 2>&1
   case $?${CI:+ in CI} in
     0*) result=passed ;;

@@ -8,7 +8,9 @@
 //! - `etc/` holds an example of every field, which a test parses.
 
 mod check;
+mod control_plane;
 pub mod credentials;
+pub mod detect;
 mod explain;
 mod fields;
 mod hooks;
@@ -19,6 +21,7 @@ mod sections;
 mod size;
 mod values;
 
+pub use control_plane::ControlPlaneConfig;
 pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
 pub use revision_log::RevisionLogConfig;
@@ -110,6 +113,9 @@ pub struct Config {
     /// Keeps every revision between snapshots; left out: only snapshots.
     #[serde(default, deserialize_with = "revision_log::present")]
     pub revision_log: Option<RevisionLogConfig>,
+    /// Stores this node's certificate authorities, manifests and keys; left out: only etcd's data.
+    #[serde(default, deserialize_with = "control_plane::present")]
+    pub control_plane: Option<ControlPlaneConfig>,
     /// What to keep; left out: the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly.
     #[serde(default)]
     pub retention: Option<RetentionPolicy>,
@@ -138,6 +144,9 @@ pub struct Config {
     /// How long a round may continue after SIGTERM; keep it below systemd's TimeoutStopSec.
     #[serde(default = "defaults::grace", with = "holdfast_policies::duration")]
     pub shutdown_grace: Duration,
+    /// The file itself.
+    #[serde(skip)]
+    pub path: PathBuf,
 }
 
 impl Config {
@@ -171,6 +180,7 @@ impl Config {
             let path = path.to_owned();
             ConfigError::Contradiction { path, field, reason }
         })?;
+        path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
         Ok(config)
     }

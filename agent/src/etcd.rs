@@ -2,7 +2,6 @@
 
 pub mod contested;
 pub(crate) mod continuity;
-pub mod encryption_keys;
 pub mod failures;
 pub mod hash;
 pub(crate) mod leases;

@@ -12,7 +12,7 @@
 //! | [`report`] | alarms, the state file, health, metrics, hooks, the status in the vault |
 //! | [`context`] | hands all of the above to the rest |
 //! | [`log`] | follows every revision |
-//! | `stores` | keeps the replicas, and watches what each store can restore |
+//! | `stores` | keeps the replicas and the node's files, and watches what each store can restore |
 //! | [`snapshot`] | one round, from its plan to a verified snapshot |
 //! | [`daemon`] | decides what runs when, and runs it |
 //!

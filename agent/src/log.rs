@@ -13,7 +13,7 @@ mod events;
 
 mod link;
 mod recorder;
-pub(crate) mod rival;
+pub mod rival;
 mod spool;
 mod term;
 mod upload;

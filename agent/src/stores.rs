@@ -1,5 +1,6 @@
-//! Keeps the replicas up to date, and watches what each store can restore.
+//! Keeps the replicas and the node's files up to date, and watches what each store can restore.
 
+pub(crate) mod files;
 pub(crate) mod locks;
 pub(crate) mod monitor;
 pub(crate) mod replica;

@@ -58,6 +58,7 @@ impl Drill for FakeDrill {
             sampled: 0,
             host: String::new(),
             opened_by: Vec::new(),
+            control_plane: None,
             notes: Vec::new(),
             recorded: Recorded::No,
         })

@@ -238,5 +238,27 @@ fn tab_indentation(text: &str) -> Option<usize> {
     text.lines().position(tabbed).map(|index| index + 1)
 }
 
+/// `NAME=value` lines as systemd reads them: quotes around a value are removed, and lines that
+/// begin with `#` or `;` are comments. A leading `export`, which shells need, is accepted.
+pub fn read_variables(text: &str) -> Vec<(String, String)> {
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = lines.filter(|line| !line.starts_with(['#', ';']));
+    let pairs = lines.filter_map(|line| line.split_once('='));
+    let unquoted = |value: &str| {
+        let value = value.trim();
+        let quoted = ['"', '\''].iter().find_map(|quote| {
+            value.strip_prefix(*quote).and_then(|value| value.strip_suffix(*quote))
+        });
+        quoted.unwrap_or(value).to_owned()
+    };
+    pairs
+        .map(|(name, value)| {
+            let name = name.trim();
+            let name = name.strip_prefix("export ").unwrap_or(name).trim();
+            (name.to_owned(), unquoted(value))
+        })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests;

@@ -48,6 +48,8 @@ pub enum ObjectKind {
     Segment,
     /// `spill/`.
     Spill,
+    /// `files/`.
+    Files,
     /// `body/`.
     Body,
     /// `page/`: part of the catalogue, needed by the chain and not by a snapshot.

@@ -35,8 +35,9 @@ use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
 pub use report::{DrillReport, DrillStep, Failure, Level, Recorded};
-use sandbox::Sandbox;
+pub(crate) use sandbox::Sandbox;
 
+use crate::control_plane::coverage::Coverage;
 use crate::select::Selected;
 use crate::server::{ServerError, ServerProgram, ServerVersion, version_of};
 use crate::state::StateReader;
@@ -189,6 +190,8 @@ impl DrillRun<'_> {
             Err(failure) => return Ok(Err(failure)),
         };
         self.check_space(&reader)?;
+        let (facts, now_ms) = (reader.reader.facts(), self.report.started_ms);
+        self.report.control_plane = Coverage::find(vault.chain(), &facts, now_ms).await;
         Ok(self.verify(&reader).await)
     }
 
@@ -273,6 +276,7 @@ fn empty_report(
         sampled: 0,
         host: host.nodename().to_string_lossy().into_owned(),
         opened_by: Vec::new(),
+        control_plane: None,
         notes: Vec::new(),
         recorded: Recorded::No,
     }

@@ -214,6 +214,18 @@ pub async fn grow<S: Starter>(
     narrate(report, work).await
 }
 
+/// Removes the member with this id, if the cluster has it.
+///
+/// # Errors
+/// See [`GrowError`].
+pub async fn remove(request: &GrowRequest, id: u64, report: Report<'_>) -> Result<(), GrowError> {
+    let work = async |narrator| {
+        let steps = Steps { request, client: connect(request, &narrator).await?, narrator };
+        steps.remove(|member| member.id == id, |_| true).await.map(drop)
+    };
+    narrate(report, work).await
+}
+
 /// Adds one member. Returns the HashKV of all members afterwards.
 async fn add(
     steps: &Steps<'_>,

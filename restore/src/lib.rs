@@ -7,11 +7,13 @@
 //! undo that, [`server`] starts etcd on it, [`grow`] adds the other members. [`drill`] does all of
 //! this in a sandbox and reports the result. [`export`] writes a plain snapshot file, [`check`]
 //! verifies a database file, [`browse`] reads keys without a restore, and [`readiness`] tells
-//! whether a recovery would work now.
+//! whether a recovery would work now. [`control_plane`] knows the files that a node needs beside
+//! etcd's data, and [`recover`] brings a whole node back with all of the above.
 
 pub mod browse;
 pub mod check;
 mod compaction;
+pub mod control_plane;
 pub mod drill;
 pub mod export;
 pub mod fetch;
@@ -22,6 +24,7 @@ pub mod plan;
 pub mod point;
 pub mod readiness;
 pub mod rebuild;
+pub mod recover;
 pub mod restore;
 mod sample;
 pub mod select;

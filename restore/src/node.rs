@@ -4,6 +4,7 @@
 //! Nothing is changed. All paths are below a root that the caller gives. A manifest is used only if
 //! it belongs to root or to our user, since some of the folders are writable for everybody.
 
+mod command;
 mod manifest;
 
 use std::fs;
@@ -13,9 +14,11 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
+use crate::control_plane::layout::{server_token, server_unit};
 use crate::plan::shell_line;
 use crate::start::TlsFiles;
 
+pub use command::Command;
 pub use manifest::{BadManifest, EtcdManifest};
 
 /// Where kubelet reads static pods.
@@ -93,19 +96,31 @@ impl Embedded {
             ["holdfast", "vault", "export", "--to", "/root/snapshot.db"].map(str::to_owned);
         let export = shell_line(&[&export, export_flags].concat());
         let Embedded { program, data_dir } = self;
-        let service = if *program == "rke2" { "rke2-server" } else { "k3s" };
+        let service = server_unit(program);
         let database = data_dir.parent().unwrap_or(data_dir).display();
         format!(
             "{program}, which creates its data directory itself from a snapshot file:\n  \
              {export}   (with --from and --keys as here)\n  \
              systemctl stop {service}\n  \
-             {program} server --cluster-reset --cluster-reset-restore-path=/root/snapshot.db\n  \
+             {}\n  \
              systemctl start {service}\n\
-             The server token must be the one that was in use when the snapshot was taken. \
+             The server token must be the one that was in use when the snapshot was taken, and \
+             `server:` must not be set. `holdfast recover` prepares all of this. \
              On each other server: stop {service}, move {database} away, and start {service} again \
-             to join."
+             to join.",
+            reset_command(program, "/root/snapshot.db")
         )
     }
+}
+
+/// The command with which k3s or rke2 restore a snapshot file. The token is given, since a server
+/// without data would make a new one; and the file is not looked for in a bucket.
+pub(crate) fn reset_command(program: &str, snapshot: &str) -> String {
+    let (variable, token) = (program.to_uppercase(), server_token(program));
+    format!(
+        "{variable}_TOKEN=$(cat {token}) {program} server --cluster-reset \
+         --cluster-reset-restore-path={snapshot} --etcd-s3=false"
+    )
 }
 
 fn find_manifest(root: &Path) -> Option<EtcdManifest> {

@@ -24,6 +24,7 @@ use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::status::AgentStatus;
 
+use crate::control_plane::coverage::Coverage;
 use crate::fetch::candidate;
 use crate::text;
 
@@ -65,6 +66,8 @@ pub struct Findings {
     pub stores: Vec<StorePoint>,
     /// The least time that a lock must have left by this machine's configuration, by store.
     pub lock_margins_ms: BTreeMap<String, i64>,
+    /// Whether the vault alone is enough for the control plane.
+    pub control_plane: Option<Coverage>,
 }
 
 /// What one store holds.
@@ -199,8 +202,12 @@ impl Findings {
             recovery_key_problem: vault.recovery_key_problem(None).await,
             ..Findings::default()
         };
-        let view = async { SnapshotView::open(chain, newest.as_ref()?.number).await.err() };
-        let (lost, hidden, holdings, unreadable, reports, status, ()) = futures::join!(
+        let view = async {
+            let Some(newest) = &newest else { return Ok(None) };
+            let view = SnapshotView::open(chain, newest.number).await?;
+            Ok::<_, SnapshotError>(Coverage::find(chain, view.facts(), now_ms).await)
+        };
+        let (lost, hidden, holdings, viewed, reports, status, ()) = futures::join!(
             chain.lost_head(),
             chain.hidden(LogSearch::Missing),
             Holdings::find(chain, suspects),
@@ -222,7 +229,8 @@ impl Findings {
         let (address, holdings) =
             (vault.store().address().to_owned(), holdings.map_err(|error| error.to_string()));
         findings.stores.push(StorePoint { address, holdings });
-        findings.unreadable = unreadable.map(|error| error.to_string());
+        findings.unreadable = viewed.as_ref().err().map(ToString::to_string);
+        findings.control_plane = viewed.ok().flatten();
         findings.newest = newest;
         findings.judge_drills(&reports);
         match status {
@@ -327,6 +335,7 @@ impl Findings {
             );
         }
         self.gaps.iter().for_each(|gap| add(gap.clone(), 0));
+        self.control_plane.iter().flat_map(|it| it.problems(now_ms)).for_each(|text| add(text, 0));
         let limit_ms = self.status.as_ref().map_or(0, |status| status.log_overdue_ms);
         // The vault's own store is left out if the reason was given above.
         self.stores

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Default path of the agent's configuration.
-pub(crate) const DEFAULT_CONFIG: &str = "/etc/holdfast/agent.yaml";
+pub(crate) const DEFAULT_CONFIG: &str = holdfast_restore::recover::installation::AGENT_CONFIG;
 
 /// Heading of these options in the help.
 const VAULT: &str = "Vault and keys";
@@ -98,12 +98,30 @@ pub(crate) struct VaultPlace {
     pub(crate) config: Option<Config>,
     /// The configuration's stores, also if another address was given.
     pub(crate) configured: Option<VaultConfig>,
+    /// The file with its keys.
+    pub(crate) key_file: Option<PathBuf>,
     /// The configuration file that supplied what no flag gave.
     config_file: Option<PathBuf>,
     as_of: Option<Timestamp>,
 }
 
 impl VaultArguments {
+    /// These options as flags again.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let (keys, path) = (&self.keys, |it: &PathBuf| it.display().to_string());
+        let flags = [
+            ("--from", self.from.as_ref().map(|it| it.to_string_lossy().into_owned())),
+            ("--as-of", self.as_of.map(|it| it.to_string())),
+            ("--keys", keys.keys.as_ref().map(path)),
+            ("--recovery-key-file", keys.recovery_key_file.as_ref().map(path)),
+            ("--credentials", keys.credentials.credentials.as_ref().map(path)),
+            ("--config", keys.config.as_ref().map(path)),
+            ("--cluster", keys.cluster.clone()),
+        ];
+        let given = flags.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?]));
+        given.flatten().chain(keys.unsealed.then(|| "--unsealed".to_owned())).collect()
+    }
+
     /// Finds the vault and reads its keys.
     pub(crate) fn resolve(&self) -> anyhow::Result<VaultPlace> {
         let mut place = self.keys.resolve(self.from.as_deref())?;
@@ -176,6 +194,7 @@ impl KeyArguments {
             config,
             config_file: config_file.filter(|_| vault.is_some()),
             configured: vault,
+            key_file: files.encryption_config,
             as_of: None,
         })
     }
@@ -222,7 +241,14 @@ impl VaultPlace {
         if !vault.chain().gaps().is_empty() {
             return false;
         }
-        match vault.chain().hidden(search).await {
+        let (hidden, removed) =
+            tokio::join!(vault.chain().hidden(search), vault.removed_clusters());
+        for other in removed.unwrap_or_default() {
+            eprintln!(
+                "Note: this vault had another chain, whose commits are gone. If that is not intended: holdfast vault check --cluster {other}"
+            );
+        }
+        match hidden {
             Ok(hidden) => hidden.inspect(|hidden| eprintln!("Warning: {hidden}")).is_some(),
             Err(error) => {
                 eprintln!("Warning: cannot search for deleted objects: {error}");

@@ -141,7 +141,7 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
     Ok(if all_accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print(report: &RoundReport) {
+pub(super) fn print(report: &RoundReport) {
     let entry = &report.entry;
     let (records, size) =
         (text::count(entry.record_count, "record"), text::bytes(entry.live_bytes));

@@ -11,6 +11,7 @@ mod diff;
 #[cfg(test)]
 mod documents;
 mod drill;
+mod files;
 mod generate;
 mod get;
 mod grow;
@@ -22,10 +23,13 @@ mod ls;
 mod newer;
 mod point;
 mod progress;
+mod recover;
 mod replicas;
 mod restore;
 pub(crate) mod server;
+mod setup;
 mod snapshots;
+mod source;
 mod status;
 mod store;
 mod table;
@@ -50,6 +54,10 @@ pub(crate) struct Arguments {
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
+    /// Set up backups on this control-plane node: configuration, key, vault, first snapshot, agent
+    Setup(setup::SetupArguments),
+    /// Bring this control-plane node back, from the vault and from what is left of its cluster
+    Recover(Box<recover::RecoverArguments>),
     /// Run the backup agent on a control-plane node, or take one snapshot with --once
     Agent(agent::AgentArguments),
     /// List the snapshots in a vault, and how far each was verified
@@ -64,9 +72,12 @@ pub(crate) enum Command {
     Diff(diff::DiffArguments),
     /// List the changes of a key, with revision and time
     Log(log::KeyLogArguments),
+    /// List and extract the stored files of control-plane nodes
+    #[command(subcommand)]
+    Files(files::FilesCommand),
     /// Restore a snapshot into the data directory of a new single-member cluster
     Restore(Box<restore::RestoreArguments>),
-    /// Undo the last restore: put the previous data directory back
+    /// Undo this node's last recovery, or the last restore of a data directory
     Undo(restore::UndoArguments),
     /// Add members to a running cluster, one learner at a time
     Grow(grow::GrowArguments),
@@ -104,6 +115,9 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         logging::start(&log, None);
     }
     match command {
+        Command::Setup(arguments) => setup::run(&arguments),
+        Command::Recover(arguments) => recover::run(&arguments),
+        Command::Files(command) => files::run(command),
         Command::Agent(arguments) => agent::run(&arguments, &log),
         Command::Snapshots(arguments) => snapshots::run(&arguments),
         Command::Status(arguments) => status::run(&arguments),

@@ -121,6 +121,6 @@ pub(crate) fn print_warnings(selected: &Selected) {
 }
 
 /// Parses a time in the past, in this machine's time zone.
-fn parse_past_time(text: &str) -> Result<Moment, MomentError> {
+pub(super) fn parse_past_time(text: &str) -> Result<Moment, MomentError> {
     Moment::read(text, Timestamp::now(), &TimeZone::system(), Direction::Back)
 }

@@ -113,7 +113,7 @@ fn print(vault: &Vault) {
         );
     } else {
         println!("{table}");
-        println!("{}", super::restore::head(vault, now));
+        println!("{}", super::source::head(vault, now));
     }
     if vault.is_unsealed() {
         println!(

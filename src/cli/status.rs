@@ -6,6 +6,7 @@ use super::store::Output;
 use super::{intervals, now_ms, replicas, runtime};
 use clap::Args;
 use futures::future::join_all;
+use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, Readiness, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -121,6 +122,7 @@ fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) 
                 "log": found.locks.log.as_ref().and_then(lock_as_json),
             })),
         })).collect::<Vec<_>>(),
+        "control_plane": findings.control_plane,
         "snapshots": findings.snapshots,
         "space_bytes": findings.space_bytes,
         "keys_open_everything": findings.locked.is_empty(),
@@ -180,24 +182,12 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
     let own = findings.stores.first().and_then(|own| own.holdings.as_ref().ok());
     out.fields("Restorable", &own.map(|own| intervals::lines(&own.intervals)).unwrap_or_default());
     out.fields("Object lock", &locks(findings, now));
-    out.field("Next backup", &next_backup(findings, now));
-    out.field(
-        "Proven restore",
-        &match &findings.proven {
-            Some(report) => {
-                let took = match report.recovery_ms {
-                    0 => String::new(),
-                    ms => format!(", serving after {}", text::seconds(ms)),
-                };
-                let (level, snapshot) = (report.level, report.snapshot);
-                format!(
-                    "{}, snapshot {snapshot} up to level L{level}{took}",
-                    at(report.finished_ms)
-                )
-            }
-            None => "never; run `holdfast drill`".to_owned(),
-        },
+    out.fields(
+        "Control plane",
+        &Vec::from_iter(findings.control_plane.iter().map(Coverage::summary)),
     );
+    out.field("Next backup", &next_backup(findings, now));
+    out.field("Proven restore", &proven(findings, at));
     let alarms = findings.status.as_ref().map(|status| status.problems.len());
     out.field(
         "Alarms",
@@ -230,6 +220,16 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
         );
     }
     out.text
+}
+
+fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
+    let Some(report) = &findings.proven else { return "never; run `holdfast drill`".to_owned() };
+    let took = match report.recovery_ms {
+        0 => String::new(),
+        ms => format!(", serving after {}", text::seconds(ms)),
+    };
+    let (level, snapshot) = (report.level, report.snapshot);
+    format!("{}, snapshot {snapshot} up to level L{level}{took}", at(report.finished_ms))
 }
 
 /// The first line, and the problems.

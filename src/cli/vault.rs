@@ -10,7 +10,9 @@ use super::access::{KeyArguments, VaultArguments, VaultPlace};
 use super::runtime;
 use clap::{Args, Subcommand};
 
+use holdfast_agent::vaults;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_vault::VaultOptions;
 use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::keys::RecoveryKey;
@@ -99,6 +101,23 @@ async fn rebuild_root(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Creates a vault, but not over what is left of a deleted one.
+pub(super) async fn create(
+    place: &vaults::VaultPlace,
+    options: VaultOptions,
+) -> anyhow::Result<Vault> {
+    let store = place.store(true)?;
+    if !store.exists(ROOT_NAME).await?
+        && let Some(hidden) = place.hidden(&store).await
+    {
+        // What is left of it would be taken for a vault that lacks only its root.
+        let is_empty = store.folders("c").await?.is_empty();
+        anyhow::ensure!(is_empty, "choose another prefix, since there is a vault here: {hidden}");
+        eprintln!("Warning: there was a vault here before: {hidden}");
+    }
+    Ok(Vault::init(store, options).await?)
+}
+
 async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     if arguments.rebuild_root {
         return rebuild_root(arguments).await;
@@ -119,19 +138,7 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         println!("Added a cluster to the vault at {}", vault.store().address());
         vault
     } else {
-        let store = place.store(true)?;
-        if !store.exists(ROOT_NAME).await?
-            && let Some(hidden) = place.hidden(&store).await
-        {
-            // What is left of it would be taken for a vault that lacks only its root.
-            let is_empty = store.folders("c").await?.is_empty();
-            anyhow::ensure!(
-                is_empty,
-                "choose another prefix, since there is a vault here: {hidden}"
-            );
-            eprintln!("Warning: there was a vault here before: {hidden}");
-        }
-        let vault = Vault::init(store, options).await?;
+        let vault = create(&place, options).await?;
         println!("Created a vault at {}", vault.store().address());
         vault
     };

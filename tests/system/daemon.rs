@@ -16,6 +16,7 @@ mod locks;
 mod log_space;
 pub(crate) mod logged;
 mod monitor;
+mod node_files;
 mod points;
 mod process;
 pub(crate) mod quota;

@@ -102,6 +102,8 @@ impl Site {
         let agent = document("etc/agent.yaml");
         let address = agent.lines().find(|line| line.starts_with("  url: ")).unwrap();
         let agent = agent.replace(address, "  url: s3://backups/prod");
+        // These machines have etcd alone. tests/recovery.py has whole nodes.
+        let agent = agent.replace("\ncontrolPlane:\n", "\n");
         let keys = document("etc/encryption.yaml");
         let secret = keys.lines().find_map(|line| line.trim().strip_prefix("secret: ")).unwrap();
         let keys = keys.replace(secret, "aGVyZSBhcmUgdGhpcnR5LXR3byBieXRlcywgY291bnQ=");

@@ -13,6 +13,7 @@ mod commit;
 mod entropy;
 mod envelope;
 mod error;
+mod files;
 mod frame;
 mod header;
 mod ids;
@@ -43,6 +44,7 @@ pub use envelope::{
     Compression, FinishedObject, NewObject, ObjectContext, ObjectWriter, seal_message,
 };
 pub use error::{FormatError, ObjectName, Part};
+pub use files::{MAX_FILES, MAX_FILES_BYTES, check_files, is_plain_path, open_files, seal_files};
 pub use frame::{Bound, Codec, FrameBuffer, FrameClass, FrameEntry, FrameOpener, MAX_FRAME_BYTES};
 pub use header::{FORMAT, HEADER_BYTES, Header};
 pub use ids::{

@@ -35,6 +35,7 @@ pub mod check;
 pub mod clock;
 mod clusters;
 pub mod copy;
+pub mod files;
 pub mod format;
 pub mod hidden;
 pub mod init;

@@ -85,6 +85,9 @@ async fn describe(vault: &mut Vault) -> String {
         )
         .unwrap();
     }
+    for version in crate::node_files::kept(vault).await {
+        writeln!(text, "files {version}").unwrap();
+    }
     text + &describe_log(vault).await
 }
 

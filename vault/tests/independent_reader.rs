@@ -48,7 +48,7 @@ impl Cluster {
     /// An object that an ObjectRef names.
     fn object(&self, reference: &Message) -> Object {
         let kind = u8::try_from(reference.number(1)).unwrap();
-        let folder = ["", "seg", "body", "", "page", "ledger", "spill", "report"];
+        let folder = ["", "seg", "body", "", "page", "ledger", "spill", "report", "", "", "files"];
         let bytes = self.read(folder[usize::from(kind)], &reference.bytes(2));
         assert_eq!(bytes.len() as u64, reference.number(3));
         assert_eq!(sha256(&bytes)[..], reference.bytes(4));
@@ -273,6 +273,11 @@ fn read_vault(folder: &Path, name: &str) -> String {
     }
     for entry in cluster.catalogue(&head) {
         write!(text, "{}", cluster.snapshot(&entry, &lives)).unwrap();
+    }
+    for version in head.message(36).messages(1).iter().rev() {
+        let node = Message::parse(&cluster.object(&version.message(2)).frame(0, &cluster.seeds));
+        let [name, content] = [node.bytes(1), node.message(3).bytes(7)];
+        writeln!(text, "files {} {}", name.escape_ascii(), content.escape_ascii()).unwrap();
     }
     if head.has(35) {
         text += &log::describe(&cluster, &head.message(35), &cluster.catalogue(&head)[0]);

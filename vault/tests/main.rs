@@ -21,6 +21,7 @@ mod long_reads;
 mod losses;
 mod lost_seeds;
 mod manual_prunes;
+mod node_files;
 mod races;
 mod recovery;
 mod status;

@@ -40,6 +40,7 @@ impl Config {
         self.check_addresses()?;
         self.vault.check_object_lock()?;
         self.revision_log.map_or(Ok(()), |log| log.check())?;
+        self.control_plane.as_ref().map_or(Ok(()), |it| it.check(self.vault.sealing))?;
         if !(1..=19).contains(&self.vault.compression_level) {
             return wrong("vault.compressionLevel", "1 to 19");
         }
@@ -127,6 +128,7 @@ impl Config {
         ];
         let mut paths: Vec<&mut PathBuf> = optional.into_iter().flatten().collect();
         paths.push(&mut self.state_directory);
+        paths.extend(self.control_plane.as_mut().and_then(|it| it.root.as_mut()));
         if let Some(drill) = &mut self.drill {
             paths.push(&mut drill.directory);
             // A name without a slash is looked up in PATH, as for `--server`.

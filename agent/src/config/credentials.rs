@@ -5,7 +5,7 @@
 //! for the other services. A file that a flag names comes first. The file is read again while a
 //! store is in use, and then counts as missing if it cannot be read.
 
-use holdfast_policies::document::read_text;
+use holdfast_policies::document::{read_text, read_variables};
 use holdfast_vault::store::Environment;
 use std::fs::File;
 use std::io::{self, Read};
@@ -101,29 +101,7 @@ fn read(path: &Path) -> io::Result<Environment> {
     let text = Zeroizing::new(
         read_text(&bytes).map_err(|it| io::Error::other(it.to_string()))?.into_owned(),
     );
-    Ok(Environment::new(variables(&text), None))
-}
-
-/// `NAME=value` lines as systemd reads them: quotes around a value are removed, and lines that
-/// begin with `#` or `;` are comments. A leading `export`, which shells need, is accepted.
-fn variables(text: &str) -> Vec<(String, String)> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    let lines = lines.filter(|line| !line.starts_with(['#', ';']));
-    let pairs = lines.filter_map(|line| line.split_once('='));
-    let unquoted = |value: &str| {
-        let value = value.trim();
-        let quoted = ['"', '\''].iter().find_map(|quote| {
-            value.strip_prefix(*quote).and_then(|value| value.strip_suffix(*quote))
-        });
-        quoted.unwrap_or(value).to_owned()
-    };
-    pairs
-        .map(|(name, value)| {
-            let name = name.trim();
-            let name = name.strip_prefix("export ").unwrap_or(name).trim();
-            (name.to_owned(), unquoted(value))
-        })
-        .collect()
+    Ok(Environment::new(read_variables(&text), None))
 }
 
 #[cfg(test)]
@@ -135,7 +113,7 @@ mod tests {
         let text = "\u{feff}# S3\r\nAWS_REGION = eu-1\r\n; AWS_A=1\nexport AWS_SECRET_ACCESS_KEY=\"a=b'c\"\n\nx\n";
         let expected = [("AWS_REGION", "eu-1"), ("AWS_SECRET_ACCESS_KEY", "a=b'c")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        assert_eq!(variables(text), expected);
+        assert_eq!(read_variables(text), expected);
     }
 
     #[test]

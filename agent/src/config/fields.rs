@@ -58,6 +58,7 @@ pub(super) const FILE: &[Field] = &[
     needed(section("vault", VAULT, "{url: \"s3://backups/production\", encryptionConfig: …}")),
     section("schedule", SCHEDULE, ""),
     section("revisionLog", REVISION_LOG, ""),
+    section("controlPlane", CONTROL_PLANE, ""),
     section("retention", RETENTION, ""),
     section("prune", PRUNE, ""),
     section("drill", DRILL, ""),
@@ -115,6 +116,13 @@ const REVISION_LOG: &[Field] = &[
     value("recoveryPoint", time, "5s"),
     value("window", time, "1d"),
     value("spoolLimit", size, "2GiB"),
+];
+
+const CONTROL_PLANE: &[Field] = &[
+    texts("paths", "[/etc/haproxy/haproxy.cfg]"),
+    texts("exclude", "[/etc/kubernetes/pki/ca.key]"),
+    value("root", text, "/host"),
+    value("node", text, "cp1"),
 ];
 
 const RETENTION: &[Field] = &[

@@ -219,7 +219,8 @@ impl HooksConfig {
     }
 
     /// Resolves relative paths against the file's directory.
-    pub(super) fn resolve(&mut self, directory: &Path) {
+    /// The files with URLs, keys, headers and authorities.
+    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let mut paths = vec![
             &mut self.url_file,
             &mut self.routing_key_file,
@@ -237,7 +238,11 @@ impl HooksConfig {
         if let Some(one) = &mut self.heartbeat {
             paths.extend([&mut one.url_file, &mut one.headers_file, &mut one.ca_file]);
         }
-        for path in paths.into_iter().flatten() {
+        paths.into_iter().flatten()
+    }
+
+    pub(super) fn resolve(&mut self, directory: &Path) {
+        for path in self.files() {
             *path = directory.join(&*path);
         }
         if let Some(command) = &mut self.command {

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::{Part, set_outage};
 use crate::stop::Shutdown;
-use crate::stores::{locks, monitor, replica};
+use crate::stores::{files, locks, monitor, replica};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -34,10 +34,11 @@ impl Background {
         }
         let link = link.clone();
         background.spawn("stores", context, async move |context, shutdown| {
-            let all = futures::future::join3(
+            let all = futures::future::join4(
                 monitor::watch_vault(context, &link),
                 replica::keep(context, &link),
                 locks::keep(context, &link),
+                files::keep(context, &link),
             );
             shutdown.unless(all).await;
         });

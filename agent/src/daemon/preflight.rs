@@ -9,6 +9,10 @@ use crate::etcd::survey;
 use crate::vaults::{self, ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
+use holdfast_restore::control_plane::collect::{Wanted, collect};
+use holdfast_restore::control_plane::encryption::{Key, keys_in};
+use holdfast_restore::control_plane::files::{Disk, FileSet, Files};
+use holdfast_restore::control_plane::layout::Layout;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
 use holdfast_vault::store::doctor::{self, Verdict};
 use holdfast_vault::vault::Vault;
@@ -72,7 +76,44 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
         findings.extend(server.map(|server| program("drill.serverBinary", server, advice)));
     }
     findings.extend(config.hooks.as_ref().map(hooks));
+    findings.extend(config.wanted_files().map(|wanted| node_files(&wanted)));
+    findings.extend(shared_key_file(config));
     findings
+}
+
+fn node_files(wanted: &Wanted) -> Finding {
+    let (check, node) = ("controlPlane", collect(wanted, 0));
+    if let Err(reason) = holdfast_vault::format::check_files(&node) {
+        return Finding::fail(check, reason, "set controlPlane.node");
+    }
+    if Layout::find(&FileSet::of(&node), &wanted.host).is_empty() {
+        let advice = "in a container, mount the node's /etc/kubernetes and /var/lib/kubelet";
+        return Finding::warn(check, "found no manifest or unit of a control plane", advice);
+    }
+    match crate::stores::files::omissions(&node) {
+        Some(omitted) => {
+            let advice =
+                "let the agent read it, or keep a copy and name it in controlPlane.exclude";
+            Finding::warn(check, format!("cannot store {omitted}"), advice)
+        }
+        None => Finding::pass(check, format!("{} files of {}", node.files.len(), node.node)),
+    }
+}
+
+/// Warns if the vault has the API server's keys: it cannot hold them for a recovery.
+fn shared_key_file(config: &Config) -> Option<Finding> {
+    let root = config.control_plane.as_ref().and_then(|it| it.root.clone());
+    let disk = root.map_or_else(Disk::own, |root| Disk { root });
+    let path = Layout::find(&disk, &crate::config::machine::host()).encryption_file()?;
+    let own =
+        zeroize::Zeroizing::new(std::fs::read(config.vault.encryption_config.as_ref()?).ok()?);
+    let own = keys_in(&own);
+    let is_shared = |key: &Key| own.iter().any(|it| it.secret() == key.secret());
+    keys_in(&disk.content(&path)?).iter().any(is_shared).then(|| {
+        let detail = format!("the vault uses the API server's keys, {path}, and never stores them");
+        let advice = "keep a copy of that file off the cluster, and renew it with each new key";
+        Finding::warn("vault.encryptionConfig", detail, advice)
+    })
 }
 
 /// Checks the hooks without calling them; `holdfast agent --test-hooks` does that.

@@ -16,7 +16,7 @@ use crate::report::shared::{Shared, StateGuard};
 use crate::report::state::{AgentState, Lock, RunHistory, StateError};
 use crate::report::status::{self, Plan};
 use crate::snapshot::RoundReport;
-use crate::stores::{locks, replica};
+use crate::stores::{files, locks, replica};
 use crate::vaults::{self, ConnectKms};
 use jiff::Timestamp;
 use std::io;
@@ -317,9 +317,10 @@ async fn one_round(
     Ok(Outcome::Round(Box::new(report)))
 }
 
-/// Updates the replicas and the object locks; a text for each failure.
+/// Updates the node's files, the replicas and the object locks; a text for each failure.
 async fn tend_stores(context: &Context) -> Vec<String> {
-    [replica::copy_once(context).await, locks::extend_once(context).await].concat()
+    let files = files::store_once(context).await;
+    [files, replica::copy_once(context).await, locks::extend_once(context).await].concat()
 }
 
 /// Reads the state from the directory that `lock` holds.

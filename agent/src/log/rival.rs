@@ -2,7 +2,7 @@
 //! cluster has its own.
 
 use super::election::{ASK_EVERY, Lease, Renewals};
-use crate::config::Config;
+use crate::config::{Config, RevisionLogConfig};
 use crate::report::state::AgentState;
 use holdfast_api::client::{Client, ClientError};
 use holdfast_restore::text;
@@ -75,6 +75,29 @@ pub(crate) async fn evidence(
     config: &Config,
     vault: &mut Vault,
 ) -> Result<Option<String>, ChainError> {
+    let log = config.revision_log.unwrap_or_default();
+    let every = log.recovery_point;
+    let time = |silence| log.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
+    watch(vault, |silence| (silence <= log.overdue()).then(|| time(silence))).await
+}
+
+/// The same for a cluster that is written to all the time, as that of Kubernetes is. It waits only
+/// if the last object is a few seconds old.
+///
+/// # Errors
+/// The store or the key service has failed.
+pub async fn evidence_of_busy_cluster(
+    log: RevisionLogConfig,
+    vault: &mut Vault,
+) -> Result<Option<String>, ChainError> {
+    watch(vault, |silence| (log.recovery_point + DELAY * 2).checked_sub(silence)).await
+}
+
+/// `time`: for how long, after a silence of this length.
+async fn watch(
+    vault: &mut Vault,
+    time: impl Fn(Duration) -> Option<Duration>,
+) -> Result<Option<String>, ChainError> {
     let Some(epoch) = current_epoch(vault).cloned() else { return Ok(None) };
     let status = status::read(vault.access()).await.unwrap_or_default();
     if status.has_stopped && status.log_end.is_some_and(|end| end.epoch == epoch.epoch) {
@@ -84,13 +107,9 @@ pub(crate) async fn evidence(
     let last = last.filter(|last| last.position.epoch == epoch.epoch);
     let (mut number, last_ms) =
         last.map_or((0, epoch.begun_ms), |last| (last.position.number, last.message.sealed_ms));
-    let (config, now_ms) = (config.revision_log.unwrap_or_default(), SystemClock.now_ms());
+    let now_ms = SystemClock.now_ms();
     let silence = Duration::from_millis((now_ms - last_ms).try_into().unwrap_or(0));
-    if silence > config.overdue() {
-        return Ok(None);
-    }
-    let every = config.recovery_point;
-    let watch = config.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
+    let Some(watch) = time(silence) else { return Ok(None) };
     tracing::info!(
         seconds = watch.as_secs(),
         "Watching whether another cluster still writes the revision log."

@@ -84,6 +84,7 @@ impl<'a> Outage<'a> {
 pub(crate) enum Part {
     Log,
     Vault,
+    Files,
     /// By the number of the store.
     Replica(usize),
     Locks(usize),
@@ -101,7 +102,9 @@ pub(crate) fn inherit(shared: &Shared, metrics: &Metrics, config: &Config) {
     let replicas = (1..=config.vault.replicas.len()).map(Part::Replica);
     let locks = config.vault.locked_stores().into_iter().map(|(number, _)| Part::Locks(number));
     let log = config.revision_log.map(|_| Part::Log);
-    shared.lock().unproven = replicas.chain(locks).chain(log).chain([Part::Vault]).collect();
+    let files = config.control_plane.as_ref().map(|_| Part::Files);
+    shared.lock().unproven =
+        replicas.chain(locks).chain(log).chain(files).chain([Part::Vault]).collect();
     set_outage(shared, metrics, INHERITED, Some(text));
 }
 

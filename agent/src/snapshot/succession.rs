@@ -107,6 +107,13 @@ impl Round<'_> {
         if self.link.role() != Role::Undecided || !rival::is_possible(vault, &self.state) {
             return Ok(None);
         }
+        if self.takes_over {
+            // Another cluster id begins a lineage anyway, and a recovery should not wait a minute.
+            let own = self.choose().await?.choice.status.cluster_id;
+            if vault.newest_facts().await.is_ok_and(|it| ![0, own].contains(&it.etcd_cluster_id)) {
+                return Ok(None);
+            }
+        }
         // A writer in this cluster has the lease. Without a quorum that is unknown.
         let client = survey::connect(&self.config.etcd)?;
         if !self.link.has_rival()

@@ -6,6 +6,7 @@ use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::proto;
 use serde::Serialize;
 
+use crate::control_plane::coverage::Coverage;
 use crate::text;
 
 /// Verification levels. A drill verifies all except L7.
@@ -63,6 +64,8 @@ pub struct DrillReport {
     pub host: String,
     /// Provider and key id that opened each seed.
     pub opened_by: Vec<String>,
+    /// Whether the vault alone is enough for the control plane.
+    pub control_plane: Option<Coverage>,
     /// What could not be verified, and other remarks.
     pub notes: Vec<String>,
     /// Whether the report was written into the vault.
@@ -193,6 +196,10 @@ impl fmt::Display for DrillReport {
             self.server
         )?;
         self.opened_by.iter().try_for_each(|opened| writeln!(f, "  opened with: {opened}"))?;
+        if let Some(coverage) = &self.control_plane {
+            writeln!(f, "  the control plane {}", coverage.summary())?;
+            coverage.expiry(self.finished_ms).iter().try_for_each(|it| writeln!(f, "  {it}"))?;
+        }
         self.notes.iter().try_for_each(|note| writeln!(f, "  note: {note}"))?;
         match &self.recorded {
             Recorded::No => write!(f, "  this report was not written into the vault"),

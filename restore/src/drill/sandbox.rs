@@ -33,7 +33,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directory of one drill.
 #[derive(Debug)]
-pub(super) struct Sandbox {
+pub(crate) struct Sandbox {
     path: PathBuf,
     _lock: LockedFile,
 }
@@ -41,7 +41,7 @@ pub(super) struct Sandbox {
 impl Sandbox {
     /// Creates `parent` if it is missing, removes what killed drills left there, and creates a new
     /// directory.
-    pub(super) fn create(parent: &Path) -> io::Result<Sandbox> {
+    pub(crate) fn create(parent: &Path) -> io::Result<Sandbox> {
         create_private_folders(parent)?;
         remove_abandoned(parent)?;
         let mut random = [0; 8];
@@ -57,27 +57,27 @@ impl Sandbox {
     }
 
     /// The directory.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// The member's data directory.
-    pub(super) fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.path.join("data")
     }
 
     /// The server's log.
-    pub(super) fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.path.join("server.log")
     }
 
     /// Writes down the server's process id for the next drill, in case this one is killed.
-    pub(super) fn record_server(&self, id: u32) -> io::Result<()> {
+    pub(crate) fn record_server(&self, id: u32) -> io::Result<()> {
         fs::write(self.path.join("server.pid"), id.to_string())
     }
 
     /// Removes the directory and returns errors.
-    pub(super) fn remove(self) -> io::Result<()> {
+    pub(crate) fn remove(self) -> io::Result<()> {
         fs::remove_dir_all(&self.path)
     }
 }

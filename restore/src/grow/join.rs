@@ -201,8 +201,10 @@ impl Join {
         if !has_added && self.resumed.is_none() && !self.has_made_room.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let remove =
-            async |narrator| self.steps(narrator).remove_learner(&self.member, has_added).await;
+        let remove = async |narrator| {
+            let is_own = |it: &Member| is_same(it, &self.member);
+            self.steps(narrator).remove(is_own, |it| has_added && it.is_learner).await
+        };
         Ok(Some(match narrate(report, remove).await? {
             Some(kept) if kept.is_learner => format!(
                 "Learner {0} was added before and stays. Run this again, or remove it with \

@@ -169,20 +169,20 @@ impl Steps<'_> {
         }
     }
 
-    /// Removes the member if `may_remove` and it is a learner. Returns it if it stays.
-    pub(super) async fn remove_learner(
+    /// Removes the member that `is_meant` finds, if `may_remove`. Returns it if it stays.
+    pub(super) async fn remove(
         &self,
-        wanted: &NewMember,
-        may_remove: bool,
+        is_meant: impl Fn(&Member) -> bool,
+        may_remove: impl Fn(&Member) -> bool,
     ) -> Result<Option<Member>, GrowError> {
         let wait = self.wait(self.request.deadlines.healthy);
         loop {
-            let found = self.members().await?.into_iter().find(|it| is_same(it, wanted));
-            let Some(Member { id, is_learner: true, .. }) = found.clone().filter(|_| may_remove)
-            else {
+            let found = self.members().await?.into_iter().find(&is_meant);
+            let Some(Member { id, is_learner, .. }) = found.clone().filter(&may_remove) else {
                 return Ok(found);
             };
-            self.narrator.waiting_for("the cluster to remove the learner");
+            let what = if is_learner { "learner" } else { "member" };
+            self.narrator.waiting_for(format!("the cluster to remove the {what}"));
             let answer = self.client.cluster().member_remove(MemberRemoveRequest { id }).await;
             if let Err(error) = self.client.check("MemberRemove", answer) {
                 wait.for_health(passing(error)?).await?;

@@ -23,7 +23,7 @@ impl Quota {
     /// That of the manifest, else that of the snapshot's source, else the default.
     pub fn of(manifest: Option<&EtcdManifest>, facts: &Facts) -> Quota {
         let logged = u64::try_from(facts.quota_bytes).ok().filter(|bytes| *bytes > 0);
-        let (bytes, source) = match (manifest.map(EtcdManifest::quota_bytes), logged) {
+        let (bytes, source) = match (manifest.map(|it| it.quota_bytes()), logged) {
             (Some(Some(bytes)), _) => (bytes, "the manifest's quota"),
             (None, Some(bytes)) => (bytes, "the source's quota"),
             (Some(None), _) | (None, None) => (DEFAULT_BYTES, "etcd's default quota"),

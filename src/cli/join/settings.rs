@@ -2,7 +2,7 @@
 //! the unit that will start the member later.
 
 use anyhow::{Context, bail};
-use holdfast_policies::document::read_text;
+use holdfast_policies::document::{read_text, read_variables};
 use holdfast_restore::start::{Certificate, PLACEHOLDER, TlsFiles};
 use holdfast_server::config::{self, Config, Mode};
 use std::path::Path;
@@ -152,14 +152,7 @@ impl Variables {
 
     /// Reads an environment file as systemd does, without its line continuations.
     fn parse(text: &str) -> Variables {
-        let pair = |line: &str| {
-            let (name, value) = line.split_once('=').filter(|_| !line.starts_with(['#', ';']))?;
-            let value = value.trim();
-            let unquoted =
-                ['"', '\''].iter().find_map(|it| value.strip_prefix(*it)?.strip_suffix(*it));
-            Some((name.trim().to_owned(), unquoted.unwrap_or(value).to_owned()))
-        };
-        Variables(text.lines().map(str::trim_start).filter_map(pair).collect())
+        Variables(read_variables(text))
     }
 
     /// The server's configuration from a command and these variables.

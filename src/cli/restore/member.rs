@@ -134,7 +134,7 @@ impl MemberArguments {
         text(
             "--data-dir",
             self.data_dir.as_deref().map(path),
-            source.and_then(EtcdManifest::data_dir).as_deref().map(path),
+            source.and_then(|it| it.data_dir()).as_deref().map(path),
         );
         let manifest_name = source.and_then(|source| Some(source.name()?.to_owned()));
         let name = text("--name", self.name.clone(), manifest_name);
@@ -143,17 +143,17 @@ impl MemberArguments {
         if !missing.is_empty() {
             bail!("{}", explain_missing(&missing, found.as_ref(), node));
         }
-        let data_dir = self.data_dir.clone().or_else(|| source.and_then(EtcdManifest::data_dir));
+        let data_dir = self.data_dir.clone().or_else(|| source.and_then(|it| it.data_dir()));
         let wal_dir = self.wal_dir.clone().or_else(|| {
-            let wal_dir = source.and_then(EtcdManifest::wal_dir)?;
+            let wal_dir = source.and_then(|it| it.wal_dir())?;
             from_manifest.push(format!("--wal-dir {}", wal_dir.display()));
             Some(wal_dir)
         });
         let client_urls = match &self.client_urls[..] {
-            [] => source.map(EtcdManifest::client_urls).unwrap_or_default(),
+            [] => source.map(|it| it.client_urls()).unwrap_or_default(),
             urls => urls.to_vec(),
         };
-        let manifest_tls = source.map(EtcdManifest::tls).unwrap_or_default();
+        let manifest_tls = source.map(|it| it.tls()).unwrap_or_default();
         let kubeadm = node.tls();
         let known = TlsFiles {
             client: manifest_tls.client.or(kubeadm.client),

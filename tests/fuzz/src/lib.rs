@@ -28,6 +28,7 @@ pub const TARGETS: [Target; 16] = [
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },
     Target { name: "segment", run: vault::segment, seeds: seeds::segment },
     Target { name: "body", run: vault::body, seeds: seeds::body },
+    Target { name: "files", run: vault::files, seeds: seeds::files },
     Target { name: "spill", run: vault::spill, seeds: seeds::spill },
     Target { name: "commit", run: vault::commit, seeds: seeds::commit },
     Target { name: "page", run: vault::page, seeds: seeds::page },

@@ -16,8 +16,8 @@ use holdfast_vault::format::{
 };
 use holdfast_vault::proto::segment_ref::Class;
 use holdfast_vault::proto::{
-    Body, CatalogueEntry, CataloguePage, Commit, Facts, Ledger, LedgerEntry, Lineage, ObjectKind,
-    ObjectRef, PageRef, SmallBucket,
+    Body, CatalogueEntry, CataloguePage, Commit, Facts, Ledger, LedgerEntry, Lineage, NodeFile,
+    NodeFiles, ObjectKind, ObjectRef, PageRef, SmallBucket,
 };
 use prost::Message;
 use std::path::Path;
@@ -166,6 +166,13 @@ fn body_pieces() -> Option<Vec<u8>> {
     let object = open_object(&sealed.bytes, &expected, &fixture.keyring).ok()?;
     let frames = plaintexts(&fixture, &object, &sealed.bytes).ok()?;
     Some(pieces_of(&[object.payload()], &frames))
+}
+
+/// The files of a node.
+pub fn files() -> Seeds {
+    let file = NodeFile { path: "/etc/a/b".to_owned(), mode: 0o600, ..NodeFile::default() };
+    let node = NodeFiles { node: "cp1".to_owned(), files: vec![file], ..NodeFiles::default() };
+    vec![node.encode_to_vec()]
 }
 
 /// A spilled bucket.

@@ -8,8 +8,8 @@ use holdfast_vault::chain::{Catalogue, State};
 use holdfast_vault::format::{
     Bound, ClusterId, Compression, Expected, FinishedObject, FrameBuffer, FrameClass, NewObject,
     ObjectContext, ObjectId, ObjectWriter, SeededEntropy, SegmentIndex, VaultId, check_entries,
-    decode_root, decode_wrap, live_of, open_body, open_commit, open_log, open_message, open_object,
-    open_spill,
+    decode_root, decode_wrap, live_of, open_body, open_commit, open_files, open_log, open_message,
+    open_object, open_spill,
 };
 use holdfast_vault::keys::{DataSeed, IndexSeed, Keyring};
 use holdfast_vault::proto::{
@@ -185,6 +185,17 @@ pub fn spill(data: &[u8]) {
     let bucket = SmallBucket::decode(payload).unwrap_or_default();
     let expected = fixture.expected(ObjectKind::Spill);
     let _ = open_spill(&bytes, &expected, &SmallBucket { spill: None, ..bucket }, &fixture.keyring);
+}
+
+/// The files of a node, as their one frame.
+pub fn files(data: &[u8]) {
+    let mut fixture = Fixture::new();
+    let sealed = fixture.seal(ObjectKind::Files, None, &[], &[(FrameClass::Bucket, data)]);
+    let Some((_, bytes)) = sealed else { return };
+    let opened = open_files(&bytes, &fixture.expected(ObjectKind::Files), &fixture.keyring);
+    for file in opened.iter().flat_map(|node| &node.files) {
+        assert!(file.path.starts_with('/') && file.path.split('/').all(|part| part != ".."));
+    }
 }
 
 /// A chain, with a commit in each piece. Each commit is read by itself and applied to the state

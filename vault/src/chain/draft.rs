@@ -9,8 +9,8 @@ use super::rules;
 use super::state::State;
 use crate::format::{ObjectId, WriterId};
 use crate::proto::{
-    Action, AgentPolicy, CatalogueEntry, Commit, HighWater, Hold, LedgerRef, Lineage, ObjectRef,
-    Pin, RevisionLog, Seed,
+    Action, AgentPolicy, CatalogueEntry, Commit, HighWater, Hold, LedgerRef, Lineage, NodeIndex,
+    ObjectRef, Pin, RevisionLog, Seed,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +49,8 @@ pub struct Draft {
     pub agent_policy: Option<AgentPolicy>,
     /// The revision log after this commit; `None`: as in the head.
     pub revision_log: Option<RevisionLog>,
+    /// The files of nodes after this commit; `None`: as in the head.
+    pub node_files: Option<NodeIndex>,
     /// The new floor; 0: as in the head.
     pub floor: u64,
     /// The epoch with which this writer takes over.
@@ -125,6 +127,7 @@ impl Draft {
                 .or(head.revision_log.as_ref())
                 .filter(|log| !log.epochs.is_empty())
                 .cloned(),
+            node_files: self.node_files.clone().or_else(|| head.node_files.clone()),
             ..head.clone()
         }
     }

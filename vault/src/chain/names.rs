@@ -130,13 +130,14 @@ impl Names {
 }
 
 /// The kinds of objects that have random names.
-pub const RANDOM_KINDS: [ObjectKind; 6] = [
+pub const RANDOM_KINDS: [ObjectKind; 7] = [
     ObjectKind::Segment,
     ObjectKind::Body,
     ObjectKind::Spill,
     ObjectKind::Page,
     ObjectKind::Ledger,
     ObjectKind::Report,
+    ObjectKind::Files,
 ];
 
 #[cfg(test)]

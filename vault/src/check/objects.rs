@@ -9,7 +9,7 @@ use super::{Checker, Level};
 use crate::access::{AccessError, MESSAGE_LIMIT};
 use crate::chain::ChainError;
 use crate::chain::state::StoredObject;
-use crate::format::{FormatError, ObjectDescription, ObjectId, open_body, open_object};
+use crate::format::{FormatError, ObjectDescription, ObjectId, open_body, open_files, open_object};
 use crate::proto::{ObjectKind, ObjectRef};
 use crate::store::StoreError;
 use std::collections::BTreeSet;
@@ -33,7 +33,7 @@ impl Checker<'_> {
             let end = extant.removed.unwrap_or(u64::MAX);
             match extant.object.kind() {
                 ObjectKind::Page | ObjectKind::Ledger => chosen.iter().copied().collect(),
-                ObjectKind::Report => Vec::new(),
+                ObjectKind::Report | ObjectKind::Files => Vec::new(),
                 _ => chosen.range(extant.added..end).copied().collect(),
             }
         };
@@ -157,6 +157,9 @@ impl Checker<'_> {
         let access = self.vault.access();
         let keyring = access.keyring();
         let expected = access.expected(object.kind(), Some(object));
+        if object.kind() == ObjectKind::Files && self.level == Level::L2 {
+            return open_files(bytes, &expected, &keyring).map(drop);
+        }
         if object.kind() != ObjectKind::Body {
             return open_object(bytes, &expected, &keyring).map(|_| ());
         }

@@ -5,7 +5,7 @@
 //! attempt id is the id of its object. The same rules are checked before a commit is sealed.
 
 use super::body::{check_reference, is_id};
-use super::header::HAS_LOG;
+use super::header::{HAS_FILES, HAS_LOG};
 use super::{
     ClusterId, Expected, FinishedObject, FormatError, NewObject, ObjectContext, ObjectName,
     OpenedObject, VaultId, open_message, seal_message,
@@ -34,7 +34,10 @@ pub fn seal_commit(
     check_commit(commit).map_err(refused)?;
     check_owner(commit, context.vault, context.cluster, new.id().as_bytes()).map_err(refused)?;
     let signed = SignedCommit { commit: commit.encode_to_vec().into(), signatures };
-    let new = new.with_features(if commit.revision_log.is_some() { HAS_LOG } else { 0 });
+    let new = new.with_features(
+        commit.node_files.as_ref().map_or(0, |_| HAS_FILES),
+        commit.revision_log.as_ref().map_or(0, |_| HAS_LOG),
+    );
     let sealed = seal_message(ObjectKind::Commit, context, new, &signed)?;
     if sealed.0.reference.size_bytes > MAX_COMMIT_BYTES {
         return Err(refused(format!(
@@ -136,6 +139,9 @@ pub fn check_commit(commit: &Commit) -> Result<(), String> {
     }
     for object in &commit.added {
         check_reference(object, object.kind())?;
+    }
+    for version in commit.node_files.iter().flat_map(|index| &index.versions) {
+        check_reference(&version.object.clone().unwrap_or_default(), ObjectKind::Files)?;
     }
     check_seeds(&commit.seeds)?;
     check_catalogue(commit)?;

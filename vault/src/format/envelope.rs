@@ -42,6 +42,7 @@ pub struct ObjectContext<'a> {
 pub struct NewObject {
     id: ObjectId,
     salt: [u8; 32],
+    required: u64,
     optional: u64,
 }
 
@@ -55,12 +56,12 @@ impl NewObject {
     pub fn with_id(id: ObjectId, entropy: &mut dyn Entropy) -> NewObject {
         let mut salt = [0; 32];
         entropy.fill(&mut salt);
-        NewObject { id, salt, optional: 0 }
+        NewObject { id, salt, required: 0, optional: 0 }
     }
 
-    /// The same with these optional feature bits in its header.
-    pub(super) fn with_features(self, optional: u64) -> NewObject {
-        NewObject { optional, ..self }
+    /// The same with these feature bits in its header.
+    pub(super) fn with_features(self, required: u64, optional: u64) -> NewObject {
+        NewObject { required, optional, ..self }
     }
 
     /// The object's id.
@@ -158,6 +159,7 @@ impl<W: Write> ObjectWriter<W> {
             format: FORMAT,
             min_reader: FORMAT,
             kind,
+            required: new.required,
             optional: new.optional,
             vault: context.vault,
             cluster: context.cluster,

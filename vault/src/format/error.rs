@@ -38,6 +38,7 @@ pub(crate) fn kind_name(kind: ObjectKind) -> &'static str {
         ObjectKind::Ledger => "ledger",
         ObjectKind::Spill => "spill",
         ObjectKind::Report => "report",
+        ObjectKind::Files => "files of a node",
         ObjectKind::Log => "log object",
         ObjectKind::Status => "status",
     }

@@ -14,6 +14,7 @@ use super::seal::{ObjectKey, Place, TAG_BYTES, sha256};
 use super::varint::{Cursor, CursorError, put_varint};
 use super::{FormatError, HEADER_BYTES, ObjectName, Part};
 use std::borrow::Cow;
+use zeroize::Zeroize;
 
 /// Largest plaintext of a frame in bytes (64 MiB). Larger records cannot be written.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
@@ -94,6 +95,13 @@ pub struct FrameBuffer {
     encoded: Vec<u8>,
     plain: Vec<u8>,
     zstd: Option<zstd::bulk::Decompressor<'static>>,
+}
+
+impl Zeroize for FrameBuffer {
+    fn zeroize(&mut self) {
+        self.encoded.zeroize();
+        self.plain.zeroize();
+    }
 }
 
 impl FrameBuffer {

@@ -53,8 +53,9 @@ const DATA_COMMITMENT: usize = SALT + 32;
 const INDEX_COMMITMENT: usize = DATA_COMMITMENT + 32;
 const RESERVE: usize = INDEX_COMMITMENT + 32;
 
-/// Names of the known required features, by bit. Format 1 has none.
-const REQUIRED_NAMES: [&str; 0] = [];
+/// Required in the commits of a chain with the files of nodes. An older reader would take such a
+/// commit for damaged, and go back to an earlier one.
+pub(super) const HAS_FILES: u64 = 1;
 /// Optional feature bits that prevent older versions from writing. Those would drop unknown fields
 /// from what each commit repeats.
 const WRITE_GUARDS: u64 = (0xffff_ffff << 32) & !HAS_LOG;
@@ -71,6 +72,8 @@ pub struct Header {
     pub min_reader: u16,
     /// The object's kind.
     pub kind: ObjectKind,
+    /// Required feature bits, all of them known.
+    pub required: u64,
     /// Optional feature bits.
     pub optional: u64,
     /// The object's vault.
@@ -103,6 +106,7 @@ impl Header {
         put(MIN_READER, &self.min_reader.to_le_bytes());
         put(KIND, &[self.kind as u8]);
         put(SUITE_AT, &[SUITE]);
+        put(REQUIRED, &self.required.to_le_bytes());
         put(OPTIONAL, &self.optional.to_le_bytes());
         put(VAULT, self.vault.as_bytes());
         put(CLUSTER, self.cluster.as_bytes());
@@ -151,6 +155,7 @@ impl Header {
             format: u16::from_le_bytes(field(bytes, FORMAT_AT)),
             min_reader: u16::from_le_bytes(field(bytes, MIN_READER)),
             kind,
+            required: u64::from_le_bytes(field(bytes, REQUIRED)),
             optional,
             vault: VaultId::from_bytes(&field::<16>(bytes, VAULT)).map_err(bad_id)?,
             cluster: ClusterId::from_bytes(&field::<16>(bytes, CLUSTER)).map_err(bad_id)?,
@@ -199,14 +204,10 @@ fn check_versions(bytes: &[u8; HEADER_BYTES], object: ObjectName) -> Result<(), 
     if bytes[SUITE_AT] != SUITE {
         return Err(too_new(object, format!("its cipher suite {} is unknown", bytes[SUITE_AT])));
     }
-    let required = u64::from_le_bytes(field(bytes, REQUIRED));
-    if required != 0 {
-        let bit = required.trailing_zeros() as usize;
-        let name = REQUIRED_NAMES.get(bit).map_or(String::new(), |name| format!(" ({name})"));
-        return Err(too_new(
-            object,
-            format!("it requires feature bit {bit}{name}, which is unknown"),
-        ));
+    let unknown = u64::from_le_bytes(field(bytes, REQUIRED)) & !HAS_FILES;
+    if unknown != 0 {
+        let bit = unknown.trailing_zeros();
+        return Err(too_new(object, format!("it requires feature bit {bit}, which is unknown")));
     }
     Ok(())
 }

@@ -52,6 +52,7 @@ pub fn object_name(cluster: ClusterId, kind: ObjectKind, id: ObjectId) -> Option
         ObjectKind::Ledger => "ledger",
         ObjectKind::Spill => "spill",
         ObjectKind::Report => "report",
+        ObjectKind::Files => "files",
         ObjectKind::Unspecified | ObjectKind::Commit | ObjectKind::Log | ObjectKind::Status => {
             return None;
         }

@@ -77,6 +77,7 @@ fn policy_kind(kind: ObjectKind) -> Option<PolicyKind> {
         ObjectKind::Page => PolicyKind::Page,
         ObjectKind::Ledger => PolicyKind::Ledger,
         ObjectKind::Report => PolicyKind::Report,
+        ObjectKind::Files => PolicyKind::Files,
         ObjectKind::Log => PolicyKind::Log,
         ObjectKind::Unspecified | ObjectKind::Commit | ObjectKind::Status => return None,
     })
@@ -90,6 +91,7 @@ pub(super) fn object_kind(kind: PolicyKind) -> Option<ObjectKind> {
         PolicyKind::Page => ObjectKind::Page,
         PolicyKind::Ledger => ObjectKind::Ledger,
         PolicyKind::Report => ObjectKind::Report,
+        PolicyKind::Files => ObjectKind::Files,
         PolicyKind::Log => return None,
     })
 }

@@ -8,6 +8,7 @@ use super::PruneOptions;
 use super::facts::{Facts, verdicts};
 use crate::chain::Chain;
 use crate::chain::draft::Draft;
+use crate::files::release_replaced;
 use crate::format::ObjectId;
 use crate::log::expiry::Expiry;
 use crate::proto::action::Kind;
@@ -61,6 +62,11 @@ pub(super) fn record(
     draft.revision_log = expiry.apply(chain.head());
     if draft.revision_log.is_some() {
         add_action(&mut draft, Kind::Log, 0, "expired");
+    }
+    if let Some(index) = &chain.head().node_files
+        && release_replaced(&mut draft, chain, index.clone())
+    {
+        add_action(&mut draft, Kind::Files, 0, "left replaced files to the snapshots");
     }
     seeds(&mut draft, chain, wraps, clocks.now_ms());
     let live = |snapshot: u64| kept.contains(&snapshot);

@@ -14,7 +14,7 @@ use crate::format::{
     SegmentIndex, TagKey,
 };
 use crate::proto::segment_ref::Class;
-use crate::proto::{CatalogueEntry, ObjectKind, SegmentRef};
+use crate::proto::{CatalogueEntry, Facts, ObjectKind, SegmentRef};
 use crate::snapshot::replan::is_missing;
 use futures::{StreamExt, TryStreamExt};
 use roaring::RoaringBitmap;
@@ -29,6 +29,7 @@ const PLANS: u32 = 3;
 /// A snapshot whose body is open, and none of its indexes yet.
 pub struct SnapshotView {
     entry: CatalogueEntry,
+    facts: Facts,
     tag_key: TagKey,
     segments: BTreeMap<ObjectId, (SegmentRef, RoaringBitmap)>,
 }
@@ -89,7 +90,12 @@ impl SnapshotView {
             let detail = "the chain's tag key doesn't have 32 bytes".to_owned();
             SnapshotError::Base { detail }
         })?;
-        Ok(SnapshotView { entry, tag_key, segments })
+        Ok(SnapshotView { entry, facts: body.facts.unwrap_or_default(), tag_key, segments })
+    }
+
+    /// What is known of its cluster.
+    pub fn facts(&self) -> &Facts {
+        &self.facts
     }
 
     /// Its catalogue entry.

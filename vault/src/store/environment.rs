@@ -153,6 +153,35 @@ impl Environment {
             || SECRETS.iter().any(|secret| name.starts_with(secret))
     }
 
+    /// The secret values, and the contents of the files with credentials.
+    pub fn secrets(&self) -> Vec<Zeroizing<Vec<u8>>> {
+        let home = self.home.iter().map(|home| home.join(".aws/credentials"));
+        let (mut files, mut secrets) = (Vec::from_iter(home), Vec::new());
+        for (name, value) in &self.variables {
+            // The first three name authorities and settings.
+            if FILES[3..].iter().any(|file| name.ends_with(file)) {
+                files.push(value.into());
+            } else if ["_KEY", "SECRET", "TOKEN"].iter().any(|end| name.ends_with(end)) {
+                secrets.push(Zeroizing::new(value.clone().into_bytes()));
+            }
+        }
+        secrets.extend(files.iter().filter_map(|file| read_file(file).ok()));
+        secrets
+    }
+
+    /// The variables as the lines of an environment file.
+    pub fn as_file(&self) -> Zeroizing<String> {
+        let room = self.variables.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
+        let mut text = Zeroizing::new(String::with_capacity(room));
+        for (name, value) in &self.variables {
+            text.extend([name, "='"]);
+            // A key in JSON may have several lines.
+            text.extend(value.chars().map(|it| if it.is_control() { ' ' } else { it }));
+            text.push_str("'\n");
+        }
+        text
+    }
+
     /// The variables of a family that object_store knows.
     pub(super) fn settings<K: FromStr>(&self, family: &str) -> impl Iterator<Item = (K, &String)> {
         let own = self.variables.iter().filter(move |(name, _)| name.starts_with(family));

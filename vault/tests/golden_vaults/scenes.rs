@@ -103,6 +103,12 @@ pub const SCENES: &[Scene] = &[
         shows: |text| text.lines().count() == 2,
     },
     Scene {
+        name: "files",
+        options: sealed,
+        create: |setup| Box::pin(files(setup)),
+        shows: |text| text.contains("files cp1 new\nfiles cp2 other\nfiles cp1 old"),
+    },
+    Scene {
         name: "policy",
         options: sealed,
         create: |setup| Box::pin(simple(setup, with_policy)),
@@ -342,6 +348,15 @@ async fn simple(setup: Setup, options: fn(u64) -> VaultOptions) -> Vault {
     let mut etcd = Etcd::new();
     write_keys(&mut etcd, 0, 20);
     snapshot(&mut vault, &etcd, &small()).await;
+    vault
+}
+
+/// Two nodes, one of them with a version that was replaced.
+async fn files(setup: Setup) -> Vault {
+    let mut vault = simple(setup, sealed).await;
+    for (name, content) in [("cp1", "old"), ("cp2", "other"), ("cp1", "new")] {
+        vault.store_files(&crate::node_files::node(name, content)).await.unwrap();
+    }
     vault
 }
 

@@ -178,6 +178,10 @@ impl Worker {
             metrics.proven_level.set(i64::from(level.number()));
             metrics.proven_time.set(seconds(report.finished_ms));
             tracing::info!(snapshot = report.snapshot, ?level, ?recovery_ms, "Drill passed.");
+            report
+                .control_plane
+                .iter()
+                .for_each(|it| tracing::info!("The control plane {}.", it.summary()));
         }
     }
 }

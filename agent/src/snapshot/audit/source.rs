@@ -3,11 +3,11 @@
 
 use super::checksums::{Checksum, Reader};
 use super::{Checksums, History};
-use crate::etcd::encryption_keys::{EncryptionKeys, is_sensitive};
 use crate::snapshot::whole::SmallBucketWalk;
 use holdfast_bolt::PageSource;
 use holdfast_core::buckets::SmallBuckets;
 use holdfast_core::record::KeyValue;
+use holdfast_restore::control_plane::key_ids::{EncryptionKeys, is_sensitive};
 use holdfast_vault::log::FROM_LOG;
 use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::{

@@ -8,12 +8,12 @@
 
 use super::ReceivedChanges;
 use crate::etcd::contested::Streamed;
-use crate::etcd::encryption_keys::{self, EncryptionKeys};
 use crate::snapshot::whole::SmallBucketWalk;
 use bytes::Bytes;
 use holdfast_core::changes::{Item, ItemReader};
 use holdfast_core::record::KeyValue;
 use holdfast_core::revision::Revision;
+use holdfast_restore::control_plane::key_ids::{self, EncryptionKeys};
 use holdfast_vault::proto::{Facts, HashKv};
 use holdfast_vault::snapshot::{
     Differences, Entry, LiveTotals, Source, SourceBucket, SourceError, SourceItem, SourceRecord,
@@ -159,7 +159,7 @@ impl Source for ChangesReader {
         let kv = KeyValue::decode(value).map_err(|error| refused(&error))?;
         self.keys.observe(kv.value);
         let prefixes = &self.changed.sensitive_prefixes;
-        let sensitive = encryption_keys::is_sensitive(kv.key, kv.value, prefixes);
+        let sensitive = key_ids::is_sensitive(kv.key, kv.value, prefixes);
         let (main, sub) = (at.revision.main, at.revision.sub);
         let (key, tombstone) = (kv.key, at.tombstone);
         let record = SourceRecord { main, sub, tombstone, key, value, superseded, sensitive };

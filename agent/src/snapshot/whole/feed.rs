@@ -4,11 +4,11 @@
 //! that ends early returns its error. It also ends when the receiver is dropped.
 
 use super::{BATCH_BYTES, BATCHES, ReaderError, Spooled, each_record};
-use crate::etcd::encryption_keys::{self, EncryptionKeys};
 use holdfast_bolt::PageSource;
 use holdfast_core::compaction::{RecordState, ScanError};
 use holdfast_core::hashkv::{HashScope, KvHasher};
 use holdfast_core::record::Record;
+use holdfast_restore::control_plane::key_ids::{self, EncryptionKeys};
 use holdfast_vault::snapshot::walk::SourceRecord;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -97,7 +97,7 @@ fn second_pass<S: PageSource>(
         let kv = record.key_value().map_err(ScanError::from)?;
         keys.observe(kv.value);
         let prefixes = &spooled.sensitive_prefixes;
-        let sensitive = encryption_keys::is_sensitive(kv.key, kv.value, prefixes);
+        let sensitive = key_ids::is_sensitive(kv.key, kv.value, prefixes);
         if batch.bytes.len() + kv.key.len() + record.raw_value.len() > BATCH_BYTES {
             batch.send(channels)?;
         }

@@ -22,7 +22,7 @@ pub(crate) enum Cause {
     Outage,
 }
 
-/// From the tables in docs/OPERATIONS.md.
+/// From the tables in docs/MESSAGES.md.
 const WORDS: [(Cause, &[&str]); 10] = [
     (Cause::Emptied, &["this is not the cluster in the vault"]),
     (Cause::Rival, &["--take-over"]),

@@ -5,8 +5,9 @@ use crate::daemon::logged::*;
 use crate::daemon::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
+use holdfast_tests::kms::KeyPlugin;
 use holdfast_tests::s3::{KINDS, Kind, S3};
-use holdfast_tests::site::Site;
+use holdfast_tests::site::{Login, Provider, Site};
 use object_store::ObjectStoreExt;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -510,4 +511,41 @@ async fn check_fails_if_it_cannot_search() {
     let output = check.env("AWS_ENDPOINT_URL", format!("http://{address}")).output().await.unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && said.contains("cannot search"), "{said}");
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers and a KMS plugin"]
+async fn relief_chain_counts_as_a_backup_until_it_is_removed() {
+    for kind in KINDS {
+        let ((s3, etcd), mut plugin) = (servers(kind).await, KeyPlugin::start());
+        let site = Site::on_s3(&s3, "backups/prod");
+        site.write_keys(&[Provider::Kms("hsm", plugin.endpoint())]);
+        site.configure_agent(&etcd, Login::default());
+        let [keys, paper, copy] =
+            [site.keys(), site.path("paper"), site.path("copy")].map(|it| it.display().to_string());
+        let made =
+            site.succeed(&["vault", "init", site.url(), "--keys", &keys, "--recovery"]).await;
+        let word = |mark| made.out.split_whitespace().find(|it| it.starts_with(mark)).unwrap();
+        std::fs::write(&paper, word("HFKEY-")).unwrap();
+        configure(&site, "", &format!("  recoveryRecipient: {}\n", word("HFPUB-")));
+        back_up(&site, &etcd, "first").await;
+        plugin.kill();
+        back_up(&site, &etcd, "relieved").await;
+        plugin.restart();
+        let marker = last(&s3, "/relief/").await;
+        let relief = marker.rsplit('/').next().unwrap();
+        for (key, _) in s3.versions("backups").await.iter().filter(|it| it.0.contains(relief)) {
+            s3.call("DELETE", &format!("backups/{key}"), "", None).await;
+        }
+        assert!(site.succeed(&site.on_vault(&["vault", "check"])).await.err.contains(relief));
+
+        delete_all(&s3).await;
+        let time = advised_time(&site.refuse(&site.on_vault(&["vault", "check"])).await).unwrap();
+        let own = ["vault", "copy", "--as-of", &time, "--to", &copy];
+        assert!(site.succeed(&site.on_vault(&own)).await.err.contains(relief));
+        let chosen = ["--cluster", relief, "--recovery-key-file", &paper];
+        site.succeed(&site.on_vault(&[&own[..], &chosen].concat())).await;
+        site.succeed(&["get", "first", "--from", &copy, "--keys", &keys]).await;
+        site.succeed(&[&["get", "relieved", "--from", &copy][..], &chosen].concat()).await;
+    }
 }

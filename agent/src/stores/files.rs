@@ -1,0 +1,128 @@
+//! Stores this node's files whenever they change. It works beside the rounds and on standby too, so
+//! a failure is an alarm and fails no backup.
+
+use crate::context::Context;
+use crate::log::{LogLink, Role};
+use crate::report::outage::{Part, set_outage};
+use crate::vaults::OpenError;
+use holdfast_restore::control_plane::collect::collect;
+use holdfast_restore::control_plane::coverage::StoredNodes;
+use holdfast_restore::control_plane::succession::{is_same_cluster, is_same_node, lost_files};
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::files::FilesError;
+use holdfast_vault::proto::NodeFiles;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often the files are read.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// How often the stored version is read, and replaced if it is damaged.
+const PROVE_EVERY: Duration = Duration::from_secs(900);
+const PART: &str = "the vault lacks files of this node";
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Files(#[from] FilesError),
+    #[error(
+        "{} is gone, so the vault keeps the last whole version. Put it back; if this is intended, run `holdfast files forget {node}`",
+        paths.join(", ")
+    )]
+    Lost { node: String, paths: Vec<String> },
+    #[error(
+        "they have another certificate authority or token than those in the vault, and wait until this cluster has stored a snapshot"
+    )]
+    Foreign,
+}
+
+fn read(context: &Context) -> Option<NodeFiles> {
+    Some(collect(&context.config.wanted_files()?, SystemClock.now_ms()))
+}
+
+/// The files that could not be stored, with the reasons.
+pub(crate) fn omissions(node: &NodeFiles) -> Option<String> {
+    let lacking = node.omitted.iter().filter(|it| !it.is_vault_key);
+    let all = Vec::from_iter(lacking.take(8).map(|it| format!("{} ({})", it.path, it.reason)));
+    (!all.is_empty()).then(|| all.join("; "))
+}
+
+/// `is_recognised`: a round has found this node's cluster to be the vault's since the files were
+/// read. Returns the commit, if there is one.
+async fn store(
+    context: &Context,
+    node: &NodeFiles,
+    is_recognised: bool,
+) -> Result<Option<u64>, Failure> {
+    let mut vault = context.open_vault().await?;
+    let stored = StoredNodes::read(vault.chain()).await.current;
+    if !is_recognised && !stored.is_empty() && !stored.iter().any(|it| is_same_cluster(it, node)) {
+        return Err(Failure::Foreign);
+    }
+    let exclude = context.config.control_plane.as_ref().map_or(&[][..], |it| &it.exclude);
+    for old in stored.iter().filter(|old| is_same_node(old, node)) {
+        let paths = lost_files(old, node, exclude);
+        if !paths.is_empty() {
+            return Err(Failure::Lost { node: old.node.clone(), paths });
+        }
+    }
+    let commit = vault.store_files(node).await?;
+    if let Some(commit) = commit {
+        tracing::info!(
+            node = node.node,
+            files = node.files.len(),
+            commit,
+            "Stored this node's files."
+        );
+    }
+    Ok(commit)
+}
+
+/// For a process that ends after its round; a text for each problem.
+pub(crate) async fn store_once(context: &Context) -> Vec<String> {
+    let Some(node) = read(context) else { return Vec::new() };
+    let problem = store(context, &node, true).await.err().map(|error| error.to_string());
+    let Some(problem) = problem.or_else(|| omissions(&node)) else { return Vec::new() };
+    set_outage(&context.shared, &context.metrics, PART, Some(problem.clone()));
+    vec![format!("{PART}: {problem}")]
+}
+
+/// Never ends, unless no files are to be stored.
+pub(crate) async fn keep(context: &Context, link: &LogLink) {
+    let Some(mut known) = read(context) else { return };
+    let (mut outage, mut due) = (context.outage(PART), Instant::now());
+    loop {
+        let round_ms = context.shared.lock().state.last_round_ms;
+        if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
+            let is_recognised = round_ms >= known.taken_ms && link.role() != Role::Standby;
+            let stored = store(context, &known, is_recognised).await;
+            due = Instant::now()
+                + if stored.is_ok() {
+                    PROVE_EVERY
+                } else {
+                    (outage.lasted() / 10).min(PROVE_EVERY)
+                };
+            stored.iter().flatten().for_each(|commit| link.saw_commit(*commit));
+            match stored.err().map(|error| error.to_string()).or_else(|| omissions(&known)) {
+                Some(problem) => {
+                    outage.note(&problem);
+                    due = if outage.is_alarm() { due } else { Instant::now() };
+                }
+                None => {
+                    outage.ended();
+                    context.works(Part::Files);
+                }
+            }
+        }
+        // Files that still change are being edited or renewed, and get up to a minute for that.
+        for _ in 0..20 {
+            sleep(LOOK_EVERY).await;
+            let Some(now) = read(context) else { return };
+            if now == (NodeFiles { taken_ms: now.taken_ms, ..known.clone() }) {
+                break;
+            }
+            (known, due) = (now, Instant::now());
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The keys with which an API server encrypts values: reads them from its EncryptionConfiguration,
+//! tries them on a value, and adds old ones to a newer file.
+//!
+//! After its prefix, a value of aescbc has 16 bytes of IV and the padded text; one of aesgcm has 12
+//! bytes of nonce and is bound to its etcd key. Keys of the other providers are known by name.
+
+use aws_lc_rs::{aead, cipher, iv::FixedLength};
+use base64::Engine;
+use holdfast_policies::document::{Node, read_document};
+use zeroize::Zeroizing;
+
+/// One key, or one KMS plugin. It has no `Debug`.
+#[derive(Clone)]
+pub struct Key {
+    /// As it stands in a value: `aescbc:v1:key1`, `kms:v2:plugin`.
+    pub id: String,
+    /// Whether the API server writes with it.
+    pub is_first: bool,
+    /// In base64.
+    secret: Zeroizing<String>,
+    /// A provider with this key alone, in YAML's flow style.
+    provider: Zeroizing<String>,
+    /// The resources of its entry.
+    resources: Vec<String>,
+}
+
+impl PartialEq for Key {
+    fn eq(&self, other: &Key) -> bool {
+        (&self.id, &self.secret) == (&other.id, &other.secret)
+    }
+}
+
+fn text(node: &Node) -> String {
+    node.scalar().unwrap_or_default().to_owned()
+}
+
+fn resources_of(entry: &Node) -> Vec<String> {
+    entry.field("resources").items().iter().map(text).collect()
+}
+
+/// The keys in an EncryptionConfiguration; none if it cannot be read.
+pub fn keys_in(content: &[u8]) -> Vec<Key> {
+    let (Ok(document), mut keys) = (read_document(content), Vec::new()) else { return Vec::new() };
+    for entry in document.root.field("resources").items() {
+        for (place, provider) in entry.field("providers").items().iter().enumerate() {
+            let mut add = |at: usize, id: String, key: &Node, provider: String| {
+                keys.push(Key {
+                    id,
+                    is_first: place + at == 0,
+                    secret: text(key.field("secret")).into(),
+                    provider: provider.into(),
+                    resources: resources_of(entry),
+                });
+            };
+            for kind in ["aescbc", "aesgcm", "secretbox"] {
+                for (at, key) in provider.field(kind).field("keys").items().iter().enumerate() {
+                    let id = format!("{kind}:v1:{}", text(key.field("name")));
+                    add(at, id, key, format!("{kind}: {{keys: [{}]}}", *flow(key)));
+                }
+            }
+            if let kms @ Node::Map(_) = provider.field("kms") {
+                let version = kms.field("apiVersion").scalar().unwrap_or("v1");
+                let id = format!("kms:{version}:{}", text(kms.field("name")));
+                add(0, id, kms, format!("kms: {}", *flow(kms)));
+            }
+        }
+    }
+    keys
+}
+
+impl Key {
+    /// The secret as it stands in its file; empty for a plugin.
+    pub fn secret(&self) -> &str {
+        &self.secret
+    }
+
+    /// Whether a snapshot's id of a key means this one. That of a plugin goes on with the plugin's
+    /// own id, and early versions cut a name at its first colon.
+    pub fn has_id(&self, id: &str) -> bool {
+        let continues =
+            |long: &str, short: &str| format!("{long}:").starts_with(&format!("{short}:"));
+        continues(id, &self.id) || continues(&self.id, id)
+    }
+
+    fn sealed_part<'v>(&self, value: &'v [u8]) -> Option<&'v [u8]> {
+        value.strip_prefix(format!("k8s:enc:{}:", self.id).as_bytes())
+    }
+
+    /// Whether it opens the value of this etcd key, as far as that can be told here.
+    pub fn opens(&self, key: &[u8], value: &[u8]) -> bool {
+        match self.id.starts_with("aes") {
+            true => self.decrypt(key, value).is_some(),
+            false => self.sealed_part(value).is_some(),
+        }
+    }
+
+    /// The plain value, for aescbc and aesgcm.
+    pub fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+        let sealed = self.sealed_part(value)?;
+        let secret = base64::engine::general_purpose::STANDARD.decode(self.secret.trim());
+        let secret = Zeroizing::new(secret.ok()?);
+        let (mode, chained) = match secret.len() {
+            16 => (&aead::AES_128_GCM, &cipher::AES_128),
+            24 => (&aead::AES_192_GCM, &cipher::AES_192),
+            _ => (&aead::AES_256_GCM, &cipher::AES_256),
+        };
+        if self.id.starts_with("aesgcm:") {
+            let (nonce, rest) = sealed.split_first_chunk()?;
+            let (nonce, mut rest) =
+                (aead::Nonce::assume_unique_for_key(*nonce), Zeroizing::new(rest.to_vec()));
+            let opener = aead::LessSafeKey::new(aead::UnboundKey::new(mode, &secret).ok()?);
+            let plain = opener.open_in_place(nonce, aead::Aad::from(key), &mut rest).ok()?;
+            return Some(Zeroizing::new(plain.to_vec()));
+        }
+        let (iv, rest) =
+            sealed.split_first_chunk::<16>().filter(|_| self.id.starts_with("aescbc:"))?;
+        let opener = cipher::UnboundCipherKey::new(chained, &secret).ok()?;
+        let opener = cipher::PaddedBlockDecryptingKey::cbc_pkcs7(opener).ok()?;
+        let (iv, mut rest) = (FixedLength::from(iv), Zeroizing::new(rest.to_vec()));
+        let plain = opener.decrypt(&mut rest, cipher::DecryptionContext::Iv128(iv)).ok()?;
+        // One wrong key in 256 gives a valid padding. Objects are protobuf, JSON or CBOR.
+        let marks: [&[u8]; 3] = [b"k8s\0", b"{\"", &[0xd9, 0xd9, 0xf7]];
+        marks.iter().any(|mark| plain.starts_with(mark)).then(|| Zeroizing::new(plain.to_vec()))
+    }
+}
+
+/// The configuration with further keys that only read: each comes last in the entries for its
+/// resources. A resource without an entry gets one that writes in clear, as it did.
+pub fn with_keys(content: &[u8], more: &[Key]) -> Option<Zeroizing<String>> {
+    let document = read_document(content).ok()?;
+    let own = |entry: &Node| {
+        let providers = entry.field("providers").items().iter().map(flow);
+        (resources_of(entry), providers.collect::<Vec<_>>())
+    };
+    let mut entries: Vec<_> = document.root.field("resources").items().iter().map(own).collect();
+    let covers = |pattern: &String, name: &String| {
+        let group = name.split_once('.').map_or("", |(_, group)| group);
+        pattern == name || pattern == "*.*" || *pattern == format!("*.{group}")
+    };
+    for key in more {
+        let is_new =
+            |name: &&String| entries.iter().flat_map(|it| &it.0).all(|it| !covers(it, name));
+        let new: Vec<_> = key.resources.iter().filter(is_new).cloned().collect();
+        if !new.is_empty() {
+            entries.push((new, vec![Zeroizing::new("identity: {}".to_owned())]));
+        }
+        let overlaps =
+            |it: &String| key.resources.iter().any(|own| covers(it, own) || covers(own, it));
+        let concerned = entries.iter_mut().filter(|(resources, _)| resources.iter().any(overlaps));
+        // A plugin's name may stand only once in the file.
+        let most = if key.id.starts_with("kms:") { 1 } else { usize::MAX };
+        concerned.take(most).for_each(|(_, providers)| providers.push(key.provider.clone()));
+    }
+    let mut out = Zeroizing::new(String::with_capacity(content.len() * 2 + more.len() * 4096));
+    out.push_str("apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n");
+    out.push_str("resources:\n");
+    for (resources, providers) in entries {
+        out.push_str(&format!("  - resources: {}\n    providers:\n", serde_json::json!(resources)));
+        providers.iter().for_each(|provider| out.extend(["      - ", provider.as_str(), "\n"]));
+    }
+    Some(out)
+}
+
+/// A node in YAML's flow style, which is JSON.
+fn flow(node: &Node) -> Zeroizing<String> {
+    let quoted = |text: &str| Zeroizing::new(serde_json::to_string(text).unwrap_or_default());
+    let list = |parts: Vec<Zeroizing<String>>, [open, close]: [&str; 2]| {
+        let inner = Zeroizing::new(Vec::from_iter(parts.iter().map(|it| it.as_str())).join(", "));
+        Zeroizing::new([open, &inner, close].concat())
+    };
+    match node {
+        Node::Text(text) => quoted(text),
+        Node::List(items) => list(items.iter().map(flow).collect(), ["[", "]"]),
+        Node::Map(entries) => {
+            let pairs = entries.iter().map(|it| (quoted(&it.key), flow(&it.value)));
+            let pairs = pairs.map(|(key, value)| Zeroizing::new([&key, ": ", &value].concat()));
+            list(pairs.collect(), ["{", "}"])
+        }
+        other => Zeroizing::new(other.scalar().unwrap_or("null").to_owned()),
+    }
+}

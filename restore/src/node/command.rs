@@ -1,0 +1,158 @@
+//! How a program is started, by a static pod or by a unit: its flags, and where its paths lie on
+//! the host. Most of the questions are those for etcd.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use holdfast_core::versions::EtcdVersion;
+use holdfast_policies::document::{Node, read_document};
+
+use crate::start::{Certificate, TlsFiles};
+
+/// A program with its flags. Variables that begin with `ETCD_` count as flags.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Command {
+    /// The first word.
+    pub program: String,
+    /// The container image with its tag; empty for a unit.
+    pub image: String,
+    pub(crate) flags: BTreeMap<String, String>,
+    /// Paths in the container and on the host.
+    pub(crate) mounts: Vec<(PathBuf, PathBuf)>,
+}
+
+impl Command {
+    /// From the words of a command line and its environment.
+    pub fn new(words: Vec<String>, variables: &[(String, String)]) -> Command {
+        let mut flags = BTreeMap::new();
+        for (name, value) in variables {
+            if let Some(name) = name.strip_prefix("ETCD_") {
+                flags.insert(name.to_lowercase().replace('_', "-"), value.clone());
+            }
+        }
+        let mut words = words.into_iter().peekable();
+        let program = words.next_if(|first| !first.starts_with('-')).unwrap_or_default();
+        while let Some(word) = words.next() {
+            let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+                continue;
+            };
+            let (flag, value) = match flag.split_once('=') {
+                Some((flag, value)) => (flag, value.to_owned()),
+                None => (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or_default()),
+            };
+            flags.insert(flag.to_owned(), value);
+        }
+        Command { program, flags, ..Command::default() }
+    }
+
+    /// The containers in the manifest of a pod.
+    ///
+    /// # Errors
+    /// It is no YAML or JSON.
+    pub fn of_pod(manifest: &[u8]) -> Result<Vec<Command>, String> {
+        let pod = read_document(manifest).map_err(|error| error.to_string())?;
+        let spec = pod.root.field("spec");
+        let text = |node: &Node| node.scalar().unwrap_or_default().to_owned();
+        let on_host = |mount: &Node| {
+            let is_mounted =
+                |volume: &&Node| text(volume.field("name")) == text(mount.field("name"));
+            let volume = spec.field("volumes").items().iter().find(is_mounted)?;
+            let on_host = volume.field("hostPath").field("path").scalar()?;
+            Some((mount.field("mountPath").scalar()?.into(), on_host.into()))
+        };
+        let command = |container: &Node| {
+            let list = |name| container.field(name).items().iter();
+            let words = list("command").chain(list("args")).map(text).collect();
+            let variable = |it: &Node| (text(it.field("name")), text(it.field("value")));
+            Command {
+                image: text(container.field("image")),
+                mounts: list("volumeMounts").filter_map(on_host).collect(),
+                ..Command::new(words, &Vec::from_iter(list("env").map(variable)))
+            }
+        };
+        Ok(spec.field("containers").items().iter().map(command).collect())
+    }
+
+    /// Whether its program has this name.
+    pub fn runs(&self, name: &str) -> bool {
+        Path::new(&self.program).file_name().is_some_and(|own| own == name)
+    }
+
+    /// The member's name.
+    pub fn name(&self) -> Option<&str> {
+        self.flag("name")
+    }
+
+    /// The data directory on the host.
+    pub fn data_dir(&self) -> Option<PathBuf> {
+        self.flag("data-dir").map(|path| self.host_path(path))
+    }
+
+    /// The directory of the write-ahead log on the host, if it is set.
+    pub fn wal_dir(&self) -> Option<PathBuf> {
+        self.flag("wal-dir").map(|path| self.host_path(path))
+    }
+
+    /// URLs at which other members reach it.
+    pub fn peer_urls(&self) -> Vec<String> {
+        self.urls("initial-advertise-peer-urls")
+    }
+
+    /// URLs at which clients reach it.
+    pub fn client_urls(&self) -> Vec<String> {
+        self.urls("advertise-client-urls")
+    }
+
+    /// The members in `--initial-cluster`.
+    pub fn initial_cluster(&self) -> Option<&str> {
+        self.flag("initial-cluster")
+    }
+
+    /// `--quota-backend-bytes`, if it sets a quota.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.flag("quota-backend-bytes")?.parse().ok().filter(|bytes| *bytes > 0)
+    }
+
+    /// The etcd version from the image's tag, as in `registry.k8s.io/etcd:3.5.21-0`.
+    pub fn version(&self) -> Option<EtcdVersion> {
+        let image = self.image.split('@').next()?;
+        let tag = image.rsplit_once(':')?.1;
+        tag.trim_start_matches('v').split('-').next()?.parse().ok()
+    }
+
+    /// Its certificates.
+    pub fn tls(&self) -> TlsFiles {
+        let file = |flag: &str| self.flag(flag).map(|path| self.host_path(path));
+        let side = |side: &str| {
+            Some(Certificate {
+                cert: file(&format!("{side}cert-file"))?,
+                key: file(&format!("{side}key-file"))?,
+                trusted_ca: file(&format!("{side}trusted-ca-file")),
+            })
+        };
+        TlsFiles { client: side(""), peer: side("peer-") }
+    }
+
+    /// The value of a flag, unless that is empty.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// The URLs of a flag.
+    pub fn urls(&self, name: &str) -> Vec<String> {
+        let urls = self.flag(name).unwrap_or_default().split(',').map(str::trim);
+        urls.filter(|url| !url.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// Translates a path in the container to the host, using the mount with the longest match.
+    pub fn host_path(&self, path: &str) -> PathBuf {
+        let path = Path::new(path);
+        let below = self.mounts.iter().filter_map(|(inside, outside)| {
+            let rest = path.strip_prefix(inside).ok()?;
+            let joined =
+                if rest.as_os_str().is_empty() { outside.clone() } else { outside.join(rest) };
+            Some((inside.components().count(), joined))
+        });
+        below.max_by_key(|(depth, _)| *depth).map_or_else(|| path.to_owned(), |(_, host)| host)
+    }
+}

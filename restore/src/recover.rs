@@ -1,0 +1,83 @@
+//! Brings a control-plane node back, from the vault and from what is left of its cluster.
+//!
+//! It looks first, and changes nothing while it does: [`contents`] reads the vault's state,
+//! [`prepare`] works out the node's files, [`probe`] and [`local`] ask the members. [`decide`] is a
+//! pure function of what was seen. [`plan`] adds the checks and can be printed, and [`execute`]
+//! carries it out with the restore, the swap and the growth of this crate.
+//!
+//! Every run looks again, so a run after a killed one finishes the work. The [`journal`] only keeps
+//! what was replaced, for [`undo`].
+
+mod api_server;
+mod checks;
+pub mod contents;
+pub mod decide;
+pub mod distribution;
+pub mod execute;
+pub mod installation;
+pub mod journal;
+mod kubeadm;
+mod local;
+pub mod plan;
+pub mod prepare;
+mod probe;
+pub mod services;
+mod settings;
+pub mod survey;
+pub mod undo;
+
+use std::path::{Path, PathBuf};
+
+/// Why a recovery stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    /// What was found rules it out.
+    #[error(transparent)]
+    Refused(#[from] decide::Refusal),
+    /// Something on this machine or in the vault is not as it must be.
+    #[error("{0}")]
+    Unfit(String),
+    /// Another program has failed.
+    #[error("`{command}` failed: {said}")]
+    Program {
+        /// Its command line.
+        command: String,
+        /// The end of its output.
+        said: String,
+    },
+    /// A wait has ended in vain.
+    #[error("waited in vain for {what}: {last}")]
+    Late {
+        /// What did not happen.
+        what: String,
+        /// What was last seen.
+        last: String,
+    },
+    /// A file operation failed.
+    #[error("cannot {what} {path}: {source}")]
+    Io {
+        /// The operation.
+        what: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: std::io::Error,
+    },
+    /// The vault, a restore, a growth or a server has failed.
+    #[error(transparent)]
+    Failed(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl From<crate::fetch::FetchError> for RecoverError {
+    fn from(error: crate::fetch::FetchError) -> RecoverError {
+        failed(error)
+    }
+}
+
+fn failed(error: impl std::error::Error + Send + Sync + 'static) -> RecoverError {
+    RecoverError::Failed(Box::new(error))
+}
+
+fn cannot(what: &'static str, path: impl AsRef<Path>) -> impl Fn(std::io::Error) -> RecoverError {
+    move |source| RecoverError::Io { what, path: path.as_ref().to_owned(), source }
+}

@@ -1,0 +1,224 @@
+//! What a recovery must know of the vault's state, from one pass over its records, and how the
+//! history of a member compares with it.
+//!
+//! Neither a cluster id nor a revision proves a history: a wiped member starts an empty cluster
+//! under the old id. So some of the oldest and of the newest live records are looked up.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use holdfast_core::record::KeyValue;
+use holdfast_vault::access::sha256;
+use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
+use serde::Serialize;
+
+use crate::control_plane::key_ids::{LIMIT, MARK, key_id};
+use crate::fetch::{FetchError, blocking};
+
+/// How many of the oldest, and of the newest, records are compared.
+const MARKS: usize = 16;
+/// The ConfigMaps in which kubeadm keeps its configuration and that of kubelet, and the one that
+/// tells pods the cluster's authority.
+pub(super) const CONFIG_MAPS: [&str; 3] = [
+    "/registry/configmaps/kube-system/kubeadm-config",
+    "/registry/configmaps/kube-system/kubelet-config",
+    "/registry/configmaps/kube-system/kube-root-ca.crt",
+];
+/// What an API server and its controllers do not create on an empty etcd.
+pub(super) const INSTALLED: [&str; 4] =
+    [CONFIG_MAPS[0], "/registry/daemonsets/", "/registry/deployments/", "/registry/secrets/"];
+
+/// The version that a key has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Version {
+    pub(super) revision: i64,
+    digest: [u8; 32],
+}
+
+impl Version {
+    pub(super) fn of(revision: i64, value: &[u8]) -> Version {
+        Version { revision, digest: sha256(value) }
+    }
+}
+
+/// A value that the API server has encrypted.
+#[derive(Debug, Clone)]
+pub(super) struct Encrypted {
+    /// The id of its key.
+    pub(super) id: String,
+    pub(super) key: Vec<u8>,
+    pub(super) value: Vec<u8>,
+}
+
+/// The selected state of the vault.
+#[derive(Debug, Clone, Default)]
+pub struct Contents {
+    pub(super) revision: i64,
+    /// That of the vault's newest history.
+    pub(super) cluster_id: u64,
+    pub(super) is_kubernetes: bool,
+    pub(super) oldest: BTreeMap<Vec<u8>, Version>,
+    pub(super) newest: VecDeque<(Vec<u8>, Version)>,
+    /// The last value of each encryption key that a live value needs.
+    pub(super) encrypted: Vec<Encrypted>,
+    pub(super) config_maps: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// What a member has of the keys that [`Contents::keys`] names.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Found {
+    pub(super) versions: BTreeMap<Vec<u8>, Version>,
+    pub(super) has_keys: bool,
+    /// Whether it has a key of [`INSTALLED`].
+    pub(super) is_installed: bool,
+}
+
+/// A member's history beside the vault's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum History {
+    /// They agree as far as both go.
+    Same,
+    /// They have a common past, and went different ways.
+    Diverged,
+    /// It has started by itself without data.
+    Empty,
+    /// It is another cluster's.
+    Foreign,
+}
+
+impl Contents {
+    /// Reads the state at `revision`.
+    pub(super) async fn read(
+        reader: &SnapshotReader,
+        revision: i64,
+    ) -> Result<Contents, FetchError> {
+        let (facts, mut stream) = (reader.facts(), reader.records(ReadOptions::default()));
+        let mut contents = Contents {
+            revision,
+            cluster_id: facts.etcd_cluster_id,
+            is_kubernetes: facts.kubernetes,
+            ..Contents::default()
+        };
+        blocking(move || {
+            let mut uses = HashMap::new();
+            while let Some(record) = stream.next()? {
+                let content = KeyValue::decode(record.value).unwrap_or_default();
+                if record.main <= revision && !content.key.is_empty() {
+                    let value = (!record.tombstone).then_some(content.value);
+                    contents.add(record.main, content.key, value);
+                    contents.note_encryption(&mut uses, content.key, value.unwrap_or_default());
+                }
+            }
+            stream.finish()?;
+            let mut places = 0..;
+            contents
+                .encrypted
+                .retain(|_| places.next().is_some_and(|at| uses.values().any(|it| *it == at)));
+            Ok(contents)
+        })
+        .await
+    }
+
+    /// Takes the next record; `value` is `None` for a deletion.
+    pub(super) fn add(&mut self, revision: i64, key: &[u8], value: Option<&[u8]>) {
+        self.oldest.remove(key);
+        self.newest.retain(|(known, _)| known != key);
+        self.config_maps.remove(key);
+        let Some(value) = value else { return };
+        let version = Version::of(revision, value);
+        if self.oldest.len() < MARKS {
+            self.oldest.insert(key.to_vec(), version);
+        }
+        self.newest.push_front((key.to_vec(), version));
+        self.newest.truncate(MARKS);
+        if CONFIG_MAPS.iter().any(|name| name.as_bytes() == key) {
+            self.config_maps.insert(key.to_vec(), value.to_vec());
+        }
+    }
+
+    /// `uses`: for the digest of each encrypted key, its place in `encrypted`.
+    fn note_encryption(&mut self, uses: &mut HashMap<[u8; 32], usize>, key: &[u8], value: &[u8]) {
+        let Some(id) = value.starts_with(MARK).then(|| key_id(value)).flatten() else {
+            if !uses.is_empty() {
+                uses.remove(&sha256(key));
+            }
+            return;
+        };
+        let at = self.encrypted.iter().position(|it| it.id == id).unwrap_or(self.encrypted.len());
+        let last = Encrypted { id, key: key.to_vec(), value: value.to_vec() };
+        match self.encrypted.get_mut(at) {
+            Some(known) => *known = last,
+            None if at < LIMIT => self.encrypted.push(last),
+            None => return,
+        }
+        uses.insert(sha256(key), at);
+    }
+
+    /// The keys to look up in a member.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.oldest.keys().chain(self.newest.iter().map(|(key, _)| key))
+    }
+
+    /// The history of a member of this cluster id that has reached `revision`.
+    pub(super) fn compare(&self, cluster_id: u64, revision: i64, found: &Found) -> History {
+        let contradicts = |key: &Vec<u8>, known: &Version| {
+            known.revision <= revision
+                && found.versions.get(key).map_or(revision <= self.revision, |own| {
+                    own != known && own.revision <= self.revision
+                })
+        };
+        let is_equal =
+            |(key, known): &(&Vec<u8>, &Version)| found.versions.get(*key) == Some(known);
+        let equal = self.oldest.iter().filter(is_equal).count();
+        let against = self.oldest.iter().filter(|(key, known)| contradicts(key, known)).count();
+        let is_empty = !found.has_keys || self.is_kubernetes && !found.is_installed;
+        let has_own_id = cluster_id == self.cluster_id && (!is_empty || revision >= self.revision);
+        // An API server begins every empty etcd with the same few records.
+        let by_chance = if is_empty { 3 } else { 0 };
+        match (equal > against + by_chance || against == 0 && has_own_id, is_empty) {
+            (false, true) => History::Empty,
+            (false, false) => History::Foreign,
+            _ if self.newest.iter().any(|(key, known)| contradicts(key, known)) => {
+                History::Diverged
+            }
+            _ => History::Same,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The state after these writes, each of which takes a revision.
+    fn state(writes: &[(String, &str)]) -> (Contents, Found) {
+        let (mut contents, mut found) = (Contents::default(), Found::default());
+        for (revision, (key, value)) in (2..).zip(writes) {
+            contents.add(revision, key.as_bytes(), Some(value.as_bytes()));
+            found.versions.insert(key.clone().into(), Version::of(revision, value.as_bytes()));
+            contents.revision = revision;
+        }
+        found.has_keys = !writes.is_empty();
+        (Contents { cluster_id: 7, ..contents }, found)
+    }
+
+    #[test]
+    fn history_is_told_by_records_and_not_by_the_id() {
+        let writes = |count, value| Vec::from_iter((0..count).map(|n| (format!("k{n}"), value)));
+        let (vault, _) = state(&writes(100, "ours"));
+        let of = |vault: &Contents, id, writes: &[(String, &str)]| {
+            let (own, found) = state(writes);
+            vault.compare(id, own.revision.max(1), &found)
+        };
+        for (id, count) in [(7, 100), (7, 150), (7, 40), (8, 100), (8, 40)] {
+            assert_eq!(of(&vault, id, &writes(count, "ours")), History::Same, "{id} {count}");
+        }
+        let forked = [writes(90, "ours"), writes(120, "other")[90..].to_vec()].concat();
+        assert_eq!(of(&vault, 7, &forked), History::Diverged);
+        assert_eq!(of(&vault, 7, &[]), History::Empty);
+        assert_eq!(of(&vault, 7, &writes(5, "other")), History::Foreign);
+        assert_eq!(of(&vault, 7, &writes(500, "other")), History::Foreign);
+        let kubernetes = Contents { is_kubernetes: true, ..vault };
+        assert_eq!(of(&kubernetes, 7, &writes(500, "other")), History::Empty);
+    }
+}

@@ -1,0 +1,479 @@
+//! Chooses the way that loses least, from what was seen of the members. It is a pure function.
+//!
+//! A new cluster is begun only if no member is known to serve, and if the operator has named every
+//! voter that gives no answer: it may only be cut off.
+
+use std::collections::BTreeSet;
+
+use holdfast_api::etcdserverpb::Member;
+use serde::Serialize;
+
+use super::contents::History;
+
+/// What a member holds.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Data {
+    /// Its cluster's id.
+    pub cluster_id: u64,
+    /// Its own; 0 if its write-ahead log is lost, so that it cannot start again.
+    pub member_id: u64,
+    /// The last revision that it has.
+    pub revision: i64,
+    /// The members that it knows.
+    pub members: Vec<Member>,
+    /// How its history compares with the vault's.
+    pub history: History,
+}
+
+/// What was seen of a member.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Seen {
+    /// It has a quorum.
+    Serving(Data),
+    /// It has none, or this node has its data and does not run it.
+    Holding(Data),
+    /// It runs, but tells nothing, for this reason. After a start without a quorum etcd does that.
+    Mute(String),
+    /// Nothing answers there, or this node has no usable data, for this reason.
+    Absent(String),
+}
+
+/// A member on another machine.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Other {
+    /// Its name.
+    pub name: String,
+    /// Its client URL.
+    pub url: String,
+    /// Its peer URLs, if they are known.
+    pub peer_urls: Vec<String>,
+    /// Whether `--join` names it.
+    pub is_wanted: bool,
+    /// What was seen.
+    pub seen: Seen,
+}
+
+/// All that the decision depends on.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Situation {
+    /// This node's member, as it is to be.
+    pub own: Member,
+    /// What it has now.
+    pub local: Seen,
+    /// Every other member that the vault or a member knows.
+    pub others: Vec<Other>,
+    /// The revision that the vault would restore.
+    pub revision: i64,
+    /// The id of the cluster that wrote it.
+    pub cluster_id: u64,
+    /// The ids of the clusters that this one has replaced.
+    pub former_ids: BTreeSet<u64>,
+    /// Whether the operator has chosen a moment.
+    pub has_moment: bool,
+    /// What `--join` says.
+    pub join: Option<String>,
+    /// Whether a run that was killed has already put the wanted data in place.
+    pub is_placed: bool,
+}
+
+/// What becomes of this node's member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Way {
+    /// It starts on the data that it has.
+    Keep,
+    /// It joins a living cluster as a learner.
+    Join,
+    /// Its data becomes a new cluster.
+    Survivor,
+    /// The vault's data becomes a new cluster.
+    Restore,
+}
+
+/// The way, with its reasons.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Decision {
+    /// The way.
+    pub way: Way,
+    /// Why, and what is lost.
+    pub reason: String,
+    /// For a join: the client URLs of the cluster.
+    pub endpoints: Vec<String>,
+    /// For a join: the members that are removed first.
+    pub removed: Vec<Member>,
+    /// For a join: the members that stay.
+    pub members: Vec<Member>,
+    /// For a join: whether the learner is there already, and goes on with its data.
+    pub keeps_data: bool,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// Why nothing is done.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// These members must be confirmed as lost.
+    #[error(
+        "no answer from {}. A member that is only cut off would go on beside this one. If they can \
+         come back with their data, start them. If they are lost, or stopped until they join, say \
+         so: --lost {}",
+        details.join("; "), names.join(",")
+    )]
+    Unconfirmed {
+        /// Their names.
+        names: Vec<String>,
+        /// Each with what was seen.
+        details: Vec<String>,
+    },
+    /// `--lost` has a name that nobody has.
+    #[error("--lost {name}: there is no such member; there are {}", known.join(", "))]
+    UnknownName {
+        /// The name.
+        name: String,
+        /// The right ones.
+        known: Vec<String>,
+    },
+    /// A member has the data of another cluster.
+    #[error(
+        "{0} holds another cluster than the one in this vault. Check --from and --cluster; if that \
+         data is of no use, stop its etcd (`holdfast recover --stop`) and move its directory away"
+    )]
+    Foreign(String),
+    /// Going back, or beginning anew, beside members that run.
+    #[error("{why}, but etcd still runs on {}. Run `holdfast recover --stop` there", names.join(", "))]
+    StillRunning {
+        /// What needs them stopped.
+        why: &'static str,
+        /// Their names.
+        names: Vec<String>,
+    },
+    /// This node's member tells nothing, and its files cannot be read while it runs.
+    #[error("etcd runs here, but cannot be asked ({0}). Run `holdfast recover --stop` first")]
+    Unreadable(String),
+    /// Another member has more than this node and the vault.
+    #[error(
+        "{name} has newer data than this node and the vault, revision {revision}: recover there"
+    )]
+    NewerElsewhere {
+        /// Its name.
+        name: String,
+        /// Its revision.
+        revision: i64,
+    },
+    /// Another member runs, and may have more.
+    #[error(
+        "etcd runs on {name} but tells nothing ({reason}). It may have newer data: recover there \
+         first, or stop it with `holdfast recover --stop` and name it in --lost"
+    )]
+    Mute {
+        /// Its name.
+        name: String,
+        /// What was seen.
+        reason: String,
+    },
+    /// `--join` names no living cluster.
+    #[error("{target} serves no cluster of this vault ({seen}): recover that node first")]
+    NothingToJoin {
+        /// What it says.
+        target: String,
+        /// What was seen there.
+        seen: String,
+    },
+    /// Two clusters serve.
+    #[error("{0} and {1} serve different clusters: choose one with --join, and stop the other")]
+    TwoClusters(String, String),
+    /// A living member has this node's name.
+    #[error("the member {0} runs on another machine: give this one another name with --name")]
+    NameInUse(String),
+}
+
+impl Seen {
+    /// The data, if it shares a past with the vault's.
+    pub(super) fn related(&self) -> Option<&Data> {
+        self.data().filter(|it| matches!(it.history, History::Same | History::Diverged))
+    }
+
+    pub(super) fn data(&self) -> Option<&Data> {
+        match self {
+            Seen::Serving(data) | Seen::Holding(data) => Some(data),
+            Seen::Mute(_) | Seen::Absent(_) => None,
+        }
+    }
+
+    /// The same, if it has a quorum.
+    pub fn living(&self) -> Option<&Data> {
+        self.related().filter(|_| matches!(self, Seen::Serving(_)))
+    }
+
+    fn has(&self, history: History) -> bool {
+        self.data().is_some_and(|data| data.history == history)
+    }
+}
+
+impl std::fmt::Display for Seen {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            _ if self.has(History::Empty) => f.write_str("an empty cluster that started by itself"),
+            _ if self.has(History::Foreign) => f.write_str("the data of another cluster"),
+            Seen::Serving(data) => write!(f, "serves with a quorum, revision {}", data.revision),
+            Seen::Holding(data) if data.member_id == 0 => {
+                write!(f, "has revision {}, but no usable write-ahead log", data.revision)
+            }
+            Seen::Holding(data) => write!(f, "has revision {}, without a quorum", data.revision),
+            Seen::Mute(reason) => write!(f, "runs, but tells nothing: {reason}"),
+            Seen::Absent(reason) => f.write_str(reason),
+        }
+    }
+}
+
+pub(super) fn shares_url(one: &[String], other: &[String]) -> bool {
+    one.iter().any(|url| other.contains(url))
+}
+
+impl Decision {
+    fn new(way: Way, reason: impl Into<String>) -> Decision {
+        let (endpoints, removed, members, warnings) = Default::default();
+        let reason = reason.into();
+        Decision { way, reason, endpoints, removed, members, keeps_data: false, warnings }
+    }
+
+    /// Whether both lead to the same steps.
+    pub fn does_the_same_as(&self, other: &Decision) -> bool {
+        (self.way, &self.removed, self.keeps_data) == (other.way, &other.removed, other.keeps_data)
+    }
+}
+
+/// Decides. `lost`: the members that the operator has named.
+///
+/// # Errors
+/// See [`Refusal`].
+pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusal> {
+    let it = Judge { seen: situation, lost };
+    it.check_identity()?;
+    it.check_names()?;
+    let mut decision = match it.living()? {
+        _ if situation.has_moment => it.go_back()?,
+        Some(cluster) => it.beside(cluster)?,
+        None => it.without_quorum()?,
+    };
+    for other in situation.others.iter().filter(|other| other.seen.has(History::Empty)) {
+        decision.warnings.push(format!(
+            "{} serves an empty cluster, which misleads every kubelet that reaches it: join that \
+             node next",
+            other.name
+        ));
+    }
+    Ok(decision)
+}
+
+struct Judge<'a> {
+    seen: &'a Situation,
+    lost: &'a [String],
+}
+
+impl<'a> Judge<'a> {
+    fn others(&self, test: impl Fn(&Other) -> bool) -> impl Iterator<Item = &'a Other> {
+        self.seen.others.iter().filter(move |other| test(other))
+    }
+
+    fn is_lost(&self, other: &Other) -> bool {
+        self.lost.contains(&other.name)
+    }
+
+    fn check_names(&self) -> Result<(), Refusal> {
+        let others = self.seen.others.iter().map(|other| other.name.clone());
+        let known: BTreeSet<_> = others.chain([self.seen.own.name.clone()]).collect();
+        if let Some(name) = self.lost.iter().find(|name| !known.contains(*name)) {
+            let known = known.into_iter().collect();
+            return Err(Refusal::UnknownName { name: name.clone(), known });
+        }
+        Ok(())
+    }
+
+    fn check_identity(&self) -> Result<(), Refusal> {
+        let foreign = self.others(|it| it.seen.has(History::Foreign) && !self.is_lost(it)).next();
+        match (&self.seen.local, foreign) {
+            (Seen::Mute(reason), _) => Err(Refusal::Unreadable(reason.clone())),
+            (local, _) if local.has(History::Foreign) => Err(Refusal::Foreign("this node".into())),
+            (_, Some(other)) => Err(Refusal::Foreign(other.name.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    /// The cluster that serves, or the one that `--join` names.
+    fn living(&self) -> Result<Option<&'a Data>, Refusal> {
+        let is_free = self.seen.join.is_none();
+        let others = self.others(|it| is_free || it.is_wanted).map(|it| (&*it.name, &it.seen));
+        let all = others.chain(is_free.then_some(("this node", &self.seen.local)));
+        let mut living = all.filter_map(|(name, seen)| Some((name, seen.living()?)));
+        let Some((first, cluster)) = living.next() else { return Ok(None) };
+        match living.find(|(_, data)| data.cluster_id != cluster.cluster_id) {
+            Some((second, _)) => Err(Refusal::TwoClusters(first.to_owned(), second.to_owned())),
+            None => Ok(Some(cluster)),
+        }
+    }
+
+    /// This node's entry in a list of members, if its data is that member's.
+    fn own_entry(&self, cluster: &'a Data) -> Option<&'a Member> {
+        let local = self.seen.local.related().filter(|it| it.cluster_id == cluster.cluster_id)?;
+        let listed = cluster.members.iter().find(|member| member.id == local.member_id);
+        listed.filter(|member| shares_url(&member.peer_urls, &self.seen.own.peer_urls))
+    }
+
+    fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
+        let (own, entry) = (&self.seen.own, self.own_entry(cluster));
+        let serves = self.seen.local.living().is_some();
+        // A member that does not come up on its data is replaced if the operator asks for a join.
+        if entry.is_some_and(|it| !it.is_learner) && (serves || self.seen.join.is_none()) {
+            let reason = "the cluster has a quorum, and this node has its data; nothing is lost";
+            let mut decision = Decision::new(Way::Keep, reason);
+            if cluster.revision < self.seen.revision {
+                decision.warnings.push(format!(
+                    "the vault has revisions up to {}, the cluster only up to {}; to go there, \
+                     choose that moment with --revision",
+                    self.seen.revision, cluster.revision
+                ));
+            }
+            return Ok(decision);
+        }
+        let reason = "the cluster has a quorum without this node; nothing is lost";
+        let keeps_data = entry.is_some_and(|it| it.is_learner);
+        let mut decision = Decision { keeps_data, ..Decision::new(Way::Join, reason) };
+        let mut absent = Vec::new();
+        for member in &cluster.members {
+            let other = self.others(|it| shares_url(&it.peer_urls, &member.peer_urls)).next();
+            let is_absent = other.is_some_and(|it| matches!(it.seen, Seen::Absent(_)));
+            let is_removed = match other {
+                _ if shares_url(&member.peer_urls, &own.peer_urls) => {
+                    !(keeps_data || member.is_learner && member.name.is_empty())
+                }
+                _ if member.name == own.name && is_absent => true,
+                _ if member.name == own.name => return Err(Refusal::NameInUse(own.name.clone())),
+                Some(other) if is_absent && !member.is_learner => {
+                    absent.push(other);
+                    true
+                }
+                _ => false,
+            };
+            let list = if is_removed { &mut decision.removed } else { &mut decision.members };
+            list.push(member.clone());
+        }
+        self.check_confirmed(absent)?;
+        let is_member =
+            |it: &Other| it.seen.living().is_some_and(|it| it.cluster_id == cluster.cluster_id);
+        decision.endpoints = self.others(is_member).map(|it| it.url.clone()).collect();
+        if decision.endpoints.is_empty() {
+            return Err(Refusal::Unreadable(
+                "it serves at another address than its own".to_owned(),
+            ));
+        }
+        Ok(decision)
+    }
+
+    fn go_back(&self) -> Result<Decision, Refusal> {
+        let runs = |it: &Other| it.seen.related().is_some() || matches!(it.seen, Seen::Mute(_));
+        let mut names: BTreeSet<_> = self.others(runs).map(|it| it.name.clone()).collect();
+        // A quorum of several is proof of members that this node does not see.
+        let voters = self.seen.local.living().iter().flat_map(|it| &it.members).count();
+        if names.is_empty() && voters > 1 {
+            names.insert("other members".to_owned());
+        }
+        if !names.is_empty() {
+            let why = "going back in time begins a new cluster";
+            return Err(Refusal::StillRunning { why, names: names.into_iter().collect() });
+        }
+        if self.seen.is_placed {
+            return Ok(self.finish());
+        }
+        self.check_all_confirmed()?;
+        let revision = self.seen.revision;
+        let reason = format!("a moment was chosen; all that follows revision {revision} is lost");
+        Ok(Decision::new(Way::Restore, reason))
+    }
+
+    fn finish(&self) -> Decision {
+        Decision::new(Way::Keep, "an interrupted recovery has put the data in place already")
+    }
+
+    fn without_quorum(&self) -> Result<Decision, Refusal> {
+        if self.seen.is_placed && self.seen.join.is_none() {
+            return Ok(self.finish());
+        }
+        if self.can_have_quorum() {
+            let reason = "with this node, a majority of the members has its data; nothing is lost";
+            return Ok(Decision::new(Way::Keep, reason));
+        }
+        if let Some(target) = self.seen.join.clone() {
+            let seen = self.others(|it| it.is_wanted).map(|it| format!("{}: {}", it.url, it.seen));
+            return Err(Refusal::NothingToJoin { target, seen: Vec::from_iter(seen).join("; ") });
+        }
+        let survivor = self.seen.local.related().filter(|data| self.is_current(data));
+        let best = survivor.map_or(self.seen.revision, |data| data.revision);
+        for other in &self.seen.others {
+            let name = other.name.clone();
+            match (&other.seen, other.seen.related()) {
+                (Seen::Mute(reason), _) => {
+                    return Err(Refusal::Mute { name, reason: reason.clone() });
+                }
+                (_, Some(data)) if self.is_current(data) && data.revision > best => {
+                    return Err(Refusal::NewerElsewhere { name, revision: data.revision });
+                }
+                _ => {}
+            }
+        }
+        self.check_all_confirmed()?;
+        let (way, source) = match survivor {
+            Some(_) => (Way::Survivor, "this node has all that the vault has"),
+            None => (Way::Restore, "no member has newer data than the vault"),
+        };
+        let reason =
+            format!("there is no quorum, and {source}; writes after revision {best} are lost");
+        Ok(Decision::new(way, reason))
+    }
+
+    /// Whether it has all that the vault has, or belongs to a cluster that was restored from it.
+    fn is_current(&self, data: &Data) -> bool {
+        data.revision >= self.seen.revision
+            && match data.cluster_id == self.seen.cluster_id {
+                true => data.history == History::Same,
+                false => !self.seen.former_ids.contains(&data.cluster_id),
+            }
+    }
+
+    /// Whether starting this node's member is enough for a quorum with data that is not stale.
+    fn can_have_quorum(&self) -> bool {
+        let Some(local) = self.seen.local.related() else { return false };
+        let voters = Vec::from_iter(local.members.iter().filter(|it| !it.is_learner));
+        let is_fellow = |other: &Other| {
+            let has_data = match &other.seen {
+                Seen::Mute(_) => !self.is_lost(other),
+                seen => seen.related().is_some_and(|it| it.cluster_id == local.cluster_id),
+            };
+            has_data && voters.iter().any(|it| shares_url(&it.peer_urls, &other.peer_urls))
+        };
+        let fellows = Vec::from_iter(self.others(is_fellow).map(|other| other.seen.related()));
+        let is_fresh = fellows.iter().any(|data| data.is_none_or(|it| self.is_current(it)))
+            || self.is_current(local);
+        self.own_entry(local).is_some()
+            && (fellows.len() + 1) * 2 > voters.len()
+            && (!fellows.is_empty() || local.cluster_id == self.seen.cluster_id)
+            && is_fresh
+    }
+
+    fn check_all_confirmed(&self) -> Result<(), Refusal> {
+        self.check_confirmed(self.others(|it| matches!(it.seen, Seen::Absent(_))).collect())
+    }
+
+    fn check_confirmed(&self, absent: Vec<&Other>) -> Result<(), Refusal> {
+        if absent.iter().all(|other| self.is_lost(other)) {
+            return Ok(());
+        }
+        let details = absent.iter().map(|it| format!("{} at {} ({})", it.name, it.url, it.seen));
+        let details = details.collect();
+        let names: BTreeSet<_> = absent.into_iter().map(|other| other.name.clone()).collect();
+        Err(Refusal::Unconfirmed { names: names.into_iter().collect(), details })
+    }
+}
+
+#[cfg(test)]
+mod tests;

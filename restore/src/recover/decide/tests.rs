@@ -1,0 +1,116 @@
+//! The way for each situation, and what must hold in all of them.
+
+use super::*;
+use proptest::prelude::*;
+
+const VAULT: i64 = 100;
+const STATES: [&str; 8] = ["-", "?", "e", "f", "q", "90", "100", "110"];
+
+fn member(id: u64) -> Member {
+    let peer_urls = vec![format!("https://10.0.0.{id}:2380")];
+    Member { id, name: format!("cp{id}"), peer_urls, ..Member::default() }
+}
+
+fn data(member_id: u64, revision: i64, history: History) -> Data {
+    Data { cluster_id: 7, member_id, revision, members: (1..=3).map(member).collect(), history }
+}
+
+/// `-` is absent, `?` mute, `e` empty, `f` foreign, `q` serves; else a revision without a quorum.
+fn seen(id: u64, word: &str) -> Seen {
+    match word {
+        "-" => Seen::Absent("refused".to_owned()),
+        "?" => Seen::Mute("no answer".to_owned()),
+        "e" => Seen::Serving(Data { members: vec![member(id)], ..data(id, 1, History::Empty) }),
+        "f" => Seen::Serving(data(id, 500, History::Foreign)),
+        "q" => Seen::Serving(data(id, 200, History::Same)),
+        revision => Seen::Holding(data(id, revision.parse().unwrap(), History::Same)),
+    }
+}
+
+/// As cp1 sees itself, cp2 and cp3.
+fn situation(words: &[&str]) -> Situation {
+    let other = |id: u64| {
+        let Member { name, peer_urls, .. } = member(id);
+        let seen = seen(id, words[usize::try_from(id).unwrap() - 1]);
+        Other { url: name.clone(), name, peer_urls, is_wanted: false, seen }
+    };
+    Situation {
+        own: member(1),
+        local: seen(1, words[0]),
+        others: vec![other(2), other(3)],
+        revision: VAULT,
+        cluster_id: 7,
+        former_ids: BTreeSet::new(),
+        has_moment: false,
+        join: None,
+        is_placed: false,
+    }
+}
+
+#[test]
+fn each_emergency_has_its_way() {
+    for (words, lost, expected) in [
+        ("- - -", "", "Unconfirmed"),
+        ("- - -", "cp2", "Unconfirmed"),
+        ("- - -", "cp2 cp3", "Restore"),
+        ("- - -", "cp2 cp4", "UnknownName"),
+        ("e - -", "cp2 cp3", "Restore"),
+        ("- e -", "cp3", "Restore"),
+        ("99 - -", "cp2 cp3", "Restore"),
+        ("100 - -", "cp2 cp3", "Survivor"),
+        ("- 101 -", "cp2 cp3", "NewerElsewhere"),
+        ("- ? -", "cp2 cp3", "Mute"),
+        ("100 101 -", "", "Keep"),
+        ("q q q", "", "Keep"),
+        ("- q q", "", "Join"),
+        ("e q q", "", "Join"),
+        ("f - -", "cp2 cp3", "Foreign"),
+        ("- f f", "", "Foreign"),
+    ] {
+        let lost = Vec::from_iter(lost.split_whitespace().map(str::to_owned));
+        let decided = decide(&situation(&Vec::from_iter(words.split(' '))), &lost);
+        let found = decided.map_or_else(|it| format!("{it:?}"), |it| format!("{:?}", it.way));
+        assert!(found.starts_with(expected), "{words}, lost {lost:?}: {found}");
+    }
+}
+
+#[test]
+fn a_database_without_its_log_can_be_continued_but_not_started() {
+    let local = Seen::Holding(data(0, 110, History::Same));
+    let way = |words: &[&str], lost: &[String]| {
+        decide(&Situation { local: local.clone(), ..situation(words) }, lost).unwrap().way
+    };
+    assert_eq!(way(&["-", "100", "-"], &["cp3".into()]), Way::Survivor);
+    assert_eq!(way(&["-", "q", "q"], &[]), Way::Join);
+}
+
+#[test]
+fn a_member_of_a_cluster_that_was_replaced_is_no_survivor() {
+    let mut situation = situation(&["150", "-", "-"]);
+    (situation.cluster_id, situation.former_ids) = (8, [7].into());
+    assert_eq!(decide(&situation, &["cp2".into(), "cp3".into()]).unwrap().way, Way::Restore);
+}
+
+proptest! {
+    #[test]
+    fn a_new_cluster_begins_beside_no_other_and_loses_least(
+        words in prop::array::uniform3(prop::sample::select(&STATES[..])),
+        lost in prop::sample::subsequence(vec!["cp2".to_owned(), "cp3".to_owned()], 0..=2),
+        has_moment: bool,
+    ) {
+        let situation = Situation { has_moment, ..situation(&words) };
+        let best = match decide(&situation, &lost).map(|it| it.way) {
+            Ok(Way::Restore) => VAULT,
+            Ok(Way::Survivor) => situation.local.related().unwrap().revision,
+            _ => return Ok(()),
+        };
+        prop_assert!(best >= VAULT && words[0] != "f");
+        for (other, word) in situation.others.iter().zip(&words[1..]) {
+            prop_assert!(!["q", "?"].contains(word));
+            prop_assert!(!["-", "f"].contains(word) || lost.contains(&other.name));
+            prop_assert!(!has_moment || other.seen.related().is_none());
+        }
+        let all = situation.others.iter().map(|it| &it.seen).chain([&situation.local]);
+        prop_assert!(has_moment || all.filter_map(Seen::related).all(|it| it.revision <= best));
+    }
+}

@@ -1,0 +1,206 @@
+//! k3s and rke2 make their data directory themselves. For them a recovery puts the token and the
+//! configuration back, writes the snapshot, and leaves the last steps to the operator.
+
+use std::fmt;
+use std::path::Path;
+
+use holdfast_policies::document::read_document;
+use holdfast_vault::Vault;
+use serde::Serialize;
+
+use super::execute::write_files;
+use super::installation::Agent;
+use super::journal::{self, Journal, State, destination};
+use super::plan::{PlannedFile, files_from, planned_files, print_files};
+use super::prepare::Prepared;
+use super::survey::{Node, Request};
+use super::{RecoverError, cannot, failed};
+use crate::control_plane::files::Files;
+use crate::control_plane::layout::{server_token, server_unit};
+use crate::node::reset_command;
+use crate::plan::{BumpChoice, BumpDecision};
+use crate::point::{self, WARNING};
+use crate::select::Selected;
+use crate::state::StateReader;
+use crate::text;
+
+/// What will be prepared, and what the operator does then.
+#[derive(Debug, Clone, Serialize)]
+pub struct DistributionPlan {
+    /// `k3s` or `rke2`.
+    pub distribution: &'static str,
+    /// Where the node's files come from.
+    pub files_from: String,
+    /// The vault's state.
+    pub vault: String,
+    /// Its revision.
+    pub revision: i64,
+    /// The files that are written.
+    pub files: Vec<PlannedFile>,
+    /// The steps that are left to the operator.
+    pub steps: Vec<String>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// A plan with all that carrying it out needs.
+pub struct Preparation {
+    /// The plan.
+    pub plan: DistributionPlan,
+    node: Node,
+    agent: Option<Agent>,
+    now_ms: i64,
+    /// The state, the file for it and the revision that it is raised to; `None` for a join.
+    snapshot: Option<(StateReader, String, Option<i64>)>,
+}
+
+/// The files of the configuration that name a server to join.
+fn naming_a_server(node: &Prepared, program: &str) -> Vec<String> {
+    let main = format!("/etc/rancher/{program}/config.yaml");
+    let mut paths = [vec![main.clone()], node.files.entries(&format!("{main}.d"))].concat();
+    let document = |path: &String| read_document(&node.files.content(path)?).ok();
+    paths
+        .retain(|path| document(path).is_some_and(|it| it.root.field("server").scalar().is_some()));
+    paths
+}
+
+fn steps(
+    node: &Prepared,
+    program: &str,
+    snapshot: Option<&str>,
+    join: Option<&str>,
+) -> Vec<String> {
+    let (unit, database) = (server_unit(program), format!("/var/lib/rancher/{program}/server/db"));
+    let Some(snapshot) = snapshot else {
+        let port = if program == "rke2" { 9345 } else { 6443 };
+        return vec![
+            format!("systemctl stop {unit}"),
+            format!("mv {database} {database}.before-join   # if it is there"),
+            format!(
+                "# in /etc/rancher/{program}/config.yaml: no cluster-init, but `server: https://{}:{port}` \
+                 and `token-file: {}`",
+                join.unwrap_or_default(),
+                server_token(program)
+            ),
+            format!("systemctl start {unit}"),
+        ];
+    };
+    let files = naming_a_server(node, program).join(", ");
+    let mut steps = vec![format!("systemctl stop {unit}   # here, and on every other server")];
+    steps.push(match files.is_empty() {
+        true => {
+            format!("# {program} refuses the next step while `server` is set; no file here sets it")
+        }
+        false => {
+            format!("# remove `server:` from {files}: {program} refuses the next step with it")
+        }
+    });
+    steps.extend([reset_command(program, snapshot), format!("systemctl start {unit}")]);
+    steps
+}
+
+impl Preparation {
+    /// Makes the plan for a node of `program`.
+    ///
+    /// # Errors
+    /// The token is missing, or the vault cannot be read.
+    pub async fn plan(
+        vault: &mut Vault,
+        selected: &Selected,
+        (mut node, program): (Node, &'static str),
+        request: &Request,
+    ) -> Result<Preparation, RecoverError> {
+        let (prepared, token) = (&mut node.prepared, server_token(program));
+        if !prepared.files.has(&token) {
+            let text =
+                format!("neither this machine nor the vault has {token}: put your copy there");
+            return Err(RecoverError::Unfit(text));
+        }
+        if prepared.stored.as_ref().is_some_and(|it| it.node != prepared.name) {
+            // Another node's password would take its name.
+            prepared.files.writes.0.remove("/etc/rancher/node/password");
+            prepared
+                .warnings
+                .push("the configuration is another node's: check names and addresses".into());
+        }
+        let agent = Agent::of(prepared, &request.supply)?;
+        let state = StateReader::open(vault, selected).await.map_err(failed)?;
+        let (revision, mark) = (state.revision(), point::high_water(vault.chain(), selected).await);
+        let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
+        let time = text::file_time(request.now_ms);
+        let path = format!("/var/lib/rancher/{program}/server/holdfast-{time}.db");
+        let path = Some(path).filter(|_| request.join.is_none());
+        let mut files = planned_files(prepared, path.as_ref())?;
+        let binary = agent.as_ref().and_then(|agent| agent.binary.as_deref());
+        let binary = binary.map(|path| destination(&prepared.files.disk, path)).transpose()?;
+        files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
+        let mut steps = steps(prepared, program, path.as_deref(), request.join.as_deref());
+        steps.extend(agent.as_ref().map(|_| "systemctl enable --now holdfast-agent".to_owned()));
+        let notes =
+            selected.notes.iter().filter_map(|it| it.strip_prefix(WARNING)).map(str::to_owned);
+        let plan = DistributionPlan {
+            distribution: program,
+            files_from: files_from(prepared),
+            vault: format!(
+                "{}, snapshot {}: {}",
+                vault.store().address(),
+                selected.number,
+                selected.reason
+            ),
+            revision,
+            files,
+            steps,
+            warnings: prepared.warnings.iter().cloned().chain(notes).collect(),
+        };
+        let bump_to = bump.map_err(failed)?.to;
+        Ok(Preparation {
+            plan,
+            node,
+            agent,
+            now_ms: request.now_ms,
+            snapshot: path.map(|path| (state, path, bump_to)),
+        })
+    }
+
+    /// Writes the files and the snapshot.
+    ///
+    /// # Errors
+    /// See [`RecoverError`].
+    pub async fn execute(mut self) -> Result<(), RecoverError> {
+        let node = &mut self.node.prepared;
+        let mut journal = self
+            .node
+            .unfinished
+            .unwrap_or_else(|| Journal::next(Path::new(journal::FOLDER), self.now_ms));
+        journal.had_control_plane = node.is_installed;
+        journal.protect(&Vec::from_iter(self.plan.files.iter().map(|file| file.path.clone())))?;
+        write_files(node, &mut journal)?;
+        if let Some((agent, path)) =
+            self.agent.as_ref().and_then(|it| Some((it, it.binary.as_ref()?)))
+        {
+            agent.install_binary(&destination(&node.files.disk, path)?)?;
+        }
+        if let Some((state, path, bump_to)) = &self.snapshot {
+            let to = destination(&node.files.disk, path)?;
+            std::fs::create_dir_all(to.with_file_name(""))
+                .map_err(cannot("create the folder of", &to))?;
+            crate::fetch::export(state, &to, *bump_to).await.map_err(failed)?;
+        }
+        journal.state = State::Finished;
+        journal.save()
+    }
+}
+
+impl fmt::Display for DistributionPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Files    {}\nVault    {}", self.files_from, self.vault)?;
+        write!(
+            f,
+            "\n{} makes its data directory itself, so this only writes files. No member was asked: \
+             one that still runs may have newer data.",
+            self.distribution
+        )?;
+        print_files(f, &self.files)?;
+        self.warnings.iter().try_for_each(|warning| write!(f, "\n{WARNING}{warning}"))
+    }
+}

@@ -1,0 +1,298 @@
+//! Writes a node's files, and keeps what they replace.
+//!
+//! ```text
+//! /var/lib/holdfast-recover/<number>/
+//!     journal.json     what was done
+//!     before/<path>    each file or link as it was
+//!     undone/<path>    the recovery's own files, after an undo
+//! ```
+//!
+//! An original is copied, and the journal names it, before it is replaced. A run that continues a
+//! killed one writes to the same journal, so the first originals stay.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use holdfast_vault::format::is_plain_path;
+use holdfast_vault::proto::NodeFile;
+use serde::{Deserialize, Serialize};
+
+use super::decide::Way;
+use super::services::Services;
+use super::{RecoverError, cannot, failed};
+use crate::control_plane::files::Disk;
+use crate::swap::{self, DirectoryOps, DurableOps, Place};
+
+/// Where the journals are.
+pub const FOLDER: &str = "/var/lib/holdfast-recover";
+
+/// The record of one recovery on this node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Journal {
+    #[serde(skip)]
+    pub(super) folder: PathBuf,
+    pub(super) began_ms: i64,
+    pub(super) state: State,
+    /// The way and the revision of the data that the last run was to put in place.
+    pub(super) way: Option<(Way, i64)>,
+    pub(super) has_moment: bool,
+    pub(super) services: Services,
+    /// Whether the node ran a control plane, and an agent, before.
+    pub(super) had_control_plane: bool,
+    pub(super) had_agent: bool,
+    /// etcd's unit, if it was not enabled before.
+    pub(super) new_unit: Option<String>,
+    pub(super) data_dir: Option<PathBuf>,
+    /// The swaps of that directory before this recovery, and before its last run.
+    pub(super) swaps: Option<(Swaps, Swaps)>,
+    /// The paths that were written, and whether each existed.
+    files: BTreeMap<PathBuf, bool>,
+}
+
+/// How far it has come.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum State {
+    #[default]
+    Begun,
+    Finished,
+    Undoing,
+    Undone,
+}
+
+/// How many swaps a data directory lists, and the last. The list has a limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Swaps(usize, Option<swap::Done>);
+
+impl Swaps {
+    pub(super) fn of(place: &Place) -> Result<Swaps, RecoverError> {
+        let done = swap::Journal::read(&place.journal_path()).map_err(failed)?.done;
+        Ok(Swaps(done.len(), done.last().cloned()))
+    }
+
+    pub(super) fn follows(&self, earlier: &Swaps) -> bool {
+        self.0 > earlier.0 || self.0 == earlier.0 && self.1 != earlier.1
+    }
+}
+
+/// Keeps a second recovery off this machine for as long as the file is open.
+///
+/// # Errors
+/// Another one runs, or the caller is not root.
+pub fn lock() -> Result<File, RecoverError> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(RecoverError::Unfit("this changes the whole machine: run it as root".into()));
+    }
+    let path = "/run/holdfast-recover.lock";
+    let file = File::options().create(true).append(true).mode(0o600).open(path);
+    let file = file.map_err(cannot("create", path))?;
+    match file.try_lock() {
+        Err(fs::TryLockError::WouldBlock) => Err(RecoverError::Unfit(
+            "another setup, recovery or undo runs on this machine".to_owned(),
+        )),
+        _ => Ok(file),
+    }
+}
+
+fn numbers(parent: &Path) -> Vec<u32> {
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let mut found = Vec::from_iter(entries.filter_map(|it| it.file_name().to_str()?.parse().ok()));
+    found.sort_unstable();
+    found
+}
+
+impl Journal {
+    /// The newest journal below `parent` that was not undone.
+    pub(super) fn last(parent: &Path) -> Result<Option<Journal>, RecoverError> {
+        for folder in numbers(parent).into_iter().rev().map(|it| parent.join(it.to_string())) {
+            let path = folder.join("journal.json");
+            let bytes = match fs::read(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                read => read.map_err(cannot("read", &path))?,
+            };
+            let journal: Journal =
+                serde_json::from_slice(&bytes).map_err(|it| cannot("read", &path)(it.into()))?;
+            if journal.state != State::Undone {
+                return Ok(Some(Journal { folder, ..journal }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A new one, not written yet.
+    pub(super) fn next(parent: &Path, began_ms: i64) -> Journal {
+        let number = numbers(parent).last().map_or(1, |last| last + 1);
+        Journal { folder: parent.join(number.to_string()), began_ms, ..Journal::default() }
+    }
+
+    pub(super) fn save(&self) -> Result<(), RecoverError> {
+        let path = self.folder.join("journal.json");
+        let bytes = serde_json::to_vec_pretty(self).map_err(failed)?;
+        let saved =
+            make_folders(&self.folder, 0o700).and_then(|()| DurableOps.replace_file(&path, &bytes));
+        saved.map_err(cannot("write", &path))
+    }
+
+    fn kept(&self, folder: &str, path: &Path) -> PathBuf {
+        self.folder.join(folder).join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    /// Keeps what is at these paths.
+    pub(super) fn protect(&mut self, paths: &[PathBuf]) -> Result<(), RecoverError> {
+        for path in paths {
+            if !self.files.contains_key(path) {
+                let existed = copy(path, &self.kept("before", path), 0o700);
+                self.files.insert(path.clone(), existed.map_err(cannot("keep", path))?);
+            }
+        }
+        self.save()
+    }
+
+    /// Puts every original back, and removes what had none.
+    pub(super) fn put_back(&self) -> Result<usize, RecoverError> {
+        for (path, existed) in &self.files {
+            let (own, failure) = (self.kept("undone", path), cannot("put back", path));
+            if own.symlink_metadata().is_err() {
+                copy(path, &own, 0o700).map_err(&failure)?;
+            }
+            if !existed {
+                DurableOps.remove_file(path).map_err(&failure)?;
+            } else if !copy(&self.kept("before", path), path, 0o755).map_err(&failure)? {
+                return Err(failure(io::ErrorKind::NotFound.into()));
+            }
+        }
+        Ok(self.files.len())
+    }
+}
+
+/// Where a path of the node is written. A link in its place is replaced, never followed. Links in
+/// its folders are followed only if root has made them.
+///
+/// # Errors
+/// The path is not plain, leads through another user's link, or is a folder.
+pub fn destination(disk: &Disk, path: &str) -> Result<PathBuf, RecoverError> {
+    let unfit = |why: &str| RecoverError::Unfit(format!("will not write {path:?}: {why}"));
+    let (folder, name) = path.rsplit_once('/').filter(|_| is_plain_path(path)).unzip();
+    let (Some(folder), Some(name)) = (folder, name) else { return Err(unfit("it is not plain")) };
+    let trusted = [0, rustix::process::geteuid().as_raw()];
+    let real = disk.locate_through(folder, |link| {
+        link.symlink_metadata().is_ok_and(|meta| trusted.contains(&meta.uid()))
+    });
+    let real = real.map_err(|error| unfit(&error.to_string()))?.join(name);
+    match real.symlink_metadata() {
+        Ok(meta) if !meta.is_file() && !meta.is_symlink() => Err(unfit("it is not a file")),
+        _ => Ok(real),
+    }
+}
+
+/// Writes a file atomically and durably, for the accounts that have its owners' names here.
+///
+/// # Errors
+/// The system's.
+pub fn write(disk: &Disk, file: &NodeFile, to: &Path) -> Result<(), RecoverError> {
+    let id = |table: &str, name: &str, number: u32| {
+        let known = disk.accounts(table);
+        known.into_iter().find(|it| it.0 == name).map_or(number, |it| it.1)
+    };
+    let owner = (id("/etc/passwd", &file.user, file.uid), id("/etc/group", &file.group, file.gid));
+    replace(to, 0o755, |new| fill(new, &mut &file.content[..], file.mode, owner))
+        .map_err(cannot("write", to))
+}
+
+/// Makes a link in the same way.
+pub(super) fn link(target: &str, to: &Path) -> Result<(), RecoverError> {
+    replace(to, 0o755, |new| std::os::unix::fs::symlink(target, new)).map_err(cannot("write", to))
+}
+
+/// Copies a program, for root.
+pub(super) fn copy_program(from: &Path, to: &Path) -> io::Result<()> {
+    replace(to, 0o755, |new| fill(new, &mut File::open(from)?, 0o755, (0, 0)))
+}
+
+/// Copies a file or a link with its owner and mode; false if there is none.
+fn copy(from: &Path, to: &Path, folder_mode: u32) -> io::Result<bool> {
+    let meta = match from.symlink_metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        meta => meta?,
+    };
+    replace(to, folder_mode, |new| match meta.is_symlink() {
+        true => std::os::unix::fs::symlink(fs::read_link(from)?, new),
+        false => fill(new, &mut File::open(from)?, meta.mode(), (meta.uid(), meta.gid())),
+    })?;
+    Ok(true)
+}
+
+fn fill(path: &Path, content: &mut dyn io::Read, mode: u32, owner: (u32, u32)) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    io::copy(content, &mut file)?;
+    file.flush()?;
+    if rustix::process::geteuid().is_root() {
+        std::os::unix::fs::fchown(&file, Some(owner.0), Some(owner.1))?;
+    }
+    file.set_permissions(fs::Permissions::from_mode(mode & 0o7777))?;
+    file.sync_all()
+}
+
+/// The new file has a hidden name at first, which kubelet does not read.
+fn replace(
+    path: &Path,
+    folder_mode: u32,
+    make: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    let new = folder.join(".holdfast-new");
+    make_folders(folder, folder_mode)?;
+    DurableOps.remove_file(&new)?;
+    make(&new)?;
+    fs::rename(&new, path)?;
+    File::open(folder)?.sync_all()
+}
+
+/// The mode does not depend on the caller's umask, since other users may need the files.
+fn make_folders(folder: &Path, mode: u32) -> io::Result<()> {
+    let missing = Vec::from_iter(folder.ancestors().take_while(|it| !it.exists()));
+    for new in missing.into_iter().rev().filter(|it| !it.as_os_str().is_empty()) {
+        DirBuilder::new().mode(mode).create(new)?;
+        fs::set_permissions(new, fs::Permissions::from_mode(mode))?;
+        File::open(new.join(".."))?.sync_all()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control_plane::files::private_file;
+
+    #[test]
+    fn the_first_originals_come_back_and_no_link_is_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (disk, at) = (Disk { root: folder.path().into() }, |name| folder.path().join(name));
+        fs::write(at("old"), "original").unwrap();
+        fs::write(at("victim"), "untouched").unwrap();
+        std::os::unix::fs::symlink(at("victim"), at("link")).unwrap();
+        std::os::unix::fs::symlink("../../..", at("up")).unwrap();
+        for content in ["first run", "second run"] {
+            let last = Journal::last(&at("journals")).unwrap();
+            let mut journal = last.unwrap_or_else(|| Journal::next(&at("journals"), 0));
+            for path in ["/old", "/link", "/up/new"] {
+                let to = destination(&disk, path).unwrap();
+                journal.protect(std::slice::from_ref(&to)).unwrap();
+                write(&disk, &private_file(path, content), &to).unwrap();
+            }
+        }
+        let read = |name| fs::read_to_string(at(name)).unwrap();
+        assert_eq!(
+            [read("link"), read("new"), read("victim")],
+            ["second run", "second run", "untouched"]
+        );
+        for _ in 0..2 {
+            Journal::last(&at("journals")).unwrap().unwrap().put_back().unwrap();
+            assert!(read("old") == "original" && at("link").is_symlink() && !at("new").exists());
+        }
+        assert!(["/a/../b", "b", "/journals"].iter().all(|it| destination(&disk, it).is_err()));
+    }
+}

@@ -1,0 +1,167 @@
+//! Asks the members what they hold. Nothing here needs a quorum.
+
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use holdfast_api::client::{Client, ClientConfig, ClientError};
+use holdfast_api::etcdserverpb::{Member, MemberListRequest, RangeRequest};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::contents::{Contents, Found, INSTALLED, Version};
+use super::decide::{Data, Other, Seen, shares_url};
+use crate::start::default_client_urls;
+
+/// How long a member may take to accept a connection, and to answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// The most members that are asked.
+const MOST_MEMBERS: usize = 128;
+
+/// The host of a URL, without the brackets of an IPv6 address, and its port.
+pub(super) fn host_and_port(url: &str) -> Option<(String, u16)> {
+    let url = url::Url::parse(url).ok()?;
+    Some((url.host_str()?.trim_matches(['[', ']']).to_owned(), url.port_or_known_default()?))
+}
+
+/// Asks members and compares them with the vault.
+pub(super) struct Prober<'a> {
+    pub(super) login: &'a ClientConfig,
+    pub(super) contents: &'a Contents,
+}
+
+/// Whether something accepts connections at a URL.
+async fn connect(url: &str) -> Result<(), String> {
+    let place = host_and_port(url).ok_or("this is no URL with a host")?;
+    match timeout(PATIENCE, TcpStream::connect(place)).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(error.kind().to_string()),
+        Err(_) => Err("timed out".to_owned()),
+    }
+}
+
+impl Prober<'_> {
+    /// Asks `known`, and then the members that their answers name. `own` is left out.
+    pub(super) async fn others(
+        &self,
+        own: &Member,
+        known: Vec<Member>,
+        join: &[String],
+    ) -> Vec<Other> {
+        let (mut others, mut next) = (Vec::<Other>::new(), known);
+        loop {
+            let mut new = Vec::<Other>::new();
+            for member in next.drain(..).filter(|it| !shares_url(&it.peer_urls, &own.peer_urls)) {
+                let Some(url) = url_of(&member) else { continue };
+                let name =
+                    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name };
+                let is_wanted = join.contains(&name) || join.contains(&url);
+                let count = others.len() + new.len();
+                match others.iter_mut().chain(&mut new).find(|it| it.url == url) {
+                    // The target of --join gets its name when a member tells it.
+                    Some(same) if same.peer_urls.is_empty() => {
+                        (same.name, same.peer_urls) = (name, member.peer_urls);
+                    }
+                    Some(same) => same.is_wanted |= is_wanted,
+                    None if count < MOST_MEMBERS => {
+                        let (peer_urls, seen) = (member.peer_urls, Seen::Absent(String::new()));
+                        new.push(Other { name, url, peer_urls, is_wanted, seen });
+                    }
+                    None => {}
+                }
+            }
+            if new.is_empty() {
+                return others;
+            }
+            let answers = join_all(new.iter().map(|other| self.member(&other.url))).await;
+            for (other, seen) in new.into_iter().zip(answers) {
+                next.extend(seen.related().iter().flat_map(|data| data.members.clone()));
+                others.push(Other { seen, ..other });
+            }
+        }
+    }
+
+    pub(super) async fn member(&self, url: &str) -> Seen {
+        if let Err(reason) = connect(url).await {
+            return Seen::Absent(reason);
+        }
+        let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..self.login.clone() };
+        (config.connect_timeout, config.request_timeout) = (PATIENCE, PATIENCE);
+        config.tls.take_if(|_| url.starts_with("http:"));
+        let mut asked = self.ask(config.clone()).await;
+        if let (Err(error), Some(tls)) = (&asked, &mut config.tls)
+            && error.needs_other_settings()
+        {
+            // Its certificate may have expired. It gets no password, and shows by accepting our
+            // certificate that it trusts the same authority.
+            (tls.takes_any_server, config.credentials) = (true, None);
+            asked = self.ask(config).await;
+        }
+        match (asked, connect(url).await) {
+            (Ok(seen), _) => seen,
+            (_, Err(reason)) => Seen::Absent(reason),
+            (Err(error), _) if error.to_string().contains("does not know the CA") => {
+                Seen::Absent("a server of another certificate authority is there".to_owned())
+            }
+            (Err(error), _) if error.is_temporary() && !error.needs_other_settings() => {
+                Seen::Mute("it accepts connections, and gives no answer".to_owned())
+            }
+            (Err(error), _) => Seen::Mute(error.to_string()),
+        }
+    }
+
+    async fn ask(&self, config: ClientConfig) -> Result<Seen, ClientError> {
+        let client = Client::lazy(config)?;
+        let member = &client.members()[0];
+        let read = async |key: &[u8], range_end: Vec<u8>| {
+            let request = RangeRequest {
+                keys_only: !range_end.is_empty(),
+                key: key.to_vec(),
+                range_end,
+                limit: 1,
+                serializable: true,
+                ..RangeRequest::default()
+            };
+            member.check("Range", member.kv().range(request).await)
+        };
+        let any = read(&[0], vec![0]).await?;
+        // Read first: what is written meanwhile then counts as newer than the revision.
+        let header = any.header.unwrap_or_default();
+        let mut found = Found { has_keys: any.count > 0, ..Found::default() };
+        let marks = try_join_all(self.contents.keys().map(|key| read(key, Vec::new()))).await?;
+        for one in marks.into_iter().flat_map(|answer| answer.kvs) {
+            found.versions.insert(one.key.to_vec(), Version::of(one.mod_revision, &one.value));
+        }
+        for prefix in INSTALLED.map(str::as_bytes) {
+            found.is_installed |= read(prefix, [prefix, &[0xff]].concat()).await?.count > 0;
+        }
+        let list = async |linearizable| {
+            let listed = member.cluster().member_list(MemberListRequest { linearizable }).await;
+            member.check("MemberList", listed).map(|list| list.members)
+        };
+        // A learner refuses the list.
+        let is_learner = member.status().await.is_ok_and(|status| status.is_learner);
+        if is_learner {
+            return Ok(Seen::Mute("it is a learner".to_owned()));
+        }
+        let serves = member.linearizable_header().await.is_ok();
+        let data = Data {
+            cluster_id: header.cluster_id,
+            member_id: header.member_id,
+            revision: header.revision,
+            members: list(serves).await?,
+            history: self.contents.compare(header.cluster_id, header.revision, &found),
+        };
+        Ok(if serves { Seen::Serving(data) } else { Seen::Holding(data) })
+    }
+}
+
+/// The URL at which other machines ask a member.
+fn url_of(member: &Member) -> Option<String> {
+    let is_loopback = |url: &String| {
+        let host = host_and_port(url).map(|it| it.0).unwrap_or_default();
+        host == "localhost" || host.parse().is_ok_and(|it: std::net::IpAddr| it.is_loopback())
+    };
+    let is_here = member.peer_urls.iter().all(is_loopback);
+    let mut urls = member.client_urls.iter().filter(|url| is_here || !is_loopback(url));
+    urls.next().cloned().or_else(|| default_client_urls(&member.peer_urls).pop())
+}

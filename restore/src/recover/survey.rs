@@ -1,0 +1,356 @@
+//! Looks at the vault, this machine and the other members, and changes none of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use holdfast_api::client::{ClientConfig, Pem, Tls};
+use holdfast_api::etcdserverpb::Member;
+use holdfast_core::bootstrap::MemberDirs;
+use holdfast_vault::Vault;
+use holdfast_vault::proto::NodeFiles;
+
+use super::checks::Checks;
+use super::contents::{CONFIG_MAPS, Contents};
+use super::decide::{Seen, Situation, Way};
+use super::installation::{AGENT_CONFIG, Agent, Supply, field};
+use super::journal::{self, Journal, State, Swaps};
+use super::kubeadm::{Kubeadm, config_map};
+use super::prepare::{Identity, Prepared};
+use super::probe::{Prober, host_and_port};
+use super::{RecoverError, failed, local};
+use crate::control_plane::certificate::Certificate;
+use crate::control_plane::coverage::StoredNodes;
+use crate::control_plane::files::{Disk, FileSet, Files, resolve};
+use crate::control_plane::layout::{Etcd, Layout};
+use crate::node::Command;
+use crate::select::Selected;
+use crate::state::StateReader;
+use crate::swap::Place;
+
+/// The most earlier lineages whose cluster ids are looked up.
+const LINEAGES: usize = 16;
+
+/// What the operator has asked for.
+#[derive(Clone)]
+pub struct Request {
+    /// Who this machine is.
+    pub identity: Identity,
+    /// A member of the cluster to join: its name, its host or its client URL.
+    pub join: Option<String>,
+    /// Whether the state was chosen, and is not simply the newest.
+    pub has_moment: bool,
+    /// Whether to restore although some values cannot be decrypted.
+    pub accepts_missing_keys: bool,
+    /// What the agent needs.
+    pub supply: Supply,
+    /// This machine's clock.
+    pub now_ms: i64,
+}
+
+/// The node with the vault's files, before any member is asked.
+pub struct Node {
+    /// Its files.
+    pub prepared: Prepared,
+    pub(super) all: Vec<NodeFiles>,
+    /// The journal of a run that was interrupted.
+    pub(super) unfinished: Option<Journal>,
+}
+
+/// All that was seen.
+pub struct Survey {
+    /// What the decision depends on.
+    pub situation: Situation,
+    pub(super) request: Request,
+    pub(super) node: Node,
+    pub(super) etcd: Etcd,
+    pub(super) place: Place,
+    pub(super) agent: Option<Agent>,
+    pub(super) kubeadm: Option<Kubeadm>,
+    pub(super) checks: Checks,
+    pub(super) selected: Selected,
+    pub(super) state: StateReader,
+    pub(super) contents: Contents,
+    /// The connection to any member; it has no endpoint.
+    pub(super) login: ClientConfig,
+    known: Vec<Member>,
+}
+
+pub(super) fn member_of(command: &Command) -> Member {
+    Member {
+        name: command.name().unwrap_or_default().to_owned(),
+        peer_urls: command.peer_urls(),
+        client_urls: command.client_urls(),
+        ..Member::default()
+    }
+}
+
+impl Node {
+    /// Reads this machine's files and the vault's.
+    ///
+    /// # Errors
+    /// See [`RecoverError`].
+    pub async fn read(vault: &Vault, identity: &Identity) -> Result<Node, RecoverError> {
+        let last = Journal::last(Path::new(journal::FOLDER))?;
+        if last.as_ref().is_some_and(|it| it.state == State::Undoing) {
+            let text = "an undo was interrupted here: finish it with `holdfast undo`";
+            return Err(RecoverError::Unfit(text.to_owned()));
+        }
+        let unfinished = last.filter(|it| it.state == State::Begun);
+        let is_new = unfinished.as_ref().is_some_and(|it| !it.had_control_plane);
+        let StoredNodes { current, unreadable } = StoredNodes::read(vault.chain()).await;
+        let mut prepared = Prepared::new(Disk::own(), identity, &current, is_new)?;
+        let warning = |(node, error)| format!("the files of {node} cannot be read: {error}");
+        prepared.warnings.extend(unreadable.into_iter().map(warning));
+        Ok(Node { prepared, all: current, unfinished })
+    }
+
+    /// The newest files may be those of a cluster that was installed anew. Under its authority,
+    /// the workers and the tokens of this data would be shut out.
+    async fn match_authority(
+        &mut self,
+        vault: &Vault,
+        identity: &Identity,
+        contents: &Contents,
+    ) -> Result<(), RecoverError> {
+        let published = config_map(&self.prepared, contents, CONFIG_MAPS[2], "ca.crt");
+        let wanted = Certificate::all_in(&published.unwrap_or_default());
+        let fits = |files: &dyn Files| {
+            let layout = Layout::find(files, &identity.host);
+            let command = layout.pod("kube-controller-manager")?;
+            let path = command.host_path(command.flag("root-ca-file")?);
+            let own = Certificate::all_in(&files.content(path.to_str()?)?);
+            Some(own.iter().any(|own| wanted.iter().any(|it| it.public_key == own.public_key)))
+        };
+        if wanted.is_empty() || fits(&self.prepared.files) != Some(false) {
+            return Ok(());
+        }
+        let older = StoredNodes::newest(vault.chain(), |it| fits(&FileSet::of(it)) == Some(true));
+        let older = older.await.current;
+        if self.prepared.is_installed || older.is_empty() {
+            let advice = match older.is_empty() {
+                true => "put your copies of its files in /etc/kubernetes",
+                false => {
+                    "stop this node, move /etc/kubernetes and etcd's data away, and run this again"
+                }
+            };
+            return Err(RecoverError::Unfit(format!(
+                "the vault's data is of a cluster with another certificate authority than this \
+                 node's: {advice}. If the authority was only rotated since, give \
+                 --accept-missing-keys"
+            )));
+        }
+        self.prepared = Prepared::new(Disk::own(), identity, &older, self.unfinished.is_some())?;
+        let text =
+            "the newest files in the vault have another certificate authority than this data";
+        self.prepared.warnings.push(format!("{text}, so older ones are used"));
+        self.all = older;
+        Ok(())
+    }
+
+    fn etcd(&self) -> Result<Etcd, RecoverError> {
+        let stored =
+            self.prepared.stored.as_ref().map(|it| Layout::find(&FileSet::of(it), &it.node));
+        let unit = stored.and_then(|layout| layout.etcd?.unit);
+        let nodes = Vec::from_iter(self.all.iter().map(|it| it.node.as_str())).join(", ");
+        self.prepared.layout().etcd.ok_or_else(|| {
+            RecoverError::Unfit(match unit {
+                Some(unit) => format!("{unit}.service is not installed: install etcd as it was"),
+                None if nodes.is_empty() => {
+                    "this machine has neither a manifest nor a unit of etcd, \
+                    and the vault has no files of nodes: put your copies in place"
+                        .to_owned()
+                }
+                None => format!(
+                    "neither this machine nor the vault has a member of etcd for {}; the vault has \
+                     the files of {nodes}: choose one with --name",
+                    self.prepared.name
+                ),
+            })
+        })
+    }
+
+    /// The agent's login if it has one of its own, else the certificates beside etcd's.
+    fn login(&self, etcd: &Etcd, agent: Option<&Agent>) -> ClientConfig {
+        let (files, config) = (&self.prepared.files, agent.map_or(AGENT_CONFIG, |it| &it.config));
+        let named = |name| Some(resolve(config, &field(files, config, "etcd", name)?));
+        let pem = |path: &String| Some(Pem::text(files.content(path)?.to_vec()));
+        let tls = |[ca, cert, key]: [String; 3]| {
+            Some(Tls { identity: Some((pem(&cert)?, pem(&key)?)), ..Tls::new(pem(&ca)?) })
+        };
+        let of_agent = || tls([named("caFile")?, named("certFile")?, named("keyFile")?]);
+        let mut login = ClientConfig::new(Vec::<String>::new());
+        login.tls = of_agent().or_else(|| tls(etcd.client_files(files)?));
+        login.tls.take_if(|_| etcd.command.client_urls().iter().all(|it| it.starts_with("http:")));
+        let password = named("passwordFile").and_then(|path| files.text(&path));
+        match field(files, config, "etcd", "user").zip(password) {
+            Some((user, password)) => {
+                login.with_credentials(&user, password.trim_end_matches(['\r', '\n']))
+            }
+            None => login,
+        }
+    }
+
+    fn place(&self, etcd: &Etcd) -> Result<Place, RecoverError> {
+        let mut place =
+            Place::inspect(&etcd.command.data_dir().unwrap_or_default()).map_err(failed)?;
+        if !place.data_dir.exists() {
+            let disk = &self.prepared.files.disk;
+            let id = |table| disk.accounts(table).into_iter().find(|it| it.0 == etcd.user);
+            let owner =
+                id("/etc/passwd").map(|user| (user.1, id("/etc/group").map_or(0, |it| it.1)));
+            place.owner = owner.or(place.owner);
+        }
+        match etcd.command.wal_dir() {
+            Some(dir) => place.with_log_dir(&dir).map_err(failed),
+            None => Ok(place),
+        }
+    }
+}
+
+impl Survey {
+    /// Looks at everything.
+    ///
+    /// # Errors
+    /// This machine cannot run the node, or the vault cannot be read.
+    pub async fn take(
+        vault: &mut Vault,
+        selected: Selected,
+        mut node: Node,
+        request: Request,
+    ) -> Result<Survey, RecoverError> {
+        let state = StateReader::open(vault, &selected).await.map_err(failed)?;
+        let contents = Contents::read(&state.reader, state.revision()).await.map_err(failed)?;
+        if !request.accepts_missing_keys {
+            node.match_authority(vault, &request.identity, &contents).await?;
+        }
+        let agent = Agent::of(&mut node.prepared, &request.supply)?;
+        let (identity, now_ms) = (&request.identity, request.now_ms);
+        let kubeadm = Kubeadm::complete(&mut node.prepared, identity, &contents, now_ms).await?;
+        let etcd = node.etcd()?;
+        let checks = Checks::run(&node.prepared, &etcd, now_ms).await?;
+        let (place, login) = (node.place(&etcd)?, node.login(&etcd, agent.as_ref()));
+
+        let listed =
+            vault.newest_facts().await.map_err(failed)?.members.into_iter().map(|it| Member {
+                id: it.member_id,
+                name: it.name,
+                peer_urls: it.peer_urls,
+                client_urls: it.client_urls,
+                is_learner: it.learner,
+            });
+        let stored = node.all.iter().filter_map(|it| Layout::find(&FileSet::of(it), &it.node).etcd);
+        let known = listed.chain(stored.map(|it| member_of(&it.command))).collect();
+        let situation = Situation {
+            own: member_of(&etcd.command),
+            local: Seen::Absent(String::new()),
+            others: Vec::new(),
+            revision: contents.revision,
+            cluster_id: contents.cluster_id,
+            former_ids: BTreeSet::new(),
+            has_moment: request.has_moment,
+            join: request.join.clone(),
+            is_placed: false,
+        };
+        let mut survey = Survey {
+            situation,
+            request,
+            node,
+            etcd,
+            place,
+            agent,
+            kubeadm,
+            checks,
+            selected,
+            state,
+            contents,
+            login,
+            known,
+        };
+        survey.ask_members(vault).await?;
+        Ok(survey)
+    }
+
+    pub(super) fn dirs(&self) -> MemberDirs {
+        MemberDirs::new(&self.place.data_dir, self.place.log_dir.as_deref())
+    }
+
+    pub(super) fn local_url(&self) -> String {
+        self.etcd.local_url().unwrap_or_default()
+    }
+
+    /// Asks the members, again if the operator took time to answer.
+    ///
+    /// # Errors
+    /// The vault or the journal of the data directory cannot be read.
+    pub async fn ask_members(&mut self, vault: &mut Vault) -> Result<(), RecoverError> {
+        let prober = Prober { login: &self.login, contents: &self.contents };
+        let (own, mut known) = (&self.situation.own, self.known.clone());
+        let mut join = Vec::from_iter(self.request.join.clone());
+        if let Some(target) = join.pop_if(|name| known.iter().all(|it| it.name != *name)) {
+            join.push(client_url(&target, own));
+            known.push(Member { name: target, client_urls: join.clone(), ..Member::default() });
+        }
+        let here = async {
+            match prober.member(&self.local_url()).await {
+                seen if seen.data().is_some() => seen,
+                _ => local::look(&self.dirs(), &self.contents, !self.request.has_moment).await,
+            }
+        };
+        let (local, mut others) = futures::join!(here, prober.others(own, known.clone(), &join));
+        let is_known = |it: &Member| {
+            it.peer_urls == own.peer_urls
+                || others.iter().any(|other| other.peer_urls == it.peer_urls)
+        };
+        if let Some(data) = local.related().filter(|data| !data.members.iter().all(is_known)) {
+            others = prober.others(own, [known, data.members.clone()].concat(), &join).await;
+        }
+        let is_of_another = |seen: &Seen| {
+            seen.related().is_some_and(|data| data.cluster_id != self.contents.cluster_id)
+        };
+        if others.iter().map(|it| &it.seen).chain([&local]).any(is_of_another) {
+            self.situation.former_ids = former_ids(vault).await;
+        }
+        self.situation.is_placed = self.is_placed(&local)?;
+        (self.situation.local, self.situation.others) = (local, others);
+        Ok(())
+    }
+
+    fn is_placed(&self, local: &Seen) -> Result<bool, RecoverError> {
+        let Some(journal) = &self.node.unfinished else { return Ok(false) };
+        let (Some((Way::Restore | Way::Survivor, revision)), Some((_, before))) =
+            (journal.way, &journal.swaps)
+        else {
+            return Ok(false);
+        };
+        let is_same = journal.has_moment == self.request.has_moment
+            && (!journal.has_moment || revision == self.contents.revision);
+        let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
+        Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))
+    }
+}
+
+/// The client URL that `--join` means: with the scheme and the port of this node's own.
+fn client_url(target: &str, own: &Member) -> String {
+    let url = own.client_urls.first().map_or("https://:2379", String::as_str);
+    let (scheme, port) = (url.split(':').next().unwrap_or("https"), host_and_port(url));
+    let port = port.map_or(2379, |it| it.1);
+    match target {
+        _ if target.contains("://") => target.to_owned(),
+        _ if target.parse::<std::net::Ipv6Addr>().is_ok() => {
+            format!("{scheme}://[{target}]:{port}")
+        }
+        _ if target.contains(':') => format!("{scheme}://{target}"),
+        _ => format!("{scheme}://{target}:{port}"),
+    }
+}
+
+/// The cluster ids of the vault's lineages. One that cannot be read is left out.
+async fn former_ids(vault: &mut Vault) -> BTreeSet<u64> {
+    let entries = vault.chain().catalogue().entries();
+    let last = BTreeMap::from_iter(entries.map(|it| (it.lineage_id.clone(), it.number)));
+    let mut ids = BTreeSet::new();
+    for number in BTreeSet::from_iter(last.into_values()).into_iter().rev().take(LINEAGES) {
+        ids.extend(vault.reader(number).await.map(|reader| reader.facts().etcd_cluster_id));
+    }
+    ids
+}

@@ -1,0 +1,100 @@
+//! Puts this node back as it was before its last recovery. The other nodes are not touched.
+
+use std::path::Path;
+
+use super::decide::Way;
+use super::journal::{self, Journal, State, Swaps};
+use super::services::run;
+use super::{RecoverError, failed};
+use crate::control_plane::collect::AGENT_UNIT;
+use crate::swap::{self, DurableOps, Place};
+use crate::text;
+
+const WATCHERS: &str = "The revision goes back, so clients that have watched the recovered \
+    cluster see no more changes: restart kubelet on each worker, and the \
+    controllers that run in pods.";
+
+/// The last recovery on this node.
+pub struct Undo(Journal);
+
+impl std::fmt::Display for Undo {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let journal = &self.0;
+        write!(
+            f,
+            "This undoes the recovery of {}: it puts the node's files back",
+            text::time(journal.began_ms)
+        )?;
+        match journal.way {
+            Some((Way::Join, _)) => f.write_str(", and its data."),
+            Some(_) => write!(
+                f,
+                ", and its data. What was written since then is moved aside.\n{WATCHERS} \
+                 Going to the moment before it with `holdfast recover --time` spares you that."
+            ),
+            None => f.write_str("."),
+        }
+    }
+}
+
+impl Undo {
+    /// # Errors
+    /// There is nothing to undo.
+    pub fn last() -> Result<Undo, RecoverError> {
+        let text = "there is no recovery to undo on this machine; for a restore, give --data-dir";
+        Journal::last(Path::new(journal::FOLDER))?.map(Undo).ok_or(RecoverError::Unfit(text.into()))
+    }
+
+    /// Stops the node, puts its data and its files back, and starts it if it ran before. A run that
+    /// is killed can be repeated. Returns what was done, a sentence each.
+    ///
+    /// # Errors
+    /// A step has failed.
+    pub async fn execute(self, now_ms: i64) -> Result<Vec<String>, RecoverError> {
+        let mut journal = self.0;
+        journal.state = State::Undoing;
+        journal.save()?;
+        let (services, mut said) = (journal.services.clone(), Vec::new());
+        let starts = !services.units().is_empty();
+        if starts && !journal.had_agent {
+            // The recovery may not have got as far as the agent.
+            drop(run(&["systemctl", "disable", "--now", AGENT_UNIT]).await);
+        }
+        services.stop(true).await?;
+        if let Some(unit) = journal.new_unit.as_ref().filter(|_| !journal.had_control_plane) {
+            // At the next boot it would begin an empty cluster. Its file may be gone already.
+            drop(run(&["systemctl", "disable", unit]).await);
+        }
+        if let (Some(dir), Some((before, _))) = (&journal.data_dir, &journal.swaps) {
+            let place = || Place::inspect(dir).map_err(failed);
+            swap::recover(&place()?, &mut DurableOps).map_err(failed)?;
+            while Swaps::of(&place()?)?.follows(before) {
+                said.push(
+                    swap::undo(&place()?, &mut DurableOps, now_ms).map_err(failed)?.to_string(),
+                );
+            }
+        }
+        let (files, kept) =
+            (text::count(journal.put_back()?, "file"), journal.folder.join("undone"));
+        said.push(format!(
+            "Undid the changes to {files}. The recovery's own are in {}",
+            kept.display()
+        ));
+        if starts && journal.had_control_plane {
+            services.start().await?;
+            said.push(format!("Started {}.", services.units().join(" and ")));
+        }
+        said.extend(match journal.way {
+        Some((Way::Join, _)) => Some(
+            "The cluster that this node had joined still counts it as a member: undo there too, or \
+             remove it with `holdfast ctl member remove`."
+                .to_owned(),
+        ),
+        Some(_) => Some(format!("Undo on each node that has joined since, too. {WATCHERS}")),
+        None => None,
+    });
+        journal.state = State::Undone;
+        journal.save()?;
+        Ok(said)
+    }
+}

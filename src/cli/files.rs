@@ -1,0 +1,178 @@
+//! `holdfast files …`: the stored files of control-plane nodes.
+
+use super::access::VaultArguments;
+use super::point::parse_past_time;
+use super::store::Output;
+use super::{runtime, table::table};
+use anyhow::{Context, bail, ensure};
+use clap::{Args, Subcommand};
+use holdfast_policies::moment::Moment;
+use holdfast_restore::control_plane::coverage::StoredNodes;
+use holdfast_restore::text;
+use holdfast_vault::access::sha256;
+use holdfast_vault::format::hex;
+use holdfast_vault::ownership::create_private_folders;
+use holdfast_vault::proto::{NodeFile, NodeFiles};
+use serde_json::{Value, json};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// Commands for the files.
+#[derive(Subcommand)]
+pub(crate) enum FilesCommand {
+    /// List the files of each node, and those that could not be stored
+    Ls {
+        #[command(flatten)]
+        which: Which,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t = Output::Table)]
+        output: Output,
+    },
+    /// Write them, unencrypted, as DIR/NODE/PATH
+    Extract {
+        /// A directory that does not exist yet
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        #[command(flatten)]
+        which: Which,
+    },
+    /// Take a node that has left the cluster off the list; its versions stay with their snapshots
+    Forget {
+        /// The node's name
+        node: String,
+        #[command(flatten)]
+        vault: VaultArguments,
+    },
+}
+
+/// The options that choose versions.
+#[derive(Args)]
+pub(crate) struct Which {
+    /// Only this node
+    #[arg(long)]
+    node: Option<String>,
+    /// The newest kept version from at or before this time [default: the current one]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
+    time: Option<Moment>,
+    #[command(flatten)]
+    vault: VaultArguments,
+}
+
+impl Which {
+    /// The versions, and the exit code.
+    async fn read(&self) -> anyhow::Result<(Vec<NodeFiles>, ExitCode)> {
+        let vault = self.vault.resolve()?.open().await?;
+        let StoredNodes { current: mut nodes, mut unreadable } = match &self.time {
+            Some(time) => {
+                let time_ms = time.timestamp().as_millisecond();
+                StoredNodes::newest(vault.chain(), |it| it.taken_ms <= time_ms).await
+            }
+            None => StoredNodes::read(vault.chain()).await,
+        };
+        nodes.sort_by(|a, b| a.node.cmp(&b.node));
+        let names = Vec::from_iter(nodes.iter().map(|it| it.node.clone())).join(", ");
+        let is_wanted = |name: &str| self.node.as_ref().is_none_or(|it| it == name);
+        nodes.retain(|it| is_wanted(&it.node));
+        unreadable.retain(|it| is_wanted(&it.0) || self.time.is_some());
+        for (name, error) in &unreadable {
+            eprintln!("DAMAGED: the files of {name} cannot be read: {error}");
+        }
+        match (nodes.is_empty() && unreadable.is_empty(), names.is_empty()) {
+            (false, _) => Ok((nodes, u8::from(!unreadable.is_empty()).into())),
+            (_, false) => bail!("the vault has no files of that node, only of {names}"),
+            _ if self.time.is_some() => bail!("the vault has no files from that time or before"),
+            _ => {
+                bail!("the vault has no files of nodes; `controlPlane:` in agent.yaml stores them")
+            }
+        }
+    }
+}
+
+pub(crate) fn run(command: FilesCommand) -> anyhow::Result<ExitCode> {
+    runtime()?.block_on(async {
+        match command {
+            FilesCommand::Ls { which, output } => {
+                let (nodes, code) = which.read().await?;
+                match output {
+                    Output::Json => println!("{:#}", Value::from_iter(nodes.iter().map(as_json))),
+                    Output::Table => nodes.iter().for_each(print),
+                }
+                Ok(code)
+            }
+            FilesCommand::Extract { directory, which } => {
+                let (nodes, code) = which.read().await?;
+                extract(&nodes, &directory)?;
+                let count =
+                    text::count(nodes.iter().map(|it| it.files.len()).sum::<usize>(), "file");
+                println!("Wrote {count} to {}. They hold the cluster's keys.", directory.display());
+                Ok(code)
+            }
+            FilesCommand::Forget { node, vault } => {
+                let commit = vault.resolve()?.open_to_write().await?.forget_files(&node).await?;
+                let commit =
+                    commit.with_context(|| format!("the vault has no files of {node:?}"))?;
+                println!(
+                    "Forgot {node} (commit {commit}). If its agent runs, it stores them again."
+                );
+                Ok(ExitCode::SUCCESS)
+            }
+        }
+    })
+}
+
+fn owner(file: &NodeFile) -> String {
+    let name = |name: &str, id: u32| {
+        if name.is_empty() { id.to_string() } else { name.escape_debug().to_string() }
+    };
+    format!("{}:{}", name(&file.user, file.uid), name(&file.group, file.gid))
+}
+
+fn as_json(node: &NodeFiles) -> Value {
+    let file = |it: &NodeFile| {
+        let (mode, digest) = (format!("{:04o}", it.mode), hex(&sha256(&it.content)));
+        json!({"path": it.path, "bytes": it.content.len(), "mode": mode, "owner": owner(it), "sha256": digest})
+    };
+    let omitted = node.omitted.iter().map(|it| json!({"path": it.path, "reason": it.reason}));
+    json!({
+        "node": node.node,
+        "taken_ms": node.taken_ms,
+        "files": Value::from_iter(node.files.iter().map(file)),
+        "omitted": Value::from_iter(omitted),
+    })
+}
+
+fn print(node: &NodeFiles) {
+    let mut table = table(&["path", "bytes", "mode", "owner"]);
+    for file in &node.files {
+        let (bytes, mode) = (file.content.len().to_string(), format!("{:04o}", file.mode));
+        table.add_row([file.path.clone(), bytes, mode, owner(file)]);
+    }
+    println!("{}, unchanged since {}\n{table}", node.node, text::time(node.taken_ms));
+    node.omitted.iter().for_each(|it| println!("Not stored: {}: {}", it.path, it.reason));
+    println!();
+}
+
+/// The directory is new and private, and gets no links, so no path leads out of it.
+fn extract(nodes: &[NodeFiles], directory: &Path) -> anyhow::Result<()> {
+    let made = std::fs::DirBuilder::new().mode(0o700).create(directory);
+    made.with_context(|| format!("cannot create {}", directory.display()))?;
+    for node in nodes {
+        ensure!(!node.node.starts_with('.'), "{:?} is no name for a directory", node.node);
+        for file in &node.files {
+            let path = directory.join(format!("{}{}", node.node, file.path));
+            let written = create_private_folders(&path.with_file_name("")).and_then(|()| {
+                let mut options = std::fs::File::options();
+                options
+                    .write(true)
+                    .create_new(true)
+                    .mode(file.mode)
+                    .open(&path)?
+                    .write_all(&file.content)
+            });
+            written.with_context(|| format!("cannot write {}", path.display()))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,291 @@
+//! `holdfast recover`, and `holdfast undo` of a recovery.
+
+use super::access::VaultPlace;
+use super::source::SourceArguments;
+use super::store::Output;
+use super::{describe, now_ms, runtime};
+use anyhow::{bail, ensure};
+use clap::Args;
+use holdfast_agent::config::machine;
+use holdfast_agent::log::rival::evidence_of_busy_cluster;
+use holdfast_restore::control_plane::files::{Disk, secret};
+use holdfast_restore::control_plane::layout::Layout;
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::recover::decide::{Decision, Refusal, Way, decide};
+use holdfast_restore::recover::distribution::Preparation;
+use holdfast_restore::recover::installation::{NO_BACKUPS, Supply};
+use holdfast_restore::recover::plan::Recovery;
+use holdfast_restore::recover::prepare::Identity;
+use holdfast_restore::recover::services::Services;
+use holdfast_restore::recover::survey::{Node, Request, Survey};
+use holdfast_restore::recover::{journal, undo};
+use holdfast_restore::text;
+use holdfast_vault::Vault;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::{BufRead, IsTerminal, Read};
+use std::net::IpAddr;
+use std::process::ExitCode;
+
+/// The exit code if steps remain.
+const UNFINISHED: u8 = 3;
+
+/// Arguments of `holdfast recover`.
+#[derive(Args)]
+#[command(
+    after_help = "Exit code 0: the node works. 3: this command has done its part, and says what remains. 1: it has failed or refused."
+)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(crate) struct RecoverArguments {
+    /// Join the cluster that this node has recovered: its name, address or client URL
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["snapshot", "revision", "time", "before_delete", "before_delete_prefix"])]
+    join: Option<String>,
+    /// These members give no answer because they are lost, or stopped until they join
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Do not ask; this does not stand for --lost
+    #[arg(short, long)]
+    yes: bool,
+    /// Look, check and print the plan, and change nothing
+    #[arg(long, visible_alias = "plan-only")]
+    dry_run: bool,
+    /// Only stop kubelet, the API server and etcd on this node, so that another can go back in time
+    #[arg(long, conflicts_with_all = ["join", "lost"])]
+    stop: bool,
+    /// The node that this machine is to be [default: from its files, or its host name]
+    #[arg(long)]
+    name: Option<String>,
+    /// This machine's address [default: the node's old one if it has that, else its route's]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Restore although the API server will lack the key of some encrypted objects, or has
+    /// another certificate authority than the data
+    #[arg(long)]
+    accept_missing_keys: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+/// One run, and the JSON document that it prints at its end, however that comes.
+struct Run<'a> {
+    arguments: &'a RecoverArguments,
+    report: Value,
+    began_ms: i64,
+}
+
+pub(crate) fn run(arguments: &RecoverArguments) -> anyhow::Result<ExitCode> {
+    let report = json!({"changed": false, "plan": null, "unconfirmed": [], "error": null});
+    let mut run = Run { arguments, report, began_ms: now_ms() };
+    let ended = runtime()?.block_on(run.recover());
+    if arguments.output == Output::Json {
+        run.report["error"] = json!(ended.as_ref().err().map(describe));
+        run.report["took_ms"] = json!(now_ms() - run.began_ms);
+        println!("{:#}", run.report);
+    }
+    ended
+}
+
+/// Reads a line from the terminal.
+fn ask(question: &str) -> anyhow::Result<String> {
+    ensure!(
+        std::io::stdin().is_terminal(),
+        "nothing was changed: there is no terminal to ask on; give --yes"
+    );
+    eprint!("\n{question} ");
+    let mut line = String::new();
+    std::io::stdin().lock().take(4096).read_line(&mut line)?;
+    Ok(line.trim().to_owned())
+}
+
+fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
+    let agrees = yes || ["y", "yes"].contains(&&*ask(&format!("{question} [y/N]"))?.to_lowercase());
+    ensure!(agrees, "nothing was changed");
+    Ok(())
+}
+
+pub(super) fn undo(yes: bool) -> anyhow::Result<ExitCode> {
+    let (_lock, last) = (journal::lock()?, undo::Undo::last()?);
+    println!("{last}");
+    confirm("Go on?", yes)?;
+    runtime()?.block_on(last.execute(now_ms()))?.iter().for_each(|line| println!("{line}"));
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Run<'_> {
+    /// Standard output belongs to the JSON document, if there is one.
+    fn say(&self, text: impl Display) {
+        match self.arguments.output {
+            Output::Json => eprintln!("{text}"),
+            Output::Table => println!("{text}"),
+        }
+    }
+
+    fn request(&self, place: &VaultPlace) -> anyhow::Result<Request> {
+        let arguments = self.arguments;
+        let keys = place.key_file.as_ref().filter(|path| path.is_file()).map(std::fs::read);
+        let supply = Supply {
+            address: Some(place.place.address.clone()).filter(|_| !place.is_past()),
+            keys: keys.transpose()?.map(secret),
+            credentials: secret(place.place.credentials.environment().as_file().as_bytes()),
+        };
+        let (name, address) = (arguments.name.clone(), arguments.address);
+        Ok(Request {
+            identity: Identity { host: machine::host(), name, address },
+            join: arguments.join.clone(),
+            has_moment: !arguments.source.which.is_default(),
+            accepts_missing_keys: arguments.accept_missing_keys,
+            supply,
+            now_ms: self.began_ms,
+        })
+    }
+
+    async fn recover(&mut self) -> anyhow::Result<ExitCode> {
+        let (arguments, _lock) = (self.arguments, journal::lock()?);
+        if arguments.stop {
+            return self.stop().await;
+        }
+        let (place, mut vault, selected) = arguments.source.open().await?;
+        let request = self.request(&place)?;
+        let node = Node::read(&vault, &request.identity).await?;
+        if let Some(program) = node.prepared.layout().distribution {
+            let prepared = Preparation::plan(&mut vault, &selected, (node, program), &request);
+            return self.prepare(prepared.await?).await;
+        }
+        let survey = Survey::take(&mut vault, selected, node, request).await?;
+        let (decided, mut lost) =
+            (decide(&survey.situation, &arguments.lost), arguments.lost.clone());
+        if let Err(Refusal::Unconfirmed { names, .. }) = &decided {
+            self.report["unconfirmed"] = json!(names);
+            lost.extend(names.iter().cloned());
+        }
+        let decision = decide(&survey.situation, &lost)?;
+        let mut recovery = survey.plan(&vault, decision.clone()).await?;
+        self.report["plan"] = json!(recovery.plan);
+        self.say(format_args!("\n{}", recovery.plan));
+        let has_asked = match decided {
+            Err(Refusal::Unconfirmed { names, .. })
+                if !arguments.dry_run && std::io::stdin().is_terminal() =>
+            {
+                confirm_lost(&names)?;
+                true
+            }
+            Err(refusal) => return Err(refusal.into()),
+            Ok(_) if arguments.dry_run || !recovery.plan.is_needed => return Ok(ExitCode::SUCCESS),
+            Ok(_) => confirm("Go on?", arguments.yes).map(|()| !arguments.yes)?,
+        };
+        if has_asked {
+            self.began_ms = now_ms();
+            recovery.survey.ask_members(&mut vault).await?;
+            let now = decide(&recovery.survey.situation, &lost)?;
+            ensure!(
+                now.does_the_same_as(&decision),
+                "nothing was changed: the members have changed meanwhile; run this again"
+            );
+        }
+        check_silence(&place, &mut vault, &recovery, &decision).await?;
+        self.execute(recovery).await
+    }
+
+    async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
+        let (own, began_ms) = (recovery.own_host(), self.began_ms);
+        let lacking = recovery.plan.warnings.iter().find(|it| it.starts_with(NO_BACKUPS)).cloned();
+        self.report["changed"] = json!(true);
+        eprintln!();
+        let progress =
+            |step: &str, _| eprintln!("{:>9}  {step}", text::seconds(now_ms() - began_ms));
+        let outcome = recovery.execute(&progress).await.map_err(|error| {
+            let error = describe(&error.into());
+            anyhow::anyhow!(
+                "{error}. Run this again to go on, or `holdfast undo` to put the node back"
+            )
+        })?;
+        let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
+        let words = words.chain(self.arguments.source.flags()).chain(["--join".to_owned(), own]);
+        let next =
+            Some(shell_line(&Vec::from_iter(words))).filter(|_| !outcome.remaining.is_empty());
+        (self.report["outcome"], self.report["next_command"]) = (json!(outcome), json!(next));
+        let took = text::seconds(now_ms() - began_ms);
+        match &outcome.pending[..] {
+            [] => self.say(format_args!("\nThis node works again, after {took}.")),
+            all => {
+                self.say(format_args!("\nNOT FINISHED, after {took}:\n  - {}", all.join("\n  - ")));
+            }
+        }
+        lacking.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
+        if let Some(next) = next {
+            let names = outcome.remaining.join(", ");
+            self.say(format_args!("Next, on {names}, one after the other:\n  {next}"));
+            self.say("For a node that will not return: holdfast files forget NAME; kubectl delete node NAME");
+        }
+        Ok(if outcome.pending.is_empty() { ExitCode::SUCCESS } else { UNFINISHED.into() })
+    }
+
+    async fn prepare(&mut self, preparation: Preparation) -> anyhow::Result<ExitCode> {
+        self.report["plan"] = json!(preparation.plan);
+        self.say(format_args!("\n{}", preparation.plan));
+        let steps = preparation.plan.steps.join("\n  ");
+        if self.arguments.dry_run {
+            self.say(format_args!("\nThen these steps remain:\n  {steps}"));
+            return Ok(ExitCode::SUCCESS);
+        }
+        confirm("Go on?", self.arguments.yes)?;
+        self.report["changed"] = json!(true);
+        preparation.execute().await?;
+        self.say(format_args!("\nThe files are written. These steps remain:\n  {steps}"));
+        Ok(UNFINISHED.into())
+    }
+
+    async fn stop(&mut self) -> anyhow::Result<ExitCode> {
+        let layout = Layout::find(&Disk::own(), &machine::host());
+        if let Some(name) = layout.distribution {
+            bail!("{name} runs this node's etcd: stop it with `{name}-killall.sh`");
+        }
+        let services = Services::of(&layout);
+        let units = services.units().join(" ");
+        ensure!(!units.is_empty(), "this machine has neither a manifest nor a unit of etcd");
+        self.say(format_args!("This stops {units}, and the control plane's pods on this node."));
+        if !self.arguments.dry_run {
+            confirm("Go on?", self.arguments.yes)?;
+            self.report["changed"] = json!(true);
+            services.stop(true).await?;
+            self.say(format_args!(
+                "Stopped, until it joins, boots, or you run `systemctl start {units}`."
+            ));
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn confirm_lost(names: &[String]) -> anyhow::Result<()> {
+    let answer = ask(&format!(
+        "No answer from {}. A member that is only cut off would go on beside this one.\nIf they are lost, or stopped until they join, type their names:",
+        names.join(", ")
+    ))?;
+    let typed = BTreeSet::from_iter(answer.split([',', ' ']).filter(|it| !it.is_empty()));
+    ensure!(typed == names.iter().map(String::as_str).collect(), "nothing was changed");
+    Ok(())
+}
+
+/// Members that give no answer here may still reach the store.
+async fn check_silence(
+    place: &VaultPlace,
+    vault: &mut Vault,
+    recovery: &Recovery,
+    decision: &Decision,
+) -> anyhow::Result<()> {
+    let is_new_cluster = matches!(decision.way, Way::Restore | Way::Survivor);
+    if !is_new_cluster || place.is_past() || recovery.survey.situation.local.living().is_some() {
+        return Ok(());
+    }
+    let log = place.config.as_ref().and_then(|config| config.revision_log).unwrap_or_default();
+    match evidence_of_busy_cluster(log, vault).await? {
+        Some(sign) => bail!(
+            "nothing was changed: the cluster lives, although this machine cannot reach it: {sign}"
+        ),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,247 @@
+//! `holdfast setup`: from a control-plane node without backups to one whose agent runs.
+//!
+//! Nothing but a new key is written before the checks have passed, so that a mistyped address
+//! leaves no configuration behind. No file is overwritten, and each step is skipped if it is done.
+
+mod sheet;
+
+use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
+use super::{now_ms, random_token, runtime};
+use anyhow::{Context, anyhow, bail, ensure};
+use clap::Args;
+use holdfast_agent::config::detect::detect;
+use holdfast_agent::config::{credentials, machine};
+use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
+use holdfast_agent::report::state::AgentState;
+use holdfast_agent::vaults::VaultPlace;
+use holdfast_agent::{Config, Mode, Outcome, Parts};
+use holdfast_restore::control_plane::encryption::keys_in;
+use holdfast_restore::control_plane::files::{
+    Disk, FileSet, Files, Planned, private_file, resolve,
+};
+use holdfast_restore::drill::{DrillRequest, drill};
+use holdfast_restore::point;
+use holdfast_restore::recover::installation::Agent;
+use holdfast_restore::recover::journal::{self, destination};
+use holdfast_restore::server::ServerProgram;
+use holdfast_vault::Vault;
+use holdfast_vault::access::sha256;
+use holdfast_vault::format::{ROOT_NAME, hex};
+use holdfast_vault::store::Address;
+use holdfast_vault::store::doctor::Verdict;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// The folder of the file that lets the agent's unit write to a vault in a directory.
+const DROP_INS: &str = "/etc/systemd/system/holdfast-agent.service.d";
+/// What that unit does not see.
+const HIDDEN: [&str; 5] = ["/root", "/home", "/run/user", "/tmp", "/var/tmp"];
+
+/// Arguments of `holdfast setup`.
+#[derive(Args)]
+pub(crate) struct SetupArguments {
+    /// The vault's address: s3://bucket/prefix, az://container/prefix, gs://bucket/prefix or
+    /// file:///path [default: from /etc/holdfast/agent.yaml]
+    url: Option<OsString>,
+    /// The recovery sheet of the first node, or your own EncryptionConfiguration [default: a new
+    /// key]
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_KEYS")]
+    keys: Option<PathBuf>,
+    /// The cluster, if the vault holds several
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Where to write the recovery sheet [default: holdfast-recovery.yaml, unless --keys opens an
+    /// existing vault]
+    #[arg(long, value_name = "FILE")]
+    sheet: Option<PathBuf>,
+    #[command(flatten)]
+    credentials: CredentialsArgument,
+}
+
+fn plain(path: &Path) -> anyhow::Result<String> {
+    Ok(resolve("/", &std::path::absolute(path)?.to_string_lossy()))
+}
+
+/// Writes the planned files that are not there.
+fn write(files: &mut Planned) -> anyhow::Result<()> {
+    for file in std::mem::take(&mut files.writes.0).values().filter(|it| !files.disk.has(&it.path))
+    {
+        journal::write(&files.disk, file, &destination(&files.disk, &file.path)?)?;
+        println!("Wrote {}", file.path);
+    }
+    Ok(())
+}
+
+impl SetupArguments {
+    /// The node's configuration; a new one is planned in `files`.
+    fn config(&self, files: &mut Planned) -> anyhow::Result<Config> {
+        let address = self.url.as_deref().map(given).transpose()?;
+        if let Some(config) = super::access::default_config()? {
+            let own = config.vault.address()?;
+            if let Some(other) = address.filter(|it| *it != own) {
+                bail!("{DEFAULT_CONFIG} names the vault {own}, not {other}; change or remove it");
+            }
+            println!("Using {DEFAULT_CONFIG} as it is.");
+            return Ok(config);
+        }
+        let address = address.context("give the vault's address, such as s3://backups/prod")?;
+        if let (Address::Local(path), Some(word)) = (&address, &self.url) {
+            let word = word.to_string_lossy();
+            ensure!(
+                word.starts_with('/') || word.starts_with("file:"),
+                "write s3://{word} for a bucket, or an absolute path for a directory"
+            );
+            ensure!(
+                !HIDDEN.iter().any(|it| path.starts_with(it)),
+                "the agent's unit does not see {}: choose a directory such as /srv/vault",
+                path.display()
+            );
+        }
+        let url = address.to_string();
+        let found = detect(&files.disk, &machine::host(), (&url, self.cluster.as_deref()));
+        let found = found
+            .map_err(|why| anyhow!("{why}; write {DEFAULT_CONFIG} by hand, and run this again"))?;
+        println!("Found {}.", found.kind);
+        files.put(private_file(DEFAULT_CONFIG, found.text.as_str()));
+        Ok(Config::parse(found.text, Path::new(DEFAULT_CONFIG))?)
+    }
+
+    /// Checks the configuration, makes what is missing of key and vault, and opens that. Returns
+    /// whether it is new.
+    async fn open(
+        &self,
+        config: &mut Config,
+        files: &mut Planned,
+    ) -> anyhow::Result<(Vault, bool)> {
+        let own =
+            config.vault.encryption_config.clone().context("setup needs an encrypted vault")?;
+        let mut keyless = config.vault.clone();
+        (keyless.encryption_config, keyless.sealing) =
+            (None, holdfast_agent::config::Sealing::None);
+        let place = VaultPlace::configured(&keyless, &connect())?;
+        let is_new =
+            place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?;
+        let has_backed_up =
+            AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
+        ensure!(
+            !is_new || !has_backed_up,
+            "{} has no vault, but this node has backed up before: see docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",
+            place.address,
+            config.state_directory.display()
+        );
+        match &self.keys {
+            Some(path) => {
+                let keys =
+                    Disk::own().read(&plain(path)?).with_context(|| path.display().to_string())?;
+                let is_same = |known: &[u8]| keys_in(known) == keys_in(&keys.content);
+                ensure!(
+                    files.content(&plain(&own)?).is_none_or(|it| is_same(&it)),
+                    "{} has other keys than {}: remove it if it opens no vault, or leave out --keys",
+                    own.display(),
+                    path.display()
+                );
+                files.put(private_file(&plain(&own)?, keys.content.to_vec()));
+                config.vault.encryption_config =
+                    Some(path.clone()).filter(|_| !own.exists()).or(Some(own));
+            }
+            None if own.exists() => {}
+            None if is_new => {
+                let mut key = Planned { disk: Disk::own(), writes: FileSet::default() };
+                key.put(private_file(&plain(&own)?, sheet::new_keys()?.as_bytes()));
+                write(&mut key)?;
+            }
+            None => bail!(
+                "{} has a vault: give the recovery sheet of the first node as --keys",
+                place.address
+            ),
+        }
+        check(config).await?;
+        let place = VaultPlace::configured(&config.vault, &connect())?;
+        let vault = match is_new {
+            true => super::vault::create(&place, place.options()).await?,
+            false => Vault::open(place.store(false)?, place.options()).await?,
+        };
+        println!("{} the vault at {}", if is_new { "Created" } else { "Opened" }, place.address);
+        Ok((vault, is_new))
+    }
+}
+
+async fn check(config: &Config) -> anyhow::Result<()> {
+    let mut findings = on_this_machine(config);
+    findings.extend(over_the_network(config, &connect(), &random_token()?).await);
+    findings.retain(|it| it.verdict != Verdict::Pass && !it.advice.contains("vault init"));
+    for it in &findings {
+        let word = if it.verdict == Verdict::Fail { "FAIL" } else { "Warning" };
+        eprintln!("{word}: {}: {}; {}", it.check, it.detail, it.advice);
+    }
+    ensure!(findings.iter().all(|it| it.verdict != Verdict::Fail), "a check has failed");
+    Ok(())
+}
+
+/// Plans the store's credentials and the unit.
+fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
+    let variables = config.vault.credentials.environment().as_file();
+    match config.vault.address()? {
+        Address::Local(path) => {
+            eprintln!(
+                "Warning: a vault in a directory is lost with this machine, unless that is mounted from elsewhere."
+            );
+            let path = json_string(&format!("-{}", path.display())).replace('%', "%%");
+            let file = format!("{DROP_INS}/vault-{}.conf", hex(&sha256(path.as_bytes())[..4]));
+            files.put(private_file(&file, format!("[Service]\nReadWritePaths={path}\n")));
+        }
+        _ if variables.is_empty() => {}
+        _ => files
+            .put(private_file(&resolve(DEFAULT_CONFIG, credentials::FILE), variables.as_bytes())),
+    }
+    Ok(Agent::plan(files, &machine::host(), DEFAULT_CONFIG)?)
+}
+
+/// systemd reads these quotes and escapes too.
+fn json_string(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
+    vault.refresh().await?;
+    let selected = point::select(vault.chain(), None).await?;
+    let server = config.drill.as_ref().and_then(|it| it.server_binary.as_deref());
+    let parent = config.drill.as_ref().map_or(&config.state_directory, |it| &it.directory);
+    let request =
+        DrillRequest::new(selected.number, ServerProgram::named_or_bundled(server), parent);
+    let report = drill(vault, &DrillRequest { selected, record: true, ..request }).await?;
+    println!("{report}");
+    ensure!(report.passed(), "the snapshot does not restore");
+    Ok(())
+}
+
+pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
+    let (_lock, runtime) = (journal::lock()?, runtime()?);
+    let mut files = Planned { disk: Disk::own(), writes: FileSet::default() };
+    let mut config = arguments.config(&mut files)?;
+    config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
+    let (mut vault, is_new) = runtime.block_on(arguments.open(&mut config.clone(), &mut files))?;
+    let agent = plan_agent(&config, &mut files)?;
+    write(&mut files)?;
+    if let Some(path) = &agent.binary {
+        agent.install_binary(&destination(&files.disk, path)?)?;
+        println!("Wrote {path}");
+    }
+    let default = (is_new || arguments.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
+    let sheet = arguments.sheet.clone().or(default).map(|path| plain(&path)).transpose()?;
+    let sheet = sheet.map(|path| sheet::write(&path, &config, &vault, now_ms())).transpose()?;
+
+    match holdfast_agent::run(config.clone(), Mode::Once, Parts::new(connect()))? {
+        Outcome::Round(report) => super::agent::print(&report),
+        Outcome::Stopped => bail!("stopped by a signal"),
+    }
+    runtime.block_on(async {
+        prove(&config, &mut vault).await?;
+        agent.start().await?;
+        agent.back_up(false).await.context("the agent is enabled, but takes no backups")
+    })?;
+    println!("The agent runs, and has taken a snapshot of its own.");
+    sheet.iter().for_each(|text| println!("\n{text}"));
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,79 @@
+//! The recovery sheet: the vault's key file, with all else that a recovery needs in its comments.
+//! So the key is never shown on a terminal, and `--keys` takes the sheet as it is.
+
+use anyhow::{Context, ensure};
+use base64::Engine;
+use holdfast_agent::Config;
+use holdfast_restore::control_plane::files::{Disk, Files, private_file};
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::recover::journal;
+use holdfast_restore::text;
+use holdfast_vault::Vault;
+use std::path::Path;
+use zeroize::Zeroizing;
+
+/// A key file with a new key.
+pub(super) fn new_keys() -> anyhow::Result<Zeroizing<String>> {
+    let mut key = Zeroizing::new([0; 32]);
+    getrandom::fill(&mut *key).context("cannot read random bytes from the system")?;
+    let key = Zeroizing::new(base64::engine::general_purpose::STANDARD.encode(key.as_slice()));
+    let start = "\
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+  - resources: [\"*.*\"]
+    providers:
+      - aesgcm:
+          keys:
+            - name: holdfast-1
+              secret: ";
+    Ok(Zeroizing::new([start, &key, "\n"].concat()))
+}
+
+/// Writes the sheet unless it is there, and returns what to say about it.
+pub(super) fn write(
+    path: &str,
+    config: &Config,
+    vault: &Vault,
+    now_ms: i64,
+) -> anyhow::Result<String> {
+    let (disk, address, print) = (Disk::own(), vault.store().address(), vault.fingerprint());
+    let name = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
+    let cluster = Vec::from_iter(config.vault.cluster_id.iter().flat_map(|it| ["--cluster", it]));
+    let command = |words: &[&str]| {
+        let words = [words, &["--keys", &name], &cluster].concat();
+        shell_line(&Vec::from_iter(words.into_iter().map(str::to_owned)))
+    };
+    let recover = command(&["holdfast", "recover", "--from", address, "--fingerprint", &print]);
+    let facts = format!(
+        "Vault        {address}\nFingerprint  {print}\n\
+         To protect a further control-plane node, run there:\n  {}\n\
+         To recover, with the store's credentials in the environment or in --credentials FILE:\n  {recover}",
+        command(&["holdfast", "setup", address])
+    );
+    let keys = config.vault.encryption_config.as_deref().map(super::plain).transpose()?;
+    let keys = keys.and_then(|path| disk.text(&path)).context("cannot read the key file")?;
+    if disk.has(path) {
+        let is_current =
+            disk.text(path).is_some_and(|it| it.contains(&print) && it.ends_with(&*keys));
+        ensure!(
+            is_current,
+            "{path} is not the sheet of this vault and its keys: give another --sheet"
+        );
+    } else {
+        let head = format!(
+            "Holdfast recovery sheet, {}. Whoever has it and can read the store owns the cluster.\n{facts}",
+            text::time(now_ms)
+        );
+        let head: String = head.lines().flat_map(|line| ["# ", line, "\n"]).collect();
+        journal::write(
+            &disk,
+            &private_file(path, [head.as_str(), &keys].concat()),
+            &journal::destination(&disk, path)?,
+        )?;
+    }
+    Ok(format!(
+        "The recovery sheet is {path}. It has the key, without which nothing can be restored.\n\
+         MOVE IT OFF THE CLUSTER, and keep credentials of the store with it.\n{facts}"
+    ))
+}

@@ -1,0 +1,151 @@
+//! The state that `restore` and `recover` put in place, and the proofs that it is the right one.
+
+use super::access::{VaultArguments, VaultPlace};
+use super::newer::Elsewhere;
+use super::now_ms;
+use super::point::PointArguments;
+use clap::Args;
+use holdfast_restore::select::Selected;
+use holdfast_restore::text;
+use holdfast_vault::Vault;
+use holdfast_vault::chain::{Chain, ChainError, Witness};
+use holdfast_vault::hidden::LogSearch;
+
+/// The options that name a vault and a state in it.
+#[derive(Args)]
+pub(super) struct SourceArguments {
+    #[command(flatten)]
+    pub(super) vault: VaultArguments,
+    #[command(flatten)]
+    pub(super) which: PointArguments,
+    /// The vault's fingerprint as printed by `vault init`; the restore stops if it differs
+    #[arg(long, value_name = "TEXT")]
+    fingerprint: Option<String>,
+    /// Stop if the vault's newest commit is older than this one, which `snapshots` or a restore
+    /// printed earlier; this detects a store that was rolled back
+    #[arg(long, value_name = "COMMIT[:SHA256]")]
+    at_least: Option<AtLeast>,
+}
+
+impl SourceArguments {
+    /// Opens the vault and selects the state. Prints what the operator should know of both.
+    pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault, Selected)> {
+        let place = self.vault.resolve()?;
+        let (fingerprint, elsewhere) = (self.fingerprint.clone(), Elsewhere::of(&place)?);
+        let vault = place.open_with(|options| options.fingerprint = fingerprint).await?;
+        explain_fingerprint(&vault, self.fingerprint.as_deref());
+        if let Some(at_least) = &self.at_least {
+            at_least.check(vault.chain()).await?;
+        }
+        eprintln!("{}", head(&vault, now_ms()));
+        let hidden = VaultPlace::warn_of_hidden(&vault, LogSearch::Missing);
+        let (selected, newer, _) = tokio::join!(
+            self.which.select(vault.chain()),
+            elsewhere.warn(&vault, &self.which),
+            hidden
+        );
+        let mut selected = selected?;
+        selected.notes.extend(newer);
+        Ok((place, vault, selected))
+    }
+
+    /// The flags that open the same vault on another machine.
+    pub(super) fn flags(&self) -> Vec<String> {
+        let fingerprint =
+            self.fingerprint.iter().flat_map(|it| ["--fingerprint".into(), it.clone()]);
+        self.vault.flags().into_iter().chain(fingerprint).collect()
+    }
+}
+
+/// A commit that the vault must contain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct AtLeast {
+    number: u64,
+    sha256: Option<[u8; 32]>,
+}
+
+impl std::str::FromStr for AtLeast {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<AtLeast, String> {
+        let (number, digest) = text.split_once(':').map_or((text, None), |(n, d)| (n, Some(d)));
+        let number = number.parse().map_err(|_| format!("`{number}` is not a commit's number"))?;
+        let wrong = || "the digest after the colon must have 64 hex digits".to_owned();
+        let byte = |at: usize, digest: &str| {
+            let pair = digest.get(2 * at..2 * at + 2)?;
+            u8::from_str_radix(pair, 16).ok()
+        };
+        let parse = |digest: &str| {
+            let bytes: Option<Vec<u8>> = (0..32).map(|at| byte(at, digest)).collect();
+            bytes.filter(|_| digest.len() == 64).and_then(|bytes| bytes.try_into().ok())
+        };
+        let sha256 = digest.map(|digest| parse(digest).ok_or_else(wrong)).transpose()?;
+        Ok(AtLeast { number, sha256 })
+    }
+}
+
+impl AtLeast {
+    /// Fails if the vault's chain of commits does not contain this commit.
+    async fn check(&self, chain: &Chain) -> anyhow::Result<()> {
+        let head = chain.head();
+        if head.number < self.number {
+            let (found, witnessed) = (head.number, self.number);
+            return Err(ChainError::RolledBack { found, witnessed }.into());
+        }
+        if let Some(sha256) = &self.sha256 {
+            let cluster = chain.access().cluster().to_string();
+            let seen = Witness::new(cluster, head.era, self.number, sha256, 0);
+            chain.check_witness(&seen).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A line about the newest commit, for a later `--at-least`. A store that was rolled back looks
+/// complete otherwise.
+pub(super) fn head(vault: &Vault, now_ms: i64) -> String {
+    let (head, witness) = (vault.head(), vault.witness());
+    format!(
+        "The vault's newest commit is {}:{}, {} old.",
+        witness.number,
+        witness.sha256,
+        text::span(now_ms.saturating_sub(head.time_ms))
+    )
+}
+
+/// Says what is not proven about a vault that `given` has not refused.
+fn explain_fingerprint(vault: &holdfast_vault::Vault, given: Option<&str>) {
+    let own = vault.fingerprint();
+    match given {
+        None => eprintln!(
+            "No --fingerprint was given, so only the keys show that this is your vault. Its \
+             fingerprint is {own}"
+        ),
+        Some(given) if !vault.has_fingerprint(given) => eprintln!(
+            "This fingerprint is that of the vault's id. It rules out a mix-up, but a forger can \
+             copy the id. If you trust this vault, write down its full fingerprint: {own}"
+        ),
+        Some(_) if vault.is_unsealed() => eprintln!(
+            "This vault is not encrypted, so its fingerprint rules out a mix-up, but no forgery."
+        ),
+        Some(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::AtLeast;
+
+    #[test]
+    fn at_least_accepts_a_commit_with_or_without_digest() {
+        let digest = "0f".repeat(32);
+        let with = AtLeast { number: 7, sha256: Some([15; 32]) };
+        assert_eq!(format!("7:{digest}").parse(), Ok(with));
+        assert_eq!("7".parse(), Ok(AtLeast { number: 7, sha256: None }));
+        let wrong =
+            [format!("7:{digest}0"), "7:".into(), "7:é".into(), "x:00".into(), String::new()];
+        for text in wrong {
+            assert!(text.parse::<AtLeast>().is_err(), "{text}");
+        }
+    }
+}

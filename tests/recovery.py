@@ -1,0 +1,310 @@
+#!/usr/bin/env python3
+"""Loses a real kubeadm control plane in several ways, and recovers it with `holdfast recover`.
+
+    tests/recovery.py [SCENARIO...]     default: all, one after the other on one cluster
+    tests/recovery.py --turn NUMBER     one of the brief ones, chosen by the number
+
+HOLDFAST_BIN names the binary. VERBOSE=1 prints each plan. KEEP=1 leaves the machines running, and uses those that are.
+Exit code 77: this machine cannot run tests/recovery/rig.sh.
+"""
+
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(pathlib.Path(__file__).with_suffix("")))
+from kubeadm_cluster import (NODES, RIG, VAULT, Failed, Marks, address, create, each, eventually, expect, files,
+                             on, protected, recover, replace, rig)
+
+KEYS = "/etc/kubernetes/enc/enc.yaml"
+KEYS_FOR_VAULT = "--keys /shared/sheet.yaml --credentials /shared/agent.env"
+
+
+def recovers(node, way, flags=""):
+    report = recover(node, flags)
+    expect(report["plan"]["way"] == way and report["changed"], report["plan"])
+    return report
+
+
+def refuses(node, words, flags="", vault=VAULT):
+    before = files(node)
+    report = recover(node, flags, 1, vault)
+    expect(words in report["error"] and not report["changed"] and files(node) == before, report)
+
+
+def join(*nodes):
+    return [recovers(node, "join", "--join cp1") for node in nodes]
+
+
+def stop(*nodes):
+    each(lambda node: on(node, "holdfast recover --stop --yes"), nodes)
+
+
+def current_revision():
+    return on("cp1", "ctl endpoint status -w fields | awk '/\"Revision/ { print $3 }'")
+
+
+def wipe():
+    for node in NODES:
+        rig("halt", node)
+    for node in NODES:
+        subprocess.run(["rm", "-r", f"{os.environ['RIG']}/nodes/{node}/root/var/lib/etcd/member"], check=True)
+    each(lambda node: rig("boot", node), NODES)
+
+
+def print_times(reports):
+    """From the first command to a list of pods, and the commands of all nodes. `waits` is not our share."""
+    waits = ("etcd serves", "joined", "the API server lists pods", "kubelet and the controllers work")
+    steps = [report["outcome"]["steps"] for report in reports]
+    until = [name for name, _ in steps[0]].index("the API server lists pods") + 1
+    first = reports[0]["took_ms"] - sum(ms for _, ms in steps[0][until:])
+    for title, took, own in (("pods", first, steps[0][:until]), ("three nodes", sum(it["took_ms"] for it in reports), sum(steps, []))):
+        ours = took - sum(ms for name, ms in own if name in waits)
+        print(f"  to {title}: {took / 1000:.1f} s, of which {ours / 1000:.1f} s are not waits for kubelet and its pods")
+
+
+def same_addresses():
+    marks = Marks().age()
+    replace({node: address(node) for node in NODES})
+    refuses("cp1", "--lost cp2,cp3")
+    first = recovers("cp1", "restore", "--lost cp2,cp3")
+    command = first["next_command"]
+    expect(first["outcome"]["remaining"] == ["cp2", "cp3"], first)
+    print_times([first] + [recover(node, vault=command.removeprefix("holdfast recover")) for node in NODES[1:]])
+    marks.check()
+
+
+def other_addresses():
+    marks = Marks().age()
+    new = {node: f"10.0.0.{int(address(node).split('.')[3]) + 10}" for node in NODES}
+    replace(new)
+    rig("endpoint", new["cp1"])
+    recovers("cp1", "restore", "--lost cp1,cp2,cp3")
+    for node in NODES[1:]:
+        recovers(node, "join", f"--join {new['cp1']}")
+    marks.check()
+
+
+def data_deleted():
+    marks = Marks().age()
+    wipe()
+    # After a recovery it no longer does that.
+    if "state=existing" not in on("cp1", "cat /etc/kubernetes/manifests/etcd.yaml"):
+        eventually(lambda: expect("an empty cluster" in str(recover("cp1", "--dry-run", 1)), "no empty cluster has begun"))
+    recovers("cp1", "restore", "--lost cp2,cp3")
+    join("cp2", "cp3")
+    marks.check()
+
+
+def two_lost():
+    """The survivor has a write that the vault lacks."""
+    each(lambda node: on(node, "systemctl stop holdfast-agent"), NODES)
+    marks, addresses = Marks(), {node: address(node) for node in NODES[1:]}
+    eventually(lambda: on("cp1", f"ctl get --consistency s --keys-only /registry/configmaps/default/{marks.name} | grep mark"))
+    rig("halt", "cp1")
+    replace(addresses)
+    rig("boot", "cp1")
+    eventually(lambda: on("cp1", "pgrep -x etcd"))
+    eventually(lambda: refuses("cp2", "recover there", "--lost cp3"), 30)
+    recovers("cp1", "survivor", "--lost cp2,cp3")
+    join("cp2", "cp3")
+    marks.check()
+
+
+def one_lost():
+    marks = Marks()
+    replace({"cp3": address("cp3")})
+    recovers("cp3", "join")
+    marks.check()
+
+
+def back_in_time():
+    on("cp1", "kubectl create namespace shop; kubectl -n shop create configmap prices")
+    marks = Marks()
+    on("cp1", "kubectl delete namespace shop; kubectl create configmap later")
+    eventually(lambda: on("cp1", "holdfast get /registry/configmaps/default/later >/dev/null"))
+    moment = "--before-delete /registry/namespaces/shop"
+    refuses("cp1", "still runs on cp2, cp3", f"{moment} --lost cp2,cp3")
+    stop("cp2", "cp3")
+    recovers("cp1", "restore", f"{moment} --lost cp2,cp3")
+    join("cp2", "cp3")
+    marks.check()
+    on("cp1", "kubectl -n shop get configmap prices; kubectl get configmap later && exit 1; true")
+    for node in reversed(NODES):
+        on(node, "holdfast undo --yes")
+    eventually(lambda: on("cp1", "kubectl get configmap later"))
+    # As `undo` says.
+    on("w1", "systemctl restart kubelet")
+    on("cp1", "kubectl get namespace shop && exit 1; kubectl delete configmap later")
+    for node in NODES:
+        eventually(lambda node=node: expect(not recover(node, "--dry-run")["plan"]["is_needed"], f"{node} does not work"))
+    # The agents report that the history has changed, until their next round.
+    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    marks.check()
+
+
+def expired():
+    marks = Marks().age()
+    each(lambda node: on(node, """
+        kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data.ClusterConfiguration} |
+          sed 's/^certificateValidityPeriod:.*/certificateValidityPeriod: 1s/' >brief.yaml"""), NODES)
+    each(lambda node: on(node, "kubeadm certs renew all --config brief.yaml"), NODES)
+    eventually(lambda: expect("expired" in on("cp1", "holdfast status", codes=(0, 1)), "status names no certificate"))
+    replace({node: address(node) for node in NODES})
+    recovers("cp1", "restore", "--lost cp2,cp3")
+    join("cp2", "cp3")
+    marks.check()
+
+
+def use_keys(*keys):
+    """Gives every API server these keys, and waits until each runs with them."""
+    listed = ", ".join(f'{{name: {name}, secret: "{secret}"}}' for name, secret in keys)
+    for node in NODES:
+        on(node, f"""sed -i '/providers:/q' {KEYS}; indent=$(grep -o '^ *' <(tail -n 1 {KEYS}))
+            echo "$indent"'  - aescbc: {{keys: [{listed}]}}' >>{KEYS}; pkill -9 -x kube-apiserver""")
+    for node in NODES:
+        eventually(lambda node=node: on(node, f"kubectl --server https://{address(node)}:6443 get secrets -A"))
+
+
+def rotated_key():
+    marks = Marks()
+    revision = current_revision()
+    old = tuple(on("cp1", f"tr -d '\"{{}},]' <{KEYS} | grep -oP '(name|secret): \\K\\S+' | head -n 2").split())
+    new = (f"key-{revision}", on("cp1", "head -c 32 /dev/urandom | base64"))
+    use_keys(new, old)
+    on("cp1", "kubectl get secrets -A -o json | kubectl replace -f -")
+    on("cp1", f"""sed -i 's/, {{name: {old[0]},[^}}]*}}//' {KEYS}""")
+    digest = on("cp1", f"sha256sum <{KEYS}").split()[0]
+    eventually(lambda: on("cp1", f"holdfast files ls --node cp1 -o json | grep {digest}"))
+    replace({node: address(node) for node in NODES})
+    report = recovers("cp1", "restore", f"--revision {revision} --lost cp2,cp3")
+    expect(any("older keys" in it for it in report["plan"]["warnings"]), report["plan"])
+    join("cp2", "cp3")
+    marks.check()
+
+
+def installed_anew():
+    """Somebody has answered the loss with `kubeadm init`, and the agent has stored that cluster's files."""
+    marks, revision, first = Marks(), current_revision(), address("cp1")
+    marks.age()
+    # The worker must not see that cluster.
+    on("w1", f"ip route add unreachable {first}")
+    replace({node: address(node) for node in NODES})
+    rig("init", "cp1")
+    on("cp1", f"holdfast setup s3://backups/prod {KEYS_FOR_VAULT} || holdfast agent --once --take-over")
+    refuses("cp1", "another certificate authority", f"--revision {revision} --lost cp2,cp3")
+    replace({"cp1": first})
+    on("w1", f"ip route delete unreachable {first}")
+    recovers("cp1", "restore", f"--revision {revision} --lost cp2,cp3")
+    join("cp2", "cp3")
+    marks.check()
+
+
+def kill_at(node, flags, step):
+    """Kills the command when it reports this step, or the first one of those that follow."""
+    script = f"echo $$; exec holdfast recover {VAULT} --yes {flags} 2>&1 >/dev/null"
+    with subprocess.Popen([RIG, "on", node, "bash", "-c", script], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+                          text=True) as run:
+        process, said = run.stdout.readline().strip(), ""
+        # The kill must not wait for a new shell on that machine.
+        while not (own := subprocess.run(["pgrep", "-P", str(run.pid)], capture_output=True, text=True, check=False).stdout):
+            expect(run.poll() is None, f"process {process} has ended")
+        leaf = int(own.split()[0])
+        while children := pathlib.Path(f"/proc/{leaf}/task/{leaf}/children").read_text().split():
+            leaf = int(children[0])
+        for line in run.stdout:
+            said += line
+            if any(f"s  {name}" in line for name in step):
+                os.kill(leaf, signal.SIGKILL)
+                return
+    raise Failed(f"{node} did not get to {step[0]}:\n{said}")
+
+
+def killed():
+    marks = Marks().age()
+    replace({node: address(node) for node in NODES})
+    last = ["the API server lists", "it reads", "backups run"]
+    for node, flags, steps in (
+        ("cp1", "--lost cp2,cp3", ["stopped", "wrote", "restored", "started", "etcd serves", *last]),
+        ("cp2", "--join cp1", ["stopped", "wrote", "made room", "", "joined", "etcd serves"]),
+    ):
+        for at in range(len(steps)):
+            kill_at(node, flags, [it or "cp2" for it in steps[at:]])
+        recover(node, flags)
+    join("cp3")
+    marks.check()
+
+
+def refusals():
+    marks = Marks().age()
+    before = files("cp2"), on("cp2", "pgrep -x etcd")
+    report = recover("cp2")
+    expect(not report["changed"] and (files("cp2"), on("cp2", "pgrep -x etcd")) == before, report)
+    other = f"s3://backups/{marks.name}"
+    on("cp1", f"""cd $(mktemp -d)
+        holdfast server --listen-client-urls http://127.0.0.1:3379 --advertise-client-urls http://127.0.0.1:3379 \
+          --listen-peer-urls http://127.0.0.1:3380 2>log &
+        trap "kill $!" EXIT
+        until etcdctl --endpoints 127.0.0.1:3379 put other cluster; do :; done
+        cp /shared/agent.env .
+        echo '{{etcd: {{endpoints: "http://127.0.0.1:3379"}}, stateDirectory: state,
+          vault: {{url: "{other}", encryptionConfig: /shared/sheet.yaml}}}}' >agent.yaml
+        holdfast vault init --config agent.yaml; holdfast agent --once --config agent.yaml""")
+    refuses("cp1", "another cluster", "--lost cp2,cp3", f"--from {other} {KEYS_FOR_VAULT}")
+    on("cp1", "sed \"s|secret: .*|secret: $(head -c 32 /dev/urandom | base64)|\" /shared/sheet.yaml >wrong.yaml")
+    refuses("cp1", "key", vault=VAULT.replace("/shared/sheet.yaml", "wrong.yaml"))
+    # A machine that cannot reach the members, while they still write to the vault.
+    rig("boot", "apart", "10.0.0.99")
+    on("apart", "; ".join(f"ip route add unreachable {address(node)}" for node in NODES))
+    refuses("apart", "the cluster lives", "--name cp1 --address 10.0.0.99 --lost cp1,cp2,cp3")
+    rig("destroy", "apart")
+    # A Secret under a key that no file has.
+    on("cp1", "printf k8s:enc:aescbc:v1:gone:0123456789abcdef0123456789abcdef | ctl put /registry/secrets/gone/one")
+    revision = current_revision()
+    on("cp1", "ctl del /registry/secrets/gone/one")
+    marks.age()
+    stop("cp2", "cp3")
+    eventually(lambda: refuses("cp1", "--accept-missing-keys", f"--revision {revision} --lost cp2,cp3"), 30)
+    for node in NODES[1:]:
+        recovers(node, "keep")
+    marks.check()
+
+
+SCENARIOS = {it.__name__: it for it in (
+    data_deleted, same_addresses, other_addresses, two_lost, one_lost, back_in_time, expired, rotated_key,
+    installed_anew, killed, refusals)}
+BRIEF = (data_deleted, same_addresses, other_addresses, two_lost, one_lost)
+
+
+def main(arguments):
+    names = arguments or list(SCENARIOS)
+    if arguments[:1] == ["--turn"]:
+        names = [BRIEF[int(arguments[1]) % len(BRIEF)].__name__]
+    if not set(names) <= set(SCENARIOS):
+        sys.exit(f"{__doc__}\nScenarios: {' '.join(SCENARIOS)}")
+    folder = pathlib.Path(os.environ.setdefault("RIG", os.path.expanduser("~/.cache/holdfast/rig")))
+    keeps = os.environ.get("KEEP")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    rig("tools", os.environ.get("HOLDFAST_BIN", "target/debug/holdfast"))
+    try:
+        if not (keeps and (folder / "shared/sheet.yaml").exists()):
+            create()
+        for name in names:
+            began = time.monotonic()
+            SCENARIOS[name]()
+            print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
+    except Failed as failure:
+        for log in sorted(folder.glob("nodes/*/root/var/log/holdfast-agent.log")):
+            print(log, *log.read_text().splitlines()[-5:], sep="\n  ")
+        sys.exit(f"FAILED: {failure}")
+    finally:
+        if not keeps:
+            rig("down")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,127 @@
+//! The agent stores its node's files, and `status`, drills and `files` report them.
+//! `controlPlane.root` makes a folder the node. tests/recovery.py has the same on real kubeadm.
+
+use super::logged::*;
+use super::running::configure;
+use holdfast_peers::any_etcd;
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::site::{Provider, Site, encryption_config};
+use serde_json::Value;
+
+const PKI: &str = "etc/kubernetes/pki";
+const API_SERVER: &str = "\
+kind: Pod
+spec:
+  containers:
+    - image: kube-apiserver:v1.34.3
+      command: [kube-apiserver, --encryption-provider-config=/keys/enc.yaml]
+      volumeMounts: [{name: keys, mountPath: /keys}]
+  volumes: [{name: keys, hostPath: {path: /etc/keys}}]
+";
+
+fn save(site: &Site, path: &str, content: impl AsRef<[u8]>) {
+    let path = site.path("node").join(path);
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, content).unwrap();
+}
+
+fn certificate(year: i32) -> String {
+    let mut parameters = rcgen::CertificateParams::default();
+    parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+    parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
+}
+
+/// A node with an API server, and data that looks like that of Kubernetes.
+async fn node() -> (Etcd, Site) {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    write(&etcd.client(), [put("/registry/namespaces/default", "k8s\0", 0)]).await;
+    prepare(&site, &etcd).await;
+    for name in ["ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key"] {
+        save(&site, &format!("{PKI}/{name}"), name);
+    }
+    save(&site, &format!("{PKI}/ca.crt"), certificate(2200));
+    save(&site, "etc/kubernetes/manifests/kube-apiserver.yaml", API_SERVER);
+    save(
+        &site,
+        "etc/keys/enc.yaml",
+        encryption_config(&[Provider::Local("aescbc", vec![("api", 9)])]),
+    );
+    save(&site, "var/lib/kubelet/config.yaml", "");
+    (etcd, site)
+}
+
+fn switch_on(site: &Site) {
+    configure(site, "controlPlane: {root: node, node: cp1, paths: /etc/more}\n", "");
+    save(site, "etc/more/haproxy.cfg", "first");
+}
+
+async fn status(site: &Site) -> Value {
+    serde_json::from_str(&site.run(&site.on_vault(&["status", "-o", "json"])).await.out).unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn status_and_drills_say_what_a_recovery_would_lack() {
+    let (etcd, site) = node().await;
+    site.back_up().await;
+    let before = status(&site).await;
+    assert!(before["ok"] == true && before["control_plane"]["recoverable"] == false, "{before}");
+    assert!(site.refuse(&site.on_vault(&["files", "ls"])).await.contains("controlPlane"));
+
+    switch_on(&site);
+    site.back_up().await;
+    assert!(printed(&site, "drill").await.contains("can be recovered from the vault alone"));
+    printed(&site, "status").await;
+
+    write(&etcd.client(), [put("/registry/secrets/a/b", "k8s:enc:aescbc:v1:gone:x", 0)]).await;
+    save(&site, &format!("{PKI}/apiserver.crt"), certificate(2020));
+    save(
+        &site,
+        "etc/more/copy.yaml",
+        [b"# a copy\n", &*std::fs::read(site.keys()).unwrap()].concat(),
+    );
+    assert!(site.back_up().await.err.contains("it holds a key of the vault"));
+    let after = status(&site).await;
+    for words in ["aescbc:v1:gone", "apiserver.crt of cp1 expired", "copy.yaml"] {
+        assert!(after["ok"] == false && after["problems"].to_string().contains(words), "{after}");
+    }
+    let to = site.path("extracted");
+    site.succeed(&site.on_vault(&["files", "extract", to.to_str().unwrap()])).await;
+    assert_eq!(std::fs::read(to.join("cp1").join(PKI).join("sa.key")).unwrap(), b"sa.key");
+    assert!(!to.join("cp1/etc/more/copy.yaml").exists());
+    site.refuse(&site.on_vault(&["files", "extract", to.to_str().unwrap()])).await;
+
+    std::fs::copy(site.keys(), site.path("node/etc/keys/enc.yaml")).unwrap();
+    let checked = site
+        .succeed(&["config", "check", "-o", "json", site.path("agent.yaml").to_str().unwrap()])
+        .await;
+    assert!(checked.out.contains("keep a copy of that file"), "{}", checked.out);
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn a_change_is_stored_but_not_a_wiped_node_nor_another_authority() {
+    let (_etcd, site) = node().await;
+    switch_on(&site);
+    let mut agent = active(&site).await;
+    let stored = |count| {
+        move |agent: &super::running::Agent<'_>| {
+            agent.log().matches("Stored this node's files").count() == count
+        }
+    };
+    agent.wait("the first version", stored(1)).await;
+    let between = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(1);
+    save(&site, "etc/more/haproxy.cfg", "the second");
+    agent.wait("the second version", stored(2)).await;
+    let current = printed(&site, "files ls -o json").await;
+    assert_ne!(current, printed(&site, &format!("files ls -o json --time {between:.0}")).await);
+
+    std::fs::remove_file(site.path("node").join(PKI).join("ca.key")).unwrap();
+    agent.logged("ca.key is gone").await;
+    save(&site, &format!("{PKI}/ca.crt"), certificate(2200));
+    save(&site, &format!("{PKI}/ca.key"), "another");
+    agent.logged("another certificate authority").await;
+    assert_eq!(current, printed(&site, "files ls -o json").await);
+    site.back_up().await;
+    agent.wait("the new authority", stored(3)).await;
+}
