@@ -1,5 +1,5 @@
-# Configuration of the agent for one cluster. On a kubeadm control-plane node, change the vault's url below and the
-# key in encryption.yaml. Then run as root:
+# Configuration of the agent for one cluster. `holdfast setup` writes a short one for you. To use this one on a kubeadm
+# control-plane node, change the vault's url below and the key in encryption.yaml. Then run as root:
 #   holdfast config check --connect    # checks etcd, the store, the keys and the directories
 #   holdfast vault init                # creates the vault; run it once
 #   holdfast agent --once              # takes the first snapshot
@@ -52,6 +52,15 @@ vault:
   #   period: 30d                  # how far ahead locks are set; 10s to 400d
   #   mode: compliance             # default; nobody can lift these locks. Or governance
   #   stores: [s3://example-backups/production]   # left out: the vault and the replicas that are on S3
+
+# Stores this node's certificate authorities, manifests and encryption keys whenever they change. Without them a backup
+# brings no cluster back on new machines. With them the vault's key is worth the whole cluster. Older versions cannot
+# read a vault that has such files, so upgrade all agents first. Left out: only etcd's data. See docs/RECOVERY.md.
+controlPlane:
+  # paths: [/etc/haproxy, /etc/keepalived/keepalived.conf]   # further files and folders, as absolute paths
+  # exclude: [/etc/kubernetes/super-admin.conf]              # files and folders that are left out, without an alarm
+  # root: /host                    # in a container: where the node's folders are mounted; left out: /
+  # node: cp1                      # its name in the vault; left out: that of its etcd pod, else the host name
 
 schedule:
   rounds: "@hourly"                # default; a crontab line, Sunday is 0 or 7

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
 """Runs the commands of docs/runbooks as they are written: on three nodes with etcd 3.6 or the bundled server behind TLS, in the emergency that
-each page is for, once as kubeadm lays a node out and once under systemd.
+each page is for, as kubeadm lays a node out or under systemd. It is also the test of `holdfast setup`, `recover` and `undo` under systemd.
 
   tests/runbooks.py [WORD...]     only the emergencies whose names contain a word
 
 HOLDFAST_BIN is the binary (default target/debug/holdfast), HOLDFAST_PEERS the folder with etcd-3.6 and versitygw.
-HOLDFAST_TRACE=1 prints each command when it starts.
-Blocks that need a whole Kubernetes (kubectl, kubeadm, k3s) do not run. Every other block runs in some emergency, or the
+HOLDFAST_TRACE=1 prints each command when it starts, and its output.
+Blocks that need a whole Kubernetes (kubectl, kubeadm, k3s, `recover` on kubeadm) do not run. Every other block runs in some emergency, or the
 test fails. Needs root, namespaces, and what `make packages` installs; where these are missing it says so and exits with 77.
 """
 
@@ -20,12 +20,13 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE / "runbooks"))
 
 import pages  # noqa: E402
-from cluster import CLIENT, PKI, Site, certificates  # noqa: E402
+from cluster import CLIENT, ENCRYPTION, PKI, UNITS, Site, certificates  # noqa: E402
 from machines import Machine, Refused  # noqa: E402
 
 PAGES = HERE.parent / "docs/runbooks"
@@ -33,6 +34,14 @@ BOTH = ("kubeadm", "systemd")
 HEALTHY = f"({CLIENT}; export ETCDCTL_ENDPOINTS=%s; until holdfast ctl endpoint health; do sleep 0.3; done)"
 ALL = ",".join(f"https://10.0.0.{n}:2379" for n in (1, 2, 3))
 VALUE = f'({CLIENT}; test "$(holdfast ctl get --print-value-only /registry/pods/default/p7)" = value-7)'
+VOTERS = f"({CLIENT}; test $(holdfast ctl member list | grep -c ', started, .*, false$') = %d)"
+HOLDS_VALUE = "holdfast utl snapshot restore %s --data-dir /root/exported; grep -q value-7 /root/exported/member/snap/db"
+LAST = "/registry/namespaces/last"
+
+
+def expect(printed, *texts):
+    for text in texts:
+        assert text in printed, f"{text!r} is not in:\n{printed}"
 
 
 class Emergency:
@@ -42,6 +51,12 @@ class Emergency:
     sections = ()
     bundled = False  # whether `etcd` is the bundled server
     init = ()  # further arguments of `vault init`
+    user = "root"  # of etcd's unit
+    code = 0  # with which `holdfast recover` exits
+
+    def protect(self, site):
+        """Makes the vault."""
+        self.said = site.back_up(*self.init, stores_files=self.kind == "kubeadm")
 
     def begin(self, site):
         """Brings the emergency about."""
@@ -50,12 +65,11 @@ class Emergency:
         """The page's blocks in the order in which they are followed."""
         return [block for section in self.sections for block in blocks if block.section == section]
 
-    def wanted(self, block):
-        """Whether an operator with this kind of node follows the block."""
-        return True
-
     def before(self, site, section):
         """What must hold when the operator comes to a section."""
+
+    def after(self, site, block, printed):
+        """What must hold when a block has run."""
 
     def end(self, site):
         """What must hold afterwards."""
@@ -70,62 +84,243 @@ class Unknown(Emergency):
         site.first.succeed(VALUE)
 
 
-class LostNode(Emergency):
-    page = "lost-node.md"
+class Recovery(Emergency):
+    """A page that begins with `holdfast recover`."""
 
-    @property
-    def sections(self):
-        variant = {"kubeadm": "kubeadm, the machine works and its etcd data is lost", "systemd": "etcd under systemd"}
-        return ("Recognise it", "Steps", variant[self.kind], "Know that it worked")
+    kinds, user, sections = ("systemd",), "etcd", ("", "Know that it worked")
+    way = ""  # what the first plan must say
+    lost = ""  # the names that the operator types
+    recovered = ("cp1", "cp2", "cp3")
+    last = False  # whether LAST must be there in the end
+
+    def refuse(self, site, flags, reason):
+        expect(site.first.succeed(f"command holdfast recover --yes {flags} < /dev/null && false || test $? = 1"), reason)
+
+    def write_last(self, site, stored):
+        """Writes a key after the last snapshot."""
+        site.first.succeed(f"({CLIENT}; holdfast ctl put {LAST} there)")
+        if stored:
+            site.first.succeed(f"until holdfast get {LAST}; do sleep 0.5; done")
+        self.last = True
+
+    def before(self, site, section):
+        site.bring_keys()
+        site.first.succeed(f"export LOST={self.lost}")
+        if section == "Know that it worked":
+            site.first.succeed(HEALTHY % ALL)
+        if section == "Undo":
+            Recovery.end(self, site)
+
+    def after(self, site, block, printed):
+        if "--dry-run" in block.script:
+            expect(printed, "Nothing to do")
+            assert printed.count("serves with a quorum") == 3, printed
+        elif "holdfast recover" in block.script and "--stop" not in block.script:
+            expect(printed, "Join the cluster" if "--join" in block.script else self.way, "backups run", "This node works again")
+
+    def end(self, site):
+        super().end(site)
+        site.first.succeed(VOTERS % 3)
+        if self.last:
+            # For Kubernetes data, a new cluster begins above every revision that the old one may have served.
+            site.first.succeed(f"({CLIENT}; holdfast ctl get x -w fields | grep -E '^.Revision. : [0-9]{{5}}')")
+            site.first.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
+        for node in (site.nodes[name] for name in self.recovered):
+            node.succeed(f"pgrep -u {self.user} -x etcd; pgrep -f 'holdfast agent$'\n"
+                         "ls /etc/systemd/system/multi-user.target.wants/{etcd,holdfast-agent}.service")
+
+
+class TotalLossOfMachines(Recovery):
+    page, way, lost = "total-loss.md", "Restore from the vault", "cp2,cp3"
+
+    def protect(self, site):
+        site.set_up()
 
     def begin(self, site):
-        site.stop_etcd("cp3")
-        site.nodes["cp3"].succeed("rm -r /var/lib/etcd/member")
+        self.write_last(site, stored=True)
+        for name in list(site.nodes):
+            site.new_machine(name)
+        site.bring_keys()
+        self.refuse(site, "--from s3://backups/prod --keys keys.yaml --credentials agent.env", "--lost cp2,cp3")
+        site.first.succeed("test ! -e /etc/default/etcd")
 
 
-class LostNodeOfBundled(LostNode):
-    bundled, kinds = True, ("systemd",)
-    sections = ("Recognise it", "Steps", "The bundled server under systemd", "Know that it worked")
+class TotalLossOfData(Recovery):
+    """The vault has no files, and the old machines have begun an empty cluster."""
+
+    page, way = "total-loss.md", "an empty cluster that started by itself"
 
     def begin(self, site):
-        site.stop_etcd("cp3")
+        site.stop_etcd(*site.nodes)
+        for node in site.nodes.values():
+            node.succeed("rm -r /var/lib/etcd/member; systemctl start etcd")
+        site.first.succeed(HEALTHY % ALL)
 
 
-class LostQuorum(Emergency):
-    page, sections = "lost-quorum.md", ("Recognise it", "Steps", "Know that it worked")
+class BackInTimeAndUndo(Recovery):
+    page, way, lost, bundled = "total-loss.md", "a moment was chosen", "cp2,cp3", True
+    sections = ("Go back in time", "Undo")
+    SHOP = "/registry/namespaces/shop"
+
+    def begin(self, site):
+        site.first.succeed(f"(set -e; {CLIENT}; holdfast ctl put {self.SHOP} open; holdfast ctl del {self.SHOP}; "
+                           f"holdfast ctl put {LAST} there; holdfast agent --once)")
+        self.refuse(site, f"--before-delete {self.SHOP} --lost cp2,cp3", "still runs on cp2, cp3")
+
+    def before(self, site, section):
+        super().before(site, section)
+        if section == "Undo":
+            assert self.values(site) == ["open"], self.values(site)
+
+    def values(self, site):
+        return site.first.succeed(f"({CLIENT}; holdfast ctl get --prefix --print-value-only /registry/namespaces/)").split()
+
+    def end(self, site):
+        Emergency.end(self, site)
+        assert self.values(site) == ["there"], self.values(site)
+
+
+class TotalLossOfK3s(Recovery):
+    """An etcd with the certificates of k3s stands for it."""
+
+    page, nodes, user, code, sections = "total-loss.md", 1, "root", 3, ("",)
+    SERVER = "/var/lib/rancher/k3s/server"
+
+    def install(self, node):
+        node.succeed(f"rm {UNITS}/etcd.service")
+        node.put("/etc/systemd/system/k3s.service", "[Service]\nExecStart=/usr/local/bin/k3s server\n")
+
+    def protect(self, site):
+        self.install(site.first)
+        site.first.put(f"{self.SERVER}/token", "the-old-token\n")
+        site.first.put("/etc/rancher/k3s/config.yaml", "server: https://10.0.0.2:6443\n")
+        for ours, its in (("ca.crt", "server-ca.crt"), ("peer.crt", "client.crt"), ("peer.key", "client.key")):
+            site.first.succeed(f"install -D -m 600 {PKI}/{ours} {self.SERVER}/tls/etcd/{its}")
+        site.set_up()
+        site.first.succeed("holdfast setup")  # it can be repeated
+
+    def begin(self, site):
+        for name in ("cp1", "cp2"):
+            self.install(site.new_machine(name))
+
+    def order(self, blocks):
+        return [block for block in super().order(blocks) if block.machine != "cp3"]
+
+    def after(self, site, block, printed):
+        node = site.nodes[block.machine]
+        node.succeed(f"grep -x the-old-token {self.SERVER}/token")
+        if "--join" in block.script:
+            expect(printed, "server: https://cp1:6443", "systemctl start k3s")
+            return
+        expect(printed, "remove `server:` from /etc/rancher/k3s/config.yaml", "k3s server --cluster-reset ")
+        node.succeed(HOLDS_VALUE % re.search(r"--cluster-reset-restore-path=(\S+)", printed)[1])
+
+    def end(self, site):
+        site.first.succeed(f"holdfast undo; test ! -e {self.SERVER}/token")
+
+
+class LostQuorumAndUndo(Recovery):
+    """The survivor has a write that the vault lacks. The settings are flags, beside which a variable is fatal."""
+
+    page, way, lost = "lost-quorum.md", "Continue from this node's data", "cp2,cp3"
+    sections = ("", "Know that it worked", "Undo")
+
+    def begin(self, site):
+        for node in site.nodes.values():
+            pairs = (line.removeprefix("ETCD_").split("=", 1) for line in node.succeed("cat /etc/default/etcd").split())
+            flags = " ".join(f"--{name.lower().replace('_', '-')}={value}" for name, value in pairs)
+            node.put("/etc/systemd/system/etcd.service.d/flags.conf",
+                     f"[Service]\nExecStart=\nExecStart=/usr/local/bin/etcd {flags} --initial-cluster-state=new\n")
+            node.succeed("rm /etc/default/etcd; systemctl daemon-reload")
+        self.write_last(site, stored=False)
+        site.stop_etcd("cp2", "cp3")
+
+    def end(self, site):
+        Emergency.end(self, site)
+        site.first.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
+
+
+class LostNode(Recovery):
+    page, bundled, recovered = "lost-node.md", True, ("cp3",)
+
+    def protect(self, site):
+        site.back_up(stores_files=True)
+        site.nodes["cp3"].succeed("holdfast agent --once")
+
+    def begin(self, site):
+        site.new_machine("cp3")
+        site.first.succeed(HEALTHY % "https://10.0.0.1:2379,https://10.0.0.2:2379")
+
+
+class ByHand(Emergency):
+    """Takes steps by number and sections by name; with a node's name, a step is taken only there."""
+
+    page, kinds, way, voters = "by-hand.md", (), (), 3
+
+    def order(self, blocks):
+        for part in self.way:
+            part, node = part if isinstance(part, tuple) else (part, None)
+            for block in blocks:
+                if part != (block.step if block.section == "Steps" else block.section):
+                    continue
+                if part == 7:
+                    script = block.script.replace("cp2", node).replace("10.0.0.2", f"10.0.0.{node[-1]}")
+                    yield dataclasses.replace(block, machine=node, script=script)
+                elif node in (None, block.machine):
+                    yield block
+
+    def end(self, site):
+        site.first.succeed(HEALTHY % ",".join(ALL.split(",")[:self.voters]))
+        site.first.succeed(VALUE)
+        site.first.succeed(VOTERS % self.voters)
+
+
+class TotalLossByHand(ByHand):
+    kinds, way = ("kubeadm",), (1, 3, 4, 5, 6, (7, "cp2"), (7, "cp3"), 8, "k3s")
+
+    def begin(self, site):
+        site.stop_etcd(*site.nodes)
+        for node in site.nodes.values():
+            node.succeed("rm -r /var/lib/etcd/member")
+        site.first.succeed(f"rm {ENCRYPTION}")
+
+    def end(self, site):
+        super().end(site)
+        site.first.succeed(f"grep 'the keys of the API server' {ENCRYPTION}")
+        site.first.succeed(HOLDS_VALUE % "/root/snapshot.db")
+
+
+class LostQuorumByHandAndBack(ByHand):
+    kinds, bundled = ("kubeadm",), True
+    way = (1, 2, 3, 5, 6, (7, "cp2"), 3, ("Go back", "cp1"), ("Go back", "cp2"))
+
+    def begin(self, site):
+        site.stop_etcd("cp2", "cp3")
+
+    def end(self, site):
+        for node in site.nodes.values():
+            node.succeed("systemctl enable --now kubelet")
+        super().end(site)
+
+
+class LostQuorumWithoutVault(ByHand):
+    kinds, user, voters, way = ("systemd",), "etcd", 2, (1, 2, 3, "Without the vault", 6, (7, "cp2"))
 
     def begin(self, site):
         site.stop_etcd("cp2", "cp3")
 
 
-class LostQuorumAndBack(LostQuorum):
-    """The way back to the old cluster, when cp1 serves alone and when all three are back."""
-
-    sections = ("Recognise it", "Steps", "Go back")
-
-    def wanted(self, block):
-        return block.section != "Steps" or block.step <= 5 or self.kind == "kubeadm"
-
-
-class LostQuorumOfBundled(LostQuorum):
-    bundled, kinds = True, ("kubeadm",)
-
-
-class LostQuorumWithoutVault(LostQuorum):
-    kinds = ("systemd",)
-    instead = "Without the vault"
-
-    def order(self, blocks):
-        """The section takes the place of step 4."""
-        recognise = [block for block in blocks if block.section == "Recognise it"]
-        steps = [block for block in blocks if block.section == "Steps"]
-        instead = [block for block in blocks if block.section == self.instead]
-        before, after = ([block for block in steps if block.step < 4], [block for block in steps if block.step > 4])
-        return recognise + before + instead + after
-
-
 class LostQuorumWithoutRestore(LostQuorumWithoutVault):
-    bundled, instead = True, "Without a restore"
+    bundled, voters, way = True, 1, (1, 3, "Without a restore", 6)
+
+
+class LostNodeOfBundledByHand(ByHand):
+    kinds, bundled = ("systemd",), True
+    way = (1, (3, "cp3"), "Replace one member", "The bundled server under systemd")
+
+    def begin(self, site):
+        site.stop_etcd("cp3")
+        site.first.succeed(HEALTHY % "https://10.0.0.1:2379,https://10.0.0.2:2379")
 
 
 class Migration(Emergency):
@@ -151,25 +346,8 @@ class RollingUpgrade(Migration):
     def begin(self, site):
         for node in site.nodes.values():
             node.succeed("cp /usr/local/bin/holdfast /root/holdfast.new; umount /usr/local/bin/holdfast\n"
-                         "install /root/holdfast.new /usr/local/bin/holdfast; echo holdfast server > /run/etcd.command")
-
-
-class TotalLoss(Emergency):
-    page, sections = "total-loss.md", ("Recognise it", "Steps", "Know that it worked", "Go back", "k3s")
-
-    def begin(self, site):
-        site.stop_etcd(*site.nodes)
-        for node in site.nodes.values():
-            node.succeed("rm -r /var/lib/etcd/member")
-        site.first.succeed("cp /etc/holdfast/encryption.yaml /root/keys.yaml; cp /etc/holdfast/agent.env /root")
-
-    def before(self, site, section):
-        if section == "Go back":
-            super().end(site)
-
-    def end(self, site):
-        site.first.succeed("(set -e; holdfast utl snapshot restore /root/snapshot.db --data-dir /root/exported; "
-                           "grep -q value-7 /root/exported/member/snap/db)")
+                         "install /root/holdfast.new /usr/local/bin/holdfast; "
+                         f"sed -i 's|bin/etcd|bin/holdfast server|' {UNITS}/etcd.service; systemctl daemon-reload")
 
 
 class NoSpace(Emergency):
@@ -181,6 +359,12 @@ class NoSpace(Emergency):
                        "/registry/events/default/big < /root/value; do :; done)")
         site.first.succeed(f"({CLIENT}; until holdfast ctl alarm list | grep NOSPACE; do sleep 0.2; done)")
 
+    def before(self, site, section):
+        if section == "Know that it worked":
+            if self.kind == "kubeadm":
+                site.first.succeed("until pgrep -f quota-backend-bytes=8589934592; do sleep 0.1; done")
+            site.first.succeed(HEALTHY % ALL)
+
     def end(self, site):
         super().end(site)
         site.first.succeed(f"(set -e; {CLIENT}; holdfast ctl put after the-alarm; "
@@ -189,7 +373,7 @@ class NoSpace(Emergency):
 
 class ExpiredCertificates(Emergency):
     page, kinds = "expired-certificates.md", ("systemd",)
-    sections = ("Recognise it", "etcd under systemd", "Know that it worked", "The authority has expired")
+    sections = ("Recognise it", "Renew by hand", "Know that it worked", "The authority has expired")
 
     def begin(self, site):
         certificates(site.folder, expired=True)
@@ -230,28 +414,31 @@ class LostKeysForGood(LostKeys):
         site.first.succeed("rm /etc/holdfast/encryption.yaml; systemctl start holdfast-agent")
 
 
-def follow(emergency, kind, blocks, programs, done):
+def follow(emergency, kind, blocks, programs, done, signed):
     """Plays one emergency; what went wrong, or None."""
     emergency.kind = kind
     if emergency.bundled:
         programs = {**programs, "etcd": programs["holdfast"]}
     with tempfile.TemporaryDirectory() as folder:
-        site = Site(pathlib.Path(folder), kind, programs, emergency.nodes, emergency.quota)
+        shutil.copytree(signed, folder, dirs_exist_ok=True)
+        site = Site(pathlib.Path(folder), kind, programs, emergency.nodes, emergency.quota, emergency.user)
         try:
-            emergency.said = site.back_up(*emergency.init)
+            emergency.protect(site)
             emergency.begin(site)
             section = None
             for block in emergency.order(blocks):
-                if block.kind not in ("", kind) or block.needs_kubernetes or not emergency.wanted(block):
+                if block.kind not in ("", kind) or block.needs_kubernetes:
                     continue
                 if block.section != section:
                     section = block.section
                     emergency.before(site, section)
-                well, printed = site.nodes[block.machine].run(block.script)
+                script = f"{block.script} && false || test $? = {emergency.code}" if emergency.code else block.script
+                well, printed = site.nodes[block.machine].run(script)
                 if not well:
                     place = f"docs/runbooks/{block.page}:{block.line}, on {block.machine}"
                     return f"{place}:\n{block.script}\n\n{printed}\n\n{site.logs()}"
-                done.add(block)
+                emergency.after(site, block, printed)
+                done.add((block.page, block.line))
             emergency.end(site)
         except AssertionError as error:
             return f"{error}\n\n{site.logs()}"
@@ -262,7 +449,7 @@ def follow(emergency, kind, blocks, programs, done):
 
 def missing():
     """What this machine lacks to play machines, or None."""
-    for program in ("setpriv", "unshare", "nsenter", "ip", "openssl", "pkill"):
+    for program in ("setpriv", "unshare", "nsenter", "ip", "openssl", "pkill", "hostname"):
         if not shutil.which(program):
             return f"{program} is missing: run `make packages`"
     if os.getuid() != 0:
@@ -300,25 +487,29 @@ def main():
     blocks = {path.name: pages.read(path.name, path.read_text()) for path in paths}
     done, failures, lock = set(), 0, threading.Lock()
     words = sys.argv[1:]
-    plays = [(emergency, kind) for emergency in subclasses(Emergency) for kind in emergency.kinds
+    plays = [(emergency, kind) for emergency in subclasses(Emergency) if emergency.page for kind in emergency.kinds
              if not words or any(word in f"{emergency.__name__} {kind}" for word in words)]
 
     def play(emergency, kind):
         nonlocal failures
-        wrong = follow(emergency(), kind, blocks[emergency.page], programs, done)
+        began = time.monotonic()
+        wrong = follow(emergency(), kind, blocks[emergency.page], programs, done, signed)
         with lock:
-            print(f"runbooks: {emergency.page}, {emergency.__name__}, {kind}: {'FAILED' if wrong else 'ok'}", flush=True)
+            print(f"runbooks: {emergency.page}, {emergency.__name__}, {kind}: {'FAILED' if wrong else 'ok'}"
+                  f" after {time.monotonic() - began:.0f} s", flush=True)
             if wrong:
                 failures += 1
                 print(wrong, flush=True)
 
-    # Most of the time is spent waiting for elections.
-    with concurrent.futures.ThreadPoolExecutor(max_workers=4) as pool:
+    # Most of the time is spent waiting for elections. The longest plays come first.
+    plays.sort(key=lambda one: (one[0].nodes == 1, not issubclass(one[0], Recovery)))
+    with tempfile.TemporaryDirectory() as signed, concurrent.futures.ThreadPoolExecutor(max_workers=4) as pool:
+        certificates(pathlib.Path(signed), expired=False)
         for future in [pool.submit(play, *one) for one in plays]:
             future.result()
     if not words:
         for block in (block for page in blocks.values() for block in page):
-            if not block.needs_kubernetes and block not in done:
+            if not block.needs_kubernetes and (block.page, block.line) not in done:
                 failures += 1
                 print(f"runbooks: docs/runbooks/{block.page}:{block.line} was not run:\n{block.script}")
     raise SystemExit(1 if failures else 0)

@@ -46,7 +46,14 @@ spec:
         failureThreshold: 4
       volumeMounts:
         - {name: configuration, mountPath: /etc/holdfast, readOnly: true}
-        - {name: etcd-certificates, mountPath: /etc/kubernetes/pki/etcd, readOnly: true}
+        # Without `controlPlane:` in agent.yaml, /etc/kubernetes/pki/etcd is enough in the place of these four. With it,
+        # also mount `controlPlane.paths`, other folders whose files the manifests name, and /etc/sysconfig if kubelet has
+        # a file there. Mount folders: a single file would not show that it was replaced.
+        - {name: kubernetes, mountPath: /etc/kubernetes, readOnly: true}
+        # The propagation keeps this pod from holding on to the volumes of other pods.
+        - {name: kubelet, mountPath: /var/lib/kubelet, readOnly: true, mountPropagation: HostToContainer}
+        - {name: defaults, mountPath: /etc/default, readOnly: true}
+        - {name: units, mountPath: /etc/systemd/system, readOnly: true}
         - {name: state, mountPath: /var/lib/holdfast}
         # A vault in a directory of the node, `vault.url: file:///srv/vault`:
         # - {name: vault, mountPath: /srv/vault}
@@ -54,8 +61,14 @@ spec:
   volumes:
     - name: configuration
       hostPath: {path: /etc/holdfast, type: Directory}
-    - name: etcd-certificates
-      hostPath: {path: /etc/kubernetes/pki/etcd, type: Directory}
+    - name: kubernetes
+      hostPath: {path: /etc/kubernetes, type: Directory}
+    - name: kubelet
+      hostPath: {path: /var/lib/kubelet, type: Directory}
+    - name: defaults
+      hostPath: {path: /etc/default, type: DirectoryOrCreate}
+    - name: units
+      hostPath: {path: /etc/systemd/system, type: DirectoryOrCreate}
     - name: state
       hostPath: {path: /var/lib/holdfast, type: DirectoryOrCreate}
     # - name: vault

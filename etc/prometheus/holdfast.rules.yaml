@@ -199,11 +199,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The revision log, a replica or an object lock fails ({{ $labels.instance }})
+          summary: The revision log, a replica, an object lock or the storing of files fails ({{ $labels.instance }})
           description: >-
             Either the agent {{ $labels.instance }} cannot record, store or copy the revision log,
             and a disaster now would lose more than seconds. Or it cannot extend the object locks,
-            or delete markers hide objects of the vault.
+            or delete markers hide objects of the vault, or the vault lacks files of this node.
             `curl http://{{ $labels.instance }}/healthz` says which, and gives the error.
 
       # Only the active agent has this metric. Recent samples come first, so that an agent that was

@@ -15,7 +15,8 @@ import unittest
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-CHART = HERE.parents[1] / "etc/helm/holdfast"
+ROOT = HERE.parents[1]
+CHART = ROOT / "etc/helm/holdfast"
 RELEASED = HERE / "released-chart"
 HELM, HOLDFAST = os.environ["HELM"], os.environ["HOLDFAST_BIN"]
 ROLE = "node-role.kubernetes.io/control-plane"
@@ -51,6 +52,13 @@ def parse(text):
     return [json.loads(base64.b64decode(one)) for one in found]
 
 
+def read_only_folders(pod):
+    """The node's folders that a pod may only read, and where it has them."""
+    paths = {one["name"]: one["hostPath"]["path"] for one in pod["volumes"] if "hostPath" in one}
+    mounts = [one for one in pod["containers"][0]["volumeMounts"] if one.get("readOnly")]
+    return {paths[one["name"]]: one["mountPath"] for one in mounts if one["name"] in paths}
+
+
 class Release:
     """What a chart makes of these values."""
 
@@ -80,6 +88,7 @@ class Chart(unittest.TestCase):
         command = [HOLDFAST, "config", "check", file]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         self.assertRegex(done.stdout + done.stderr, "stateDirectory +pass")
+        return done.stdout
 
     def test_vault_address_is_required(self):
         self.assertRaisesRegex(Refused, "set config.vault.url", template, CHART)
@@ -93,6 +102,44 @@ class Chart(unittest.TestCase):
         self.assertEqual(release.pod["dnsPolicy"], "Default")
         self.assertEqual(set(release.objects), {"ConfigMap", "DaemonSet"})
         self.assertNotIn("serviceAccountName", release.pod)
+
+    def test_files_of_nodes_are_stored_only_on_request(self):
+        for release in Release(), Release(config={"controlPlane": None}):
+            self.assertNotIn("controlPlane", release.config)
+            folders = [one["hostPath"]["path"] for one in release.pod["volumes"] if "hostPath" in one]
+            self.assertEqual(folders, ["/etc/kubernetes/pki/etcd", "/var/lib/holdfast"])
+        with self.assertRaisesRegex(Refused, "needs controlPlane.enabled"):
+            Release(config={"controlPlane": {"paths": ["/etc/haproxy"]}})
+
+    def test_installation_examples_store_the_files_of_nodes(self):
+        # The static pod needs the same folders.
+        pod = parse((ROOT / "etc/kubernetes/holdfast-agent.yaml").read_text())[0]["spec"]
+        expected = read_only_folders(pod)
+        self.assertEqual(list(expected), list(expected.values()))
+        del expected["/etc/holdfast"]
+        reused = self.copy_of_chart()
+        shutil.copy(RELEASED / "values.yaml", reused)
+        for page in ROOT / "docs/INSTALLATION.md", CHART / "values.yaml":
+            flags = shlex.split(re.search(r"helm install \S+ \S+ (--.*)", page.read_text())[1])
+            for chart in CHART, reused:
+                release = Release(*flags, chart=chart)
+                self.assertEqual(parse(release.config)[0]["controlPlane"], {"root": "/host"})
+                folders = read_only_folders(release.pod)
+                del folders["/etc/kubernetes/pki/etcd"]
+                self.assertEqual(folders, {path: f"/host{path}" for path in expected})
+
+    def test_agent_finds_the_files_of_the_node_in_its_mounts(self):
+        values = {"enabled": True, "mounts": ["/etc/rancher", "/var/lib/rancher/k3s/server"]}
+        section = {"paths": ["/etc/rancher/mine"], "node": "cp1"}
+        release = Release(controlPlane=values, config={"controlPlane": section})
+        folders = read_only_folders(release.pod)
+        for folder, name in zip(values["mounts"], ["mine", "token"]):
+            inside = Path(f"{self.work}{folders[folder]}")
+            inside.mkdir(parents=True)
+            (inside / name).write_text("text")
+        release.config = release.config.replace("root: /host", f"root: {self.work}/host")
+        # The third is agent.yaml.
+        self.assertRegex(self.assert_agent_takes(release), "controlPlane +pass +3 files of cp1")
 
     def test_drills_can_be_switched_off(self):
         release = Release(config={"drill": None})

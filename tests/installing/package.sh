@@ -9,15 +9,16 @@ bash -c '. /usr/share/bash-completion/completions/holdfast && complete -p holdfa
 [ -z "$(find /etc/systemd/system -name 'holdfast*')" ] # nothing is enabled
 [ ! -e /etc/holdfast ]
 [ -s /usr/share/doc/holdfast/SECURITY.md ]
+[ -s /usr/share/doc/holdfast/docs/RECOVERY.md ]
 
 # What a unit runs, with its state directory.
 command_of() { sed -n "s/^${2:-ExecStart}=//p" "/usr/lib/systemd/system/$1"; }
 
 install -d -m 700 /etc/holdfast /var/lib/holdfast /var/lib/holdfast-drill /var/lib/holdfast-server
 install -m 600 /usr/share/doc/holdfast/examples/{agent,encryption}.yaml /etc/holdfast
-# Two things are to be changed, as the file says; and this etcd has no TLS.
+# Two things are to be changed, as the file says; and this etcd has no TLS, and no unit runs it.
 sed -i -e 's|^  url: .*|  url: /srv/vault|' -e 's|https://127.0.0.1:2379|http://127.0.0.1:2379|' \
-  -e '/^  \(ca\|cert\|key\)File:/d' /etc/holdfast/agent.yaml
+  -e '/^  \(ca\|cert\|key\)File:/d' -e '/^controlPlane:/d' /etc/holdfast/agent.yaml
 secret=$(head -c 32 /dev/urandom | base64)
 sed -i "s|secret: .*|secret: $secret|" /etc/holdfast/encryption.yaml
 mkdir -p /srv/vault

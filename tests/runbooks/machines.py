@@ -11,6 +11,7 @@ import time
 
 SETUP = r"""
 set -e
+umask 022
 mount -t tmpfs none "$0"
 mkdir "$0/up" "$0/work" "$0/root"
 mount -t overlay none -o "lowerdir=/,upperdir=$0/up,workdir=$0/work" "$0/root"
@@ -19,7 +20,8 @@ mount -t proc none "$0/root/proc"
 mount -t tmpfs none "$0/root/tmp"
 mount -t tmpfs none "$0/root/run"
 mount -t tmpfs none "$0/root/root"
-rm -rf "$0/root/etc/kubernetes" "$0/root/etc/holdfast" "$0/root"/var/lib/{etcd,holdfast}*
+rm -rf "$0/root"/etc/{kubernetes,holdfast,rancher} "$0/root"/var/lib/{etcd,holdfast,kubelet,rancher}*
+rm -rf "$0/root"/{etc/default,etc/systemd/system{,/*.wants},usr/lib/systemd/system}/{etcd,holdfast,kubelet,k3s,rke2}*
 mkdir -p "$0/root/var/lib/etcd" "$0/root/etc/holdfast" "$0/root/etc/kubernetes/manifests"
 chmod 700 "$0/root/var/lib/etcd"
 while [ $# -gt 0 ]; do
@@ -33,9 +35,9 @@ echo ready
 # The first process of a machine: it collects those whose parents have ended.
 while :; do sleep 3600; done
 """
-HUB = "ip link add br0 type bridge && ip addr add 10.0.0.9/24 dev br0 && ip link set br0 up"
+HUB = "ip link add br0 address 02:00:00:00:00:09 type bridge && ip addr add 10.0.0.9/24 dev br0 && ip link set br0 up"
 OURS = ("AWS_", "ETCD", "HOLDFAST_")
-BLOCK_SECONDS = 120
+BLOCK_SECONDS = 240
 
 
 class Refused(Exception):
@@ -50,7 +52,7 @@ class Machine:
         self.layer = tempfile.mkdtemp(prefix="holdfast-runbook-")
         self.holder = subprocess.Popen(
             # Whatever ends this program ends the machine, too.
-            ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount", "--pid", "--fork", "--kill-child"]
+            ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--kill-child"]
             + ["--propagation", "private", "bash", "-c", SETUP, self.layer]
             + [word for pair in programs.items() for word in pair],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
@@ -69,13 +71,14 @@ class Machine:
         environment = {key: value for key, value in os.environ.items() if not key.startswith(OURS)}
         environment.update(PATH="/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", HOME="/root", COLUMNS="1000")
         self.shell = subprocess.Popen(
-            ["nsenter", "-t", self.id, "--net", "--mount", "--pid", "chroot", f"{self.layer}/root"]
+            ["nsenter", "-t", self.id, "--net", "--mount", "--uts", "--pid", "chroot", f"{self.layer}/root"]
             + ["bash", "--noprofile", "--norc"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
         self.succeed("cd /root; set -o pipefail; trap 'echo \"FAILED: $BASH_COMMAND\"; failed=1' ERR")
         try:
+            self.succeed(f"umask 022; hostname {name}")
             self.connect(hub)
-        except Refused:
+        except (Refused, AssertionError):
             self.end()
             raise
 
@@ -86,14 +89,16 @@ class Machine:
             if not well:
                 raise Refused(printed.strip())
             return
-        number = self.name[-1]
+        # The link of a machine that has ended goes away only after a while.
+        number, link = self.name[-1], f"to{self.id}"
         made = subprocess.run(
             ["nsenter", "-t", self.id, "--net", "ip", "link", "add", "eth0", "type", "veth"]
-            + ["peer", "name", f"to{number}", "netns", hub.id], capture_output=True, text=True)
+            + ["peer", "name", link, "netns", hub.id], capture_output=True, text=True)
         if made.returncode:
             raise Refused(made.stderr.strip())
-        self.succeed(f"ip addr add 10.0.0.{number}/24 dev eth0 && ip link set eth0 up")
-        hub.succeed(f"ip link set to{number} master br0 up")
+        # A machine that replaces another is found at once, whatever its neighbours remember.
+        self.succeed(f"ip addr add 10.0.0.{number}/24 dev eth0 && ip link set eth0 address 02:00:00:00:00:0{number} up")
+        hub.succeed(f"ip link set {link} master br0 up")
 
     def put(self, path, content, mode=0o600):
         """Writes a file of the machine."""
@@ -117,6 +122,8 @@ class Machine:
                 late.cancel()
                 return line == "--- end \n", "".join(printed).rstrip("\n")
             printed.append(line)
+            if os.environ.get("HOLDFAST_TRACE") and line.strip():
+                print(time.strftime("%X"), f"{self.name}: {line}", end="", flush=True)
         late.cancel()
         return False, "".join(printed) + f"\n(ended after {BLOCK_SECONDS} s, or with its shell)"
 

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 
 KINDS = ("kubeadm", "systemd", "k3s")
-# Commands that need a whole Kubernetes: no test of ours has one with nodes.
+# Commands that need a whole Kubernetes, as `holdfast recover` does on kubeadm: tests/recovery.py has one.
 KUBERNETES = re.compile(r"\b(kubectl|kubeadm|k3s)\b")
 
 
@@ -22,11 +22,11 @@ class Block:
 
     @property
     def needs_kubernetes(self):
-        return bool(KUBERNETES.search(self.script))
+        return bool(KUBERNETES.search(self.script)) or self.kind == "kubeadm" and "holdfast recover" in self.script
 
 
 def read(page, text):
-    """All blocks of a page, in order."""
+    """All blocks of a page, in order, once for each of their machines. Those below the title have the section ""."""
     blocks, section, step, paragraph, fence, lines = [], "", 0, "", None, []
     for number, line in enumerate(text.splitlines(), 1):
         if fence is not None:
@@ -34,17 +34,18 @@ def read(page, text):
                 lines.append(line)
                 continue
             if fence == "sh":
-                machine = re.search(r"On (cp\d)(, as root)?:$", paragraph)
-                if not machine:
+                machines = re.search(r"On cp\d(, then on cp\d)*(, as root)?:$", paragraph)
+                if not machines:
                     raise SystemExit(f"{page}:{number}: no `On cp1:` before the block says where it runs")
                 kind = next((kind for kind in KINDS if re.match(rf"{kind}[.,:]", paragraph)), "")
-                blocks.append(Block(page, number, section, step, kind, machine[1], "\n".join(lines)))
+                blocks += [Block(page, number, section, step, kind, machine, "\n".join(lines))
+                           for machine in re.findall(r"cp\d", machines[0])]
             fence, lines = None, []
         elif line.startswith("```"):
             fence = line[3:]
         elif line.startswith("#"):
             # A step goes on below the headings of its variants.
-            section, paragraph = line.lstrip("# "), ""
+            section, paragraph = "" if line.startswith("# ") else line.lstrip("# "), ""
             step = 0 if line.startswith("## ") else step
         elif line:
             paragraph = line

@@ -1,3 +1,7 @@
+# To install, after you have made the Secrets below:
+#   helm install backups etc/helm/holdfast --set config.vault.url=s3://backups/prod --set controlPlane.enabled=true
+# The second value stores the files without which a backup brings no cluster back on new machines.
+
 # The agent's configuration, as in etc/agent.yaml; what stands here is written into agent.yaml as it is. Paths below
 # /etc/holdfast/keys come from `keysSecret`, those below /etc/kubernetes/pki/etcd from the node.
 config:
@@ -28,6 +32,17 @@ config:
   # public ones too, and NetworkPolicies usually do not apply: restrict it in the firewall. The
   # pages have no TLS and no login. They show counts, times, the stores' addresses and errors.
   listen: 127.0.0.1:9979
+
+# Stores each node's certificate authorities, manifests and encryption keys, for `holdfast recover`.
+# That makes the vault's key worth the whole cluster, so it is off unless you ask for it. Older
+# versions cannot read a vault that has such files: upgrade all agents first.
+controlPlane:
+  enabled: false
+  # The node's folders that the pods see, read-only below /host, which becomes `controlPlane.root` in
+  # agent.yaml. Each must exist. Add those of `config.controlPlane.paths`, other folders whose files
+  # the manifests name, and /etc/sysconfig if kubelet has a file there.
+  # For k3s: [/etc/rancher, /var/lib/rancher/k3s/server, /etc/systemd/system]; likewise for rke2.
+  mounts: [/etc/kubernetes, /var/lib/kubelet, /etc/default, /etc/systemd/system]
 
 # For the Prometheus operator. Needs a `config.listen` that other machines reach. The job is called
 # `holdfast`, as etc/prometheus/holdfast.rules.yaml expects.

@@ -9,6 +9,25 @@ app.kubernetes.io/component: agent
 lacks may be missing, and then the pods must stay as that chart made them.
 */}}
 
+{{/* The agent takes `controlPlane: null` for on, so only `controlPlane.enabled` writes that section. */}}
+{{- define "holdfast.config" -}}
+{{- $config := omit .Values.config "controlPlane" }}
+{{- if (.Values.controlPlane | default dict).enabled }}
+{{- $section := deepCopy (.Values.config.controlPlane | default dict) }}
+{{- $_ := set $config "controlPlane" (set $section "root" "/host") }}
+{{- else if .Values.config.controlPlane }}
+{{- fail "config.controlPlane needs controlPlane.enabled=true, which mounts the node's files" }}
+{{- end }}
+{{- toYaml $config }}
+{{- end }}
+
+{{/* The node's folders that are mounted below /host, as a JSON list. */}}
+{{- define "holdfast.nodeFolders" -}}
+{{- $section := .Values.controlPlane | default dict }}
+{{- $usual := list "/etc/kubernetes" "/var/lib/kubelet" "/etc/default" "/etc/systemd/system" }}
+{{- ternary ($section.mounts | default $usual | uniq) list (not (not $section.enabled)) | toJson }}
+{{- end }}
+
 {{- define "holdfast.dnsPolicy" -}}
 {{- $namesService := regexMatch "\\.svc[.:/\"]" (toJson .Values.config) }}
 {{- if .Values.dnsPolicy }}

@@ -9,4 +9,4 @@ metadata:
     {{- include "holdfast.labels" . | nindent 4 }}
 data:
   agent.yaml: |
-    {{- toYaml .Values.config | nindent 4 }}
+    {{- include "holdfast.config" . | nindent 4 }}

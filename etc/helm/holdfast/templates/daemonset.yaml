@@ -22,7 +22,7 @@ spec:
         {{- end }}
       annotations:
         # A change of the configuration restarts the agents.
-        checksum/config: {{ .Values.config | toYaml | sha256sum }}
+        checksum/config: {{ include "holdfast.config" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -94,6 +94,10 @@ spec:
             - {name: etcd-certificates, mountPath: /etc/kubernetes/pki/etcd, readOnly: true}
             - {name: state, mountPath: /var/lib/holdfast}
             - {name: tmp, mountPath: /tmp}
+            {{- /* The propagation keeps these pods from holding on to the volumes of other pods. */}}
+            {{- range $at, $path := include "holdfast.nodeFolders" . | fromJsonArray }}
+            - {name: node-{{ $at }}, mountPath: {{ print "/host/" $path | clean | quote }}, readOnly: true, mountPropagation: HostToContainer}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -111,6 +115,10 @@ spec:
           hostPath: {path: {{ .Values.stateDirectory }}, type: DirectoryOrCreate}
         - name: tmp
           emptyDir: {}
+        {{- range $at, $path := include "holdfast.nodeFolders" . | fromJsonArray }}
+        - name: node-{{ $at }}
+          hostPath: {path: {{ $path | quote }}, type: Directory}
+        {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
