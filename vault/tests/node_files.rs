@@ -35,8 +35,8 @@ async fn sound(inner: &Inner, options: VaultOptions) -> Vault {
 
 #[tokio::test]
 async fn a_version_lasts_as_long_as_a_snapshot_of_its_time() {
-    let (inner, clock, mut etcd) = (memory(), ManualClock::new(1 << 40), Etcd::filled(9, 9));
-    let mut vault = Vault::init(over(inner.clone()), options_with(1, clock.clone())).await.unwrap();
+    let mut etcd = Etcd::filled(9, 9);
+    let mut vault = Vault::init(over(memory()), options(1)).await.unwrap();
     vault.store_files(&node("cp2", "idle")).await.unwrap();
     let mut numbers = Vec::new();
     for version in ["first", "second", "third"] {
@@ -47,7 +47,6 @@ async fn a_version_lasts_as_long_as_a_snapshot_of_its_time() {
             etcd.put_keys(1, 9);
             small_snapshot(&mut vault, &etcd).await;
             numbers.push(vault.snapshots().last().unwrap().number);
-            clock.forward(60_000);
         }
     }
     let mut prune = async |vault: &mut Vault| {
@@ -55,7 +54,6 @@ async fn a_version_lasts_as_long_as_a_snapshot_of_its_time() {
             etcd.put_keys(1, 9);
             small_snapshot(vault, &etcd).await;
             vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
-            clock.forward(60_000);
         }
     };
     vault.pin(numbers[0], "needs the first", 0).await.unwrap();
