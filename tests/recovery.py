@@ -17,6 +17,8 @@ import time
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).with_suffix("")))
+sys.path.insert(1, str(pathlib.Path(__file__).with_name("runbooks")))
+import pages
 from kubeadm_cluster import (NODES, RIG, VAULT, Failed, Marks, address, create, each, eventually, expect, files,
                              on, protected, recover, replace, rig)
 
@@ -147,16 +149,99 @@ def back_in_time():
     marks.check()
 
 
-def expired():
-    marks = Marks().age()
+def expire():
     each(lambda node: on(node, """
         kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data.ClusterConfiguration} |
           sed 's/^certificateValidityPeriod:.*/certificateValidityPeriod: 1s/' >brief.yaml"""), NODES)
     each(lambda node: on(node, "kubeadm certs renew all --config brief.yaml"), NODES)
     eventually(lambda: expect("expired" in on("cp1", "holdfast status", codes=(0, 1)), "status names no certificate"))
+
+
+def expired():
+    marks = Marks().age()
+    expire()
     replace({node: address(node) for node in NODES})
     recovers("cp1", "restore", "--lost cp2,cp3")
     join("cp2", "cp3")
+    marks.check()
+
+
+def expired_in_place():
+    """As the runbook says. The first node has to wait for the second."""
+    marks = Marks().age()
+    expire()
+    for node in NODES:
+        rig("halt", node)
+    each(lambda node: rig("boot", node), NODES)
+    for node in NODES:
+        eventually(lambda node=node: on(node, "pgrep -x etcd"))
+    first = recover("cp1", code=3, vault="")
+    expect(first["plan"]["way"] == "keep" and "nothing is lost" in first["plan"]["reason"], first)
+    for node in ("cp2", "cp3", "cp1"):
+        expect(recover(node, vault="")["plan"]["way"] == "keep", f"{node} has not kept its data")
+    marks.check()
+
+
+def dropped_key():
+    """The key of the Secrets was replaced too early. The data stays, and the key returns from the vault."""
+    marks = Marks()
+    on("cp2", f"""sed -i "s|secret: [^}}]*|secret: $(head -c 32 /dev/urandom | base64)|; s|name: [^,]*|name: too-early|" {KEYS}
+        pkill -9 -x kube-apiserver""")
+    report = recovers("cp2", "keep")
+    expect(any("older keys" in it for it in report["plan"]["warnings"]), report["plan"])
+    marks.check()
+    pathlib.Path(os.environ["RIG"], "shared/keys.yaml").write_text(on("cp1", f"cat {KEYS}") + "\n")
+    on("cp2", f"cp /shared/keys.yaml {KEYS}; pkill -9 -x kube-apiserver")
+    eventually(lambda: on("cp2", f"kubectl --server https://{address('cp2')}:6443 get secrets -A"))
+
+
+def bundled():
+    """The pods of etcd run the bundled server."""
+    image = on("cp1", "grep -o 'image: .*' /etc/kubernetes/manifests/etcd.yaml")
+    version = on("cp1", "holdfast --version").split()[1]
+    change_image(f"image: holdfast:{version}")
+    marks = Marks().age()
+    replace({node: address(node) for node in NODES})
+    recovers("cp1", "restore", "--lost cp2,cp3")
+    join("cp2", "cp3")
+    marks.check()
+    for node in NODES:
+        on(node, "readlink /proc/$(pgrep -x etcd)/exe | grep holdfast")
+    change_image(image)
+
+
+def change_image(line):
+    for node in NODES:
+        on(node, f"""holdfast recover --stop --yes
+            sed -i 's|image: .*|{line}|' /etc/kubernetes/manifests/etcd.yaml; systemctl start kubelet""")
+        eventually(lambda node=node: on(node, f"kubectl --server https://{address(node)}:6443 get secrets -A"))
+    for node in NODES:
+        digest = on(node, "sha256sum </etc/kubernetes/manifests/etcd.yaml").split()[0]
+        eventually(lambda node=node, digest=digest: on(node, f"holdfast files ls --node {node} -o json | grep {digest}"))
+
+
+def by_hand():
+    """The steps of by-hand.md, on a survivor that was rebooted without a quorum."""
+    marks, page = Marks().age(), pathlib.Path(__file__).parent.parent / "docs/runbooks/by-hand.md"
+    blocks = [it for it in pages.read(page.name, page.read_text()) if it.section == "Steps" and it.kind in ("", "kubeadm")]
+    for node in NODES:
+        rig("halt", node)
+    rig("boot", "cp1")
+    eventually(lambda: on("cp1", "pgrep -x etcd"))
+
+    def follow(node, *steps):
+        # The first block sets the variables of the shell.
+        chosen = dict.fromkeys(it.script for it in blocks if it is blocks[0] or it.step in steps)
+        script = "\n".join(chosen).replace("cp2", node).replace("10.0.0.2", address(node))
+        on(node, script.replace("10.0.0.1", address("cp1")))
+
+    follow("cp1", 3, 4, 5, 6)
+    for node in NODES[1:]:
+        rig("boot", node)
+        follow(node, 3, 7)
+    follow("cp1", 8)
+    on("w1", "systemctl restart kubelet")
+    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
     marks.check()
 
 
@@ -275,8 +360,8 @@ def refusals():
 
 
 SCENARIOS = {it.__name__: it for it in (
-    data_deleted, same_addresses, other_addresses, two_lost, one_lost, back_in_time, expired, rotated_key,
-    installed_anew, killed, refusals)}
+    data_deleted, same_addresses, other_addresses, two_lost, one_lost, back_in_time, expired, expired_in_place,
+    rotated_key, dropped_key, bundled, by_hand, installed_anew, killed, refusals)}
 BRIEF = (data_deleted, same_addresses, other_addresses, two_lost, one_lost)
 
 

@@ -26,7 +26,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE / "runbooks"))
 
 import pages  # noqa: E402
-from cluster import CLIENT, ENCRYPTION, PKI, UNITS, Site, certificates  # noqa: E402
+from cluster import CLIENT, ENCRYPTION, PKI, SEED, UNITS, Site, certificates  # noqa: E402
 from machines import Machine, Refused  # noqa: E402
 
 PAGES = HERE.parent / "docs/runbooks"
@@ -94,7 +94,9 @@ class Recovery(Emergency):
     last = False  # whether LAST must be there in the end
 
     def refuse(self, site, flags, reason):
-        expect(site.first.succeed(f"command holdfast recover --yes {flags} < /dev/null && false || test $? = 1"), reason)
+        said = site.first.succeed(f"command holdfast recover --yes {flags} < /dev/null && false || test $? = 1")
+        expect(said, reason)
+        return said
 
     def write_last(self, site, stored):
         """Writes a key after the last snapshot."""
@@ -134,7 +136,13 @@ class TotalLossOfMachines(Recovery):
     page, way, lost = "total-loss.md", "Restore from the vault", "cp2,cp3"
 
     def protect(self, site):
+        for words, reason in (("backups/prod", "write s3://backups/prod"), ("/tmp/vault", "unit does not see")):
+            expect(site.first.succeed(f"holdfast setup {words} && false || test $? = 1"), reason)
+        site.first.succeed("test ! -e /etc/holdfast/agent.yaml")
         site.set_up()
+        site.first.put("/root/notes", "no keys")
+        for words, reason in (("--keys notes", "has other keys"), ("--cluster other", "does not name that cluster")):
+            expect(site.first.succeed(f"holdfast setup {words} && false || test $? = 1"), reason)
 
     def begin(self, site):
         self.write_last(site, stored=True)
@@ -155,6 +163,37 @@ class TotalLossOfData(Recovery):
         for node in site.nodes.values():
             node.succeed("rm -r /var/lib/etcd/member; systemctl start etcd")
         site.first.succeed(HEALTHY % ALL)
+
+
+class EmptyClusterInTheVault(Recovery):
+    """It begins with the same record as the old one. The agent refuses it until somebody insists."""
+
+    page, nodes, sections = "total-loss.md", 1, ()
+    FIRST = f"({CLIENT}; printf 'k8s\\0' | holdfast ctl put /registry/ranges/serviceips)"
+
+    def begin_anew(self, site):
+        site.stop_etcd("cp1")
+        site.first.succeed(f"rm -r /var/lib/etcd/member; systemctl start etcd; {HEALTHY % 'https://10.0.0.1:2379'}; {self.FIRST}")
+
+    def protect(self, site):
+        self.begin_anew(site)
+        site.first.succeed(f"(set -e; {CLIENT}; {SEED}; {SEED.replace('pods', 'secrets')})")
+        super().protect(site)
+
+    def begin(self, site):
+        self.begin_anew(site)
+        refused = "holdfast agent --once && false || test $? = 1"
+        expect(site.first.succeed(refused), "has begun anew")
+        site.first.succeed(f"({CLIENT}; for n in 1 2 3; do holdfast ctl put /registry/namespaces/n$n new; done)")
+        expect(site.first.succeed(refused), "only its first records")
+        site.first.succeed("holdfast agent --once --take-over")
+
+    def end(self, site):
+        said = self.refuse(site, "", "newest state is an empty cluster")
+        site.first.succeed("holdfast recover --yes --snapshot " + re.search(r"has snapshot (\d+)", said)[1])
+        site.first.succeed(VALUE)
+        site.first.succeed("systemctl stop holdfast-agent")
+        expect(site.first.succeed("holdfast recover"), "Nothing to do", "agent does not run")
 
 
 class BackInTimeAndUndo(Recovery):
@@ -238,6 +277,17 @@ class LostQuorumAndUndo(Recovery):
     def end(self, site):
         Emergency.end(self, site)
         site.first.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
+
+
+class LostQuorumAndLog(Recovery):
+    """The survivor's database has a write that the vault lacks, and its write-ahead log is damaged."""
+
+    page, way, lost = "lost-quorum.md", "no usable write-ahead log", "cp2,cp3"
+
+    def begin(self, site):
+        self.write_last(site, stored=False)
+        site.first.succeed("systemctl stop etcd; for f in /var/lib/etcd/member/wal/*.wal; do echo damaged > $f; done")
+        site.stop_etcd("cp2", "cp3")
 
 
 class LostNode(Recovery):
@@ -358,6 +408,8 @@ class NoSpace(Emergency):
         site.first.run(f"({CLIENT}; head -c 1000000 /dev/zero | tr '\\0' x > /root/value; while holdfast ctl put "
                        "/registry/events/default/big < /root/value; do :; done)")
         site.first.succeed(f"({CLIENT}; until holdfast ctl alarm list | grep NOSPACE; do sleep 0.2; done)")
+        if self.kind == "systemd":
+            Recovery.refuse(self, site, "", "etcd refuses writes")
 
     def before(self, site, section):
         if section == "Know that it worked":

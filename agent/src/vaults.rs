@@ -177,7 +177,7 @@ impl KeyFileDigest {
 }
 
 /// Reads a key file. Its text may have any encoding that `document` supports.
-fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, OpenError> {
+pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, OpenError> {
     let wrong = |reason: String| OpenError::Keys { path: path.to_owned(), reason };
     let cannot = |error: std::io::Error| {
         wrong(match error.kind() {
@@ -236,9 +236,26 @@ impl VaultPlace {
     /// # Errors
     /// The key files.
     pub fn configured(config: &VaultConfig, connect: &ConnectKms) -> Result<VaultPlace, OpenError> {
+        VaultPlace::with_keys(config, &key_files(config), connect)
+    }
+
+    /// The same for a look at its store, before there are keys.
+    ///
+    /// # Errors
+    /// The address is not valid.
+    pub fn keyless(config: &VaultConfig, connect: &ConnectKms) -> Result<VaultPlace, OpenError> {
+        let none = KeyFiles { sealing: Sealing::None, ..KeyFiles::default() };
+        VaultPlace::with_keys(config, &none, connect)
+    }
+
+    fn with_keys(
+        config: &VaultConfig,
+        keys: &KeyFiles,
+        connect: &ConnectKms,
+    ) -> Result<VaultPlace, OpenError> {
         Ok(VaultPlace {
             address: config.address()?,
-            providers: key_files(config).providers(connect)?,
+            providers: keys.providers(connect)?,
             cluster: config.cluster_id.clone(),
             upload_limit: config.upload_limit.map(Size::bytes),
             credentials: config.credentials.clone(),

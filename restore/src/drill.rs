@@ -30,7 +30,9 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::disk::free_bytes;
 use holdfast_policies::duration;
+use holdfast_vault::chain::Chain;
 use holdfast_vault::format::ReportId;
+use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
@@ -190,14 +192,15 @@ impl DrillRun<'_> {
             Err(failure) => return Ok(Err(failure)),
         };
         self.check_space(&reader)?;
-        let (facts, now_ms) = (reader.reader.facts(), self.report.started_ms);
-        self.report.control_plane = Coverage::find(vault.chain(), &facts, now_ms).await;
-        Ok(self.verify(&reader).await)
+        Ok(self.verify(vault.chain(), &reader).await)
     }
 
-    async fn verify(&mut self, reader: &StateReader) -> LevelResult {
+    async fn verify(&mut self, chain: &Chain, reader: &StateReader) -> LevelResult {
         let built = self.rebuild(reader).await?;
         let rebuilt_ms = self.elapsed_ms();
+        let encryption_key_ids = built.copied.encryption_key_ids.clone();
+        let facts = Facts { encryption_key_ids, ..reader.reader.facts() };
+        self.report.control_plane = Coverage::find(chain, &facts, self.report.started_ms).await;
         self.check(reader, &built).await?;
         self.log(reader)?;
         let offline = self.hash(&built).await?;

@@ -118,8 +118,8 @@ impl VaultArguments {
             ("--config", keys.config.as_ref().map(path)),
             ("--cluster", keys.cluster.clone()),
         ];
-        let given = flags.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?]));
-        given.flatten().chain(keys.unsealed.then(|| "--unsealed".to_owned())).collect()
+        let unsealed = keys.unsealed.then(|| "--unsealed".to_owned());
+        super::given_flags(flags).into_iter().chain(unsealed).collect()
     }
 
     /// Finds the vault and reads its keys.

@@ -67,7 +67,7 @@ impl Which {
         let StoredNodes { current: mut nodes, mut unreadable } = match &self.time {
             Some(time) => {
                 let time_ms = time.timestamp().as_millisecond();
-                StoredNodes::newest(vault.chain(), |it| it.taken_ms <= time_ms).await
+                StoredNodes::newest(vault.chain(), |it| it.taken_ms <= time_ms).await?
             }
             None => StoredNodes::read(vault.chain()).await,
         };

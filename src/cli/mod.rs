@@ -153,6 +153,15 @@ pub(crate) fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
+/// The flags that have a value, as words of a command line.
+fn given_flags<const N: usize>(flags: [(&str, Option<String>); N]) -> Vec<String> {
+    flags
+        .into_iter()
+        .filter_map(|(flag, value)| Some([flag.to_owned(), value?]))
+        .flatten()
+        .collect()
+}
+
 /// 16 random hex digits.
 pub(crate) fn random_token() -> anyhow::Result<String> {
     let mut bytes = [0; 8];

@@ -85,11 +85,7 @@ impl PointArguments {
             ("--before-delete", self.before_delete.as_ref().map(text)),
             ("--before-delete-prefix", self.before_delete_prefix.as_ref().map(text)),
         ];
-        flags
-            .into_iter()
-            .filter_map(|(flag, value)| Some([flag.to_owned(), value?]))
-            .flatten()
-            .collect()
+        super::given_flags(flags)
     }
 
     /// Selects the state. Prints which one, unless the options name it.

@@ -9,7 +9,7 @@ use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
 use super::{now_ms, random_token, runtime};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use holdfast_agent::config::detect::detect;
+use holdfast_agent::config::detect::{detect, quoted};
 use holdfast_agent::config::{credentials, machine};
 use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
 use holdfast_agent::report::state::AgentState;
@@ -17,7 +17,7 @@ use holdfast_agent::vaults::VaultPlace;
 use holdfast_agent::{Config, Mode, Outcome, Parts};
 use holdfast_restore::control_plane::encryption::keys_in;
 use holdfast_restore::control_plane::files::{
-    Disk, FileSet, Files, Planned, private_file, resolve,
+    Disk, FileSet, Files, Planned, absolute, private_file, resolve,
 };
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
@@ -59,10 +59,6 @@ pub(crate) struct SetupArguments {
     credentials: CredentialsArgument,
 }
 
-fn plain(path: &Path) -> anyhow::Result<String> {
-    Ok(resolve("/", &std::path::absolute(path)?.to_string_lossy()))
-}
-
 /// Writes the planned files that are not there.
 fn write(files: &mut Planned) -> anyhow::Result<()> {
     for file in std::mem::take(&mut files.writes.0).values().filter(|it| !files.disk.has(&it.path))
@@ -82,6 +78,10 @@ impl SetupArguments {
             if let Some(other) = address.filter(|it| *it != own) {
                 bail!("{DEFAULT_CONFIG} names the vault {own}, not {other}; change or remove it");
             }
+            ensure!(
+                self.cluster.is_none() || self.cluster == config.vault.cluster_id,
+                "{DEFAULT_CONFIG} does not name that cluster: set vault.clusterId there, or leave out --cluster"
+            );
             println!("Using {DEFAULT_CONFIG} as it is.");
             return Ok(config);
         }
@@ -116,10 +116,7 @@ impl SetupArguments {
     ) -> anyhow::Result<(Vault, bool)> {
         let own =
             config.vault.encryption_config.clone().context("setup needs an encrypted vault")?;
-        let mut keyless = config.vault.clone();
-        (keyless.encryption_config, keyless.sealing) =
-            (None, holdfast_agent::config::Sealing::None);
-        let place = VaultPlace::configured(&keyless, &connect())?;
+        let place = VaultPlace::keyless(&config.vault, &connect())?;
         let is_new =
             place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?;
         let has_backed_up =
@@ -132,23 +129,27 @@ impl SetupArguments {
         );
         match &self.keys {
             Some(path) => {
-                let keys =
-                    Disk::own().read(&plain(path)?).with_context(|| path.display().to_string())?;
-                let is_same = |known: &[u8]| keys_in(known) == keys_in(&keys.content);
+                let keys = Disk::own()
+                    .read(&absolute(path))
+                    .with_context(|| path.display().to_string())?;
+                let given = keys_in(&keys.content);
+                let is_same = |known: &[u8]| {
+                    known == keys.content || !given.is_empty() && keys_in(known) == given
+                };
                 ensure!(
-                    files.content(&plain(&own)?).is_none_or(|it| is_same(&it)),
+                    files.content(&absolute(&own)).is_none_or(|it| is_same(&it)),
                     "{} has other keys than {}: remove it if it opens no vault, or leave out --keys",
                     own.display(),
                     path.display()
                 );
-                files.put(private_file(&plain(&own)?, keys.content.to_vec()));
+                files.put(private_file(&absolute(&own), keys.content.to_vec()));
                 config.vault.encryption_config =
                     Some(path.clone()).filter(|_| !own.exists()).or(Some(own));
             }
             None if own.exists() => {}
             None if is_new => {
                 let mut key = Planned { disk: Disk::own(), writes: FileSet::default() };
-                key.put(private_file(&plain(&own)?, sheet::new_keys()?.as_bytes()));
+                key.put(private_file(&absolute(&own), sheet::new_keys()?.as_bytes()));
                 write(&mut key)?;
             }
             None => bail!(
@@ -170,7 +171,7 @@ impl SetupArguments {
 async fn check(config: &Config) -> anyhow::Result<()> {
     let mut findings = on_this_machine(config);
     findings.extend(over_the_network(config, &connect(), &random_token()?).await);
-    findings.retain(|it| it.verdict != Verdict::Pass && !it.advice.contains("vault init"));
+    findings.retain(|it| it.verdict != Verdict::Pass && !it.lacks_vault());
     for it in &findings {
         let word = if it.verdict == Verdict::Fail { "FAIL" } else { "Warning" };
         eprintln!("{word}: {}: {}; {}", it.check, it.detail, it.advice);
@@ -187,7 +188,7 @@ fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
             eprintln!(
                 "Warning: a vault in a directory is lost with this machine, unless that is mounted from elsewhere."
             );
-            let path = json_string(&format!("-{}", path.display())).replace('%', "%%");
+            let path = quoted(&format!("-{}", path.display())).replace('%', "%%");
             let file = format!("{DROP_INS}/vault-{}.conf", hex(&sha256(path.as_bytes())[..4]));
             files.put(private_file(&file, format!("[Service]\nReadWritePaths={path}\n")));
         }
@@ -196,11 +197,6 @@ fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
             .put(private_file(&resolve(DEFAULT_CONFIG, credentials::FILE), variables.as_bytes())),
     }
     Ok(Agent::plan(files, &machine::host(), DEFAULT_CONFIG)?)
-}
-
-/// systemd reads these quotes and escapes too.
-fn json_string(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
 
 async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
@@ -229,7 +225,7 @@ pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
         println!("Wrote {path}");
     }
     let default = (is_new || arguments.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
-    let sheet = arguments.sheet.clone().or(default).map(|path| plain(&path)).transpose()?;
+    let sheet = arguments.sheet.clone().or(default).map(|path| absolute(&path));
     let sheet = sheet.map(|path| sheet::write(&path, &config, &vault, now_ms())).transpose()?;
 
     match holdfast_agent::run(config.clone(), Mode::Once, Parts::new(connect()))? {

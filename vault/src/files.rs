@@ -9,7 +9,7 @@ use crate::chain::state::{StoredObject, object_id};
 use crate::chain::{Chain, ChainError, Draft};
 use crate::format::{NewObject, ObjectContext, ObjectId, open_files, seal_files};
 use crate::proto::action::Kind;
-use crate::proto::{NodeFiles, NodeIndex, NodeVersion, ObjectKind, ObjectRef};
+use crate::proto::{NodeFiles, NodeIndex, NodeVersion, ObjectKind, ObjectRef, OmittedFile};
 use crate::vault::Vault;
 use crate::writer::WriterKeys;
 
@@ -35,6 +35,13 @@ pub enum FilesError {
 impl From<AccessError> for FilesError {
     fn from(error: AccessError) -> FilesError {
         FilesError::Chain(error.into())
+    }
+}
+
+impl NodeFiles {
+    /// The omitted files that a recovery would miss. Whoever opens the vault has its key file.
+    pub fn lacking(&self) -> impl Iterator<Item = &OmittedFile> {
+        self.omitted.iter().filter(|it| !it.is_vault_key)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use super::{Config, HooksConfig, Sealing, machine};
 use holdfast_restore::control_plane::collect::Wanted;
-use holdfast_restore::control_plane::files::{Disk, Files, resolve};
+use holdfast_restore::control_plane::files::{Disk, Files, absolute, resolve};
 use holdfast_vault::format::{check_files, is_plain_path};
 use holdfast_vault::proto::NodeFiles;
 use serde::{Deserialize, Deserializer};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Which files of this node are stored.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -49,11 +49,12 @@ impl ControlPlaneConfig {
     }
 }
 
-fn absolute(path: &Path) -> String {
-    resolve("/", &std::path::absolute(path).unwrap_or_default().to_string_lossy())
-}
-
 impl Config {
+    /// The node's file system.
+    pub fn node_disk(&self) -> Disk {
+        let root = self.control_plane.as_ref().and_then(|it| it.root.clone());
+        root.map_or_else(Disk::own, |root| Disk { root })
+    }
     /// What to store of this node, with the secrets that must stay out as they are now.
     pub fn wanted_files(&self) -> Option<Wanted> {
         let (section, etcd) = (self.control_plane.as_ref()?, &self.etcd);
@@ -68,7 +69,7 @@ impl Config {
             .chain(hooks.iter_mut().flat_map(HooksConfig::files).map(|it| &*it));
         let key_file = keys.and_then(|path| Disk::own().content(&absolute(path)));
         Some(Wanted {
-            disk: section.root.clone().map_or_else(Disk::own, |root| Disk { root }),
+            disk: self.node_disk(),
             host: machine::host(),
             node: section.node.clone(),
             paths: plain(&section.paths),

@@ -15,7 +15,8 @@ pub struct Detected {
     pub text: String,
 }
 
-fn quoted(text: &str) -> String {
+/// A text in quotes, as YAML and systemd read it.
+pub fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 

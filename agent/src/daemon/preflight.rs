@@ -11,7 +11,7 @@ use futures::future::join_all;
 use holdfast_api::client::Member;
 use holdfast_restore::control_plane::collect::{Wanted, collect};
 use holdfast_restore::control_plane::encryption::{Key, keys_in};
-use holdfast_restore::control_plane::files::{Disk, FileSet, Files};
+use holdfast_restore::control_plane::files::{FileSet, Files};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
 use holdfast_vault::store::doctor::{self, Verdict};
@@ -22,6 +22,9 @@ use std::path::Path;
 
 /// Less free space than this is a warning, whatever the database's size.
 const LITTLE_SPACE_BYTES: u64 = 1 << 30;
+
+/// The advice of the finding that the store has no vault yet.
+const CREATE: &str = "create the vault: holdfast vault init";
 
 /// One line of the check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -38,6 +41,11 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// Whether it only says that the vault is still to be made.
+    pub fn lacks_vault(&self) -> bool {
+        self.advice == CREATE
+    }
+
     /// A check that passed.
     fn pass(check: impl Into<String>, detail: impl Into<String>) -> Finding {
         let (check, detail) = (check.into(), detail.into());
@@ -102,12 +110,9 @@ fn node_files(wanted: &Wanted) -> Finding {
 
 /// Warns if the vault has the API server's keys: it cannot hold them for a recovery.
 fn shared_key_file(config: &Config) -> Option<Finding> {
-    let root = config.control_plane.as_ref().and_then(|it| it.root.clone());
-    let disk = root.map_or_else(Disk::own, |root| Disk { root });
+    let disk = config.node_disk();
     let path = Layout::find(&disk, &crate::config::machine::host()).encryption_file()?;
-    let own =
-        zeroize::Zeroizing::new(std::fs::read(config.vault.encryption_config.as_ref()?).ok()?);
-    let own = keys_in(&own);
+    let own = keys_in(&vaults::read(config.vault.encryption_config.as_ref()?).ok()?);
     let is_shared = |key: &Key| own.iter().any(|it| it.secret() == key.secret());
     keys_in(&disk.content(&path)?).iter().any(is_shared).then(|| {
         let detail = format!("the vault uses the API server's keys, {path}, and never stores them");
@@ -298,12 +303,12 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
         Ok(place) => place,
         Err(error) => return vec![Finding::fail("vault", error, "correct the key files first")],
     };
-    let create = "create the vault: holdfast vault init";
+
     let store = match place.store(false) {
         Ok(store) => store,
         // A missing folder is only a warning, because this check may run before `vault init`.
         Err(error) if place.address.is_missing_folder() => {
-            return vec![Finding::warn("vault.url", error, create)];
+            return vec![Finding::warn("vault.url", error, CREATE)];
         }
         Err(error) => return vec![Finding::fail("vault.url", error, "correct the address")],
     };
@@ -339,7 +344,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
                 format!("the keys open it; {count} snapshots; fingerprint {print}"),
             )
         }
-        Err(error @ VaultError::NoVault { .. }) => Finding::warn("vault", error, create),
+        Err(error @ VaultError::NoVault { .. }) => Finding::warn("vault", error, CREATE),
         Err(error) => Finding::fail(
             "vault",
             error,

@@ -12,8 +12,11 @@ use holdfast_vault::snapshot::{SourceError, SourceItem};
 /// How many records are looked up.
 const SAMPLE: usize = 8;
 
-/// Whether the vault has at least half of the oldest records.
-pub(super) async fn is_restored(vault: &Vault, content: &Content) -> Result<bool, RoundError> {
+/// How many of the oldest records were found in the vault; `None`: less than half.
+pub(super) async fn known_records(
+    vault: &Vault,
+    content: &Content,
+) -> Result<Option<u64>, RoundError> {
     let content = content.clone();
     let mut records = blocking(move || Ok(oldest_records(&content)))
         .await?
@@ -37,11 +40,11 @@ pub(super) async fn is_restored(vault: &Vault, content: &Content) -> Result<bool
                 break;
             }
         }
-        if known * 2 >= records.len() {
-            return Ok(true);
+        if known * 2 >= records.len() as u64 {
+            return Ok(Some(known));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// With their revisions; without deletions, and without the record that raises a revision.

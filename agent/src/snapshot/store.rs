@@ -10,6 +10,7 @@ use crate::etcd::hash;
 use crate::report::alarm::{Alarm, AlarmId};
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
+use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
@@ -100,13 +101,14 @@ impl Round<'_> {
                 (fork, reason)
             }
             Outcome::Unrelated { reason } if self.takes_over => (0, reason),
-            Outcome::Unrelated { .. }
-                if recognition::is_restored(vault, &taken.content).await? =>
-            {
-                (0, "it was restored from an earlier state of the vault".to_owned())
-            }
             outcome @ Outcome::Unrelated { .. } => {
-                return self.check_not_wiped(vault, taken, None).await.map(|()| outcome);
+                let Some(known) = recognition::known_records(vault, &taken.content).await? else {
+                    return self.check_not_wiped(vault, taken, None).await.map(|()| outcome);
+                };
+                if known <= EQUAL_BY_CHANCE {
+                    self.check_not_wiped(vault, taken, Some(0)).await?;
+                }
+                (0, "it was restored from an earlier state of the vault".to_owned())
             }
             outcome => return Ok(outcome),
         };

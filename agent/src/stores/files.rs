@@ -11,6 +11,7 @@ use holdfast_restore::control_plane::succession::{is_same_cluster, is_same_node,
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::files::FilesError;
 use holdfast_vault::proto::NodeFiles;
+use std::panic::resume_unwind;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -37,14 +38,19 @@ enum Failure {
     Foreign,
 }
 
-fn read(context: &Context) -> Option<NodeFiles> {
-    Some(collect(&context.config.wanted_files()?, SystemClock.now_ms()))
+/// A listed path may be on a mount that hangs, which must not hold up replicas and locks.
+async fn read(context: &Context) -> Option<NodeFiles> {
+    let config = context.config.clone();
+    let read = move || Some(collect(&config.wanted_files()?, SystemClock.now_ms()));
+    let done = tokio::task::spawn_blocking(read).await;
+    // Unless it has panicked, the runtime is ending.
+    done.unwrap_or_else(|error| error.try_into_panic().ok().map(|it| resume_unwind(it)))
 }
 
 /// The files that could not be stored, with the reasons.
 pub(crate) fn omissions(node: &NodeFiles) -> Option<String> {
-    let lacking = node.omitted.iter().filter(|it| !it.is_vault_key);
-    let all = Vec::from_iter(lacking.take(8).map(|it| format!("{} ({})", it.path, it.reason)));
+    let all =
+        Vec::from_iter(node.lacking().take(8).map(|it| format!("{} ({})", it.path, it.reason)));
     (!all.is_empty()).then(|| all.join("; "))
 }
 
@@ -56,7 +62,7 @@ async fn store(
     is_recognised: bool,
 ) -> Result<Option<u64>, Failure> {
     let mut vault = context.open_vault().await?;
-    let stored = StoredNodes::read(vault.chain()).await.current;
+    let stored = StoredNodes::usable(vault.chain()).await.map_err(FilesError::from)?.current;
     if !is_recognised && !stored.is_empty() && !stored.iter().any(|it| is_same_cluster(it, node)) {
         return Err(Failure::Foreign);
     }
@@ -81,7 +87,7 @@ async fn store(
 
 /// For a process that ends after its round; a text for each problem.
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
-    let Some(node) = read(context) else { return Vec::new() };
+    let Some(node) = read(context).await else { return Vec::new() };
     let problem = store(context, &node, true).await.err().map(|error| error.to_string());
     let Some(problem) = problem.or_else(|| omissions(&node)) else { return Vec::new() };
     set_outage(&context.shared, &context.metrics, PART, Some(problem.clone()));
@@ -90,8 +96,8 @@ pub(crate) async fn store_once(context: &Context) -> Vec<String> {
 
 /// Never ends, unless no files are to be stored.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
-    let Some(mut known) = read(context) else { return };
-    let (mut outage, mut due) = (context.outage(PART), Instant::now());
+    let Some(mut known) = read(context).await else { return };
+    let (mut outage, mut due, mut problem) = (context.outage(PART), Instant::now(), None);
     loop {
         let round_ms = context.shared.lock().state.last_round_ms;
         if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
@@ -104,21 +110,17 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
                     (outage.lasted() / 10).min(PROVE_EVERY)
                 };
             stored.iter().flatten().for_each(|commit| link.saw_commit(*commit));
-            match stored.err().map(|error| error.to_string()).or_else(|| omissions(&known)) {
-                Some(problem) => {
-                    outage.note(&problem);
-                    due = if outage.is_alarm() { due } else { Instant::now() };
-                }
-                None => {
-                    outage.ended();
-                    context.works(Part::Files);
-                }
+            problem = stored.err().map(|error| error.to_string()).or_else(|| omissions(&known));
+            if problem.is_none() {
+                outage.ended();
+                context.works(Part::Files);
             }
         }
+        problem.iter().for_each(|problem| outage.note(problem));
         // Files that still change are being edited or renewed, and get up to a minute for that.
         for _ in 0..20 {
             sleep(LOOK_EVERY).await;
-            let Some(now) = read(context) else { return };
+            let Some(now) = read(context).await else { return };
             if now == (NodeFiles { taken_ms: now.taken_ms, ..known.clone() }) {
                 break;
             }

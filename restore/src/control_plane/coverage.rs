@@ -39,19 +39,44 @@ impl StoredNodes {
         nodes
     }
 
-    /// Of each node, the newest kept version that passes a test.
-    pub async fn newest(chain: &Chain, test: impl Fn(&NodeFiles) -> bool) -> StoredNodes {
+    /// Like [`StoredNodes::read`], but an earlier version takes the place of an unreadable one.
+    ///
+    /// # Errors
+    /// The store is away.
+    pub async fn usable(chain: &Chain) -> Result<StoredNodes, ChainError> {
+        let mut nodes = StoredNodes::read(chain).await;
+        if !nodes.unreadable.is_empty() {
+            let is_wanted = |it: &NodeFiles| nodes.unreadable.iter().any(|own| own.0 == it.node);
+            let earlier = StoredNodes::newest(chain, is_wanted).await?;
+            nodes.current.splice(..0, earlier.current);
+        }
+        Ok(nodes)
+    }
+
+    /// Of each node, the newest kept version that can be read and passes a test.
+    ///
+    /// # Errors
+    /// The store is away.
+    pub async fn newest(
+        chain: &Chain,
+        test: impl Fn(&NodeFiles) -> bool,
+    ) -> Result<StoredNodes, ChainError> {
         let mut nodes = StoredNodes::default();
         for object in chain.all_files() {
             match chain.read_files(object).await {
                 Ok(it) if !test(&it) => {}
                 Ok(it) if nodes.current.iter().any(|known| known.node == it.node) => {}
                 Ok(it) => nodes.current.insert(0, it),
+                Err(error) if is_away(&error) => return Err(error),
                 Err(error) => nodes.unreadable.push(("a node".to_owned(), error.to_string())),
             }
         }
-        nodes
+        Ok(nodes)
     }
+}
+
+fn is_away(error: &ChainError) -> bool {
+    matches!(error, ChainError::Store(error) if !error.is_loss())
 }
 
 /// The API server's keys in the files of a node.
@@ -77,7 +102,7 @@ pub async fn find_keys<T>(
             break;
         }
         let keys = match chain.read_files(object).await {
-            Err(ChainError::Store(error)) if !error.is_loss() => return Err(error.into()),
+            Err(error) if is_away(&error) => return Err(error),
             read => read.map(|node| keys_of(&node)).unwrap_or_default(),
         };
         for key in keys {
@@ -152,9 +177,9 @@ impl Coverage {
         }
         for (node, files, _) in &all {
             found.nodes.push(node.node.clone());
-            let lacking = node.omitted.iter().filter(|it| !it.is_vault_key);
+
             let describe = |path, reason| format!("{path} of {} ({reason})", node.node);
-            found.missing.extend(lacking.map(|it| describe(&it.path, &it.reason)));
+            found.missing.extend(node.lacking().map(|it| describe(&it.path, &it.reason)));
             found.expiring.extend(expiring(node, files, now_ms));
         }
         let kubeadm = all.iter().rfind(|it| it.2.api_server().is_some());
@@ -172,9 +197,12 @@ impl Coverage {
         } else if all.iter().all(|it| it.2.is_empty()) {
             found.missing.push("the unit or the manifest of etcd".to_owned());
         }
+        let uses_vault_key = |(node, _, layout): &(&NodeFiles, _, Layout)| {
+            let path = layout.encryption_file();
+            node.omitted.iter().any(|it| it.is_vault_key && Some(&it.path) == path.as_ref())
+        };
         // k3s and rke2 keep these keys in etcd, under the token.
-        let is_vault_key = |it: &NodeFiles| it.omitted.iter().any(|file| file.is_vault_key);
-        if !all.iter().any(has_token) && !nodes.current.iter().any(is_vault_key) {
+        if !all.iter().any(has_token) && !all.iter().any(uses_vault_key) {
             found.missing.extend(key_ids.iter().map(|id| format!("the API server's key {id}")));
         }
         found.nodes.sort();

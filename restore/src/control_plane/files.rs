@@ -71,6 +71,11 @@ pub fn resolve(beside: &str, path: &str) -> String {
     plain.to_string_lossy().into_owned()
 }
 
+/// A path that a user has given, in the form that [`Files`] takes.
+pub fn absolute(path: &Path) -> String {
+    resolve("/", &std::path::absolute(path).unwrap_or_default().to_string_lossy())
+}
+
 /// A machine's file system.
 #[derive(Debug, Clone)]
 pub struct Disk {

@@ -43,7 +43,7 @@ pub fn lost_files(old: &NodeFiles, new: &NodeFiles, exclude: &[String]) -> Vec<S
     let (was, is) = (Layout::find(&before, &old.node), Layout::find(&now, &new.node));
     let mut needed = Vec::from_iter(AUTHORITIES.map(|name| format!("{}/{name}", was.pki())));
     needed.extend(was.distribution.map(server_token));
-    needed.extend(new.omitted.iter().filter(|it| !it.is_vault_key).map(|it| it.path.clone()));
+    needed.extend(new.lacking().map(|it| it.path.clone()));
     let has = |files: &FileSet, path: &str| files.content(path).is_some_and(|it| !it.is_empty());
     needed.retain(|path| has(&before, path) && !has(&now, path));
     needed.extend(was.etcd.iter().filter(|_| is.etcd.is_none()).flat_map(|it| it.paths.clone()));

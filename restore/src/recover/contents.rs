@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use holdfast_core::record::KeyValue;
 use holdfast_vault::access::sha256;
+use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use serde::Serialize;
 
@@ -26,6 +27,11 @@ pub(super) const CONFIG_MAPS: [&str; 3] = [
 /// What an API server and its controllers do not create on an empty etcd.
 pub(super) const INSTALLED: [&str; 4] =
     [CONFIG_MAPS[0], "/registry/daemonsets/", "/registry/deployments/", "/registry/secrets/"];
+
+/// Whether a key is one of these.
+pub(super) fn shows_installation(key: &[u8]) -> bool {
+    INSTALLED.iter().any(|it| key.starts_with(it.as_bytes()))
+}
 
 /// The version that a key has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +62,8 @@ pub struct Contents {
     /// That of the vault's newest history.
     pub(super) cluster_id: u64,
     pub(super) is_kubernetes: bool,
+    /// Whether it has a key of [`INSTALLED`].
+    pub(super) is_installed: bool,
     pub(super) oldest: BTreeMap<Vec<u8>, Version>,
     pub(super) newest: VecDeque<(Vec<u8>, Version)>,
     /// The last value of each encryption key that a live value needs.
@@ -125,6 +133,7 @@ impl Contents {
         self.newest.retain(|(known, _)| known != key);
         self.config_maps.remove(key);
         let Some(value) = value else { return };
+        self.is_installed |= shows_installation(key);
         let version = Version::of(revision, value);
         if self.oldest.len() < MARKS {
             self.oldest.insert(key.to_vec(), version);
@@ -169,12 +178,12 @@ impl Contents {
         };
         let is_equal =
             |(key, known): &(&Vec<u8>, &Version)| found.versions.get(*key) == Some(known);
-        let equal = self.oldest.iter().filter(is_equal).count();
-        let against = self.oldest.iter().filter(|(key, known)| contradicts(key, known)).count();
+        let equal = self.oldest.iter().filter(is_equal).count() as u64;
+        let against =
+            self.oldest.iter().filter(|(key, known)| contradicts(key, known)).count() as u64;
         let is_empty = !found.has_keys || self.is_kubernetes && !found.is_installed;
         let has_own_id = cluster_id == self.cluster_id && (!is_empty || revision >= self.revision);
-        // An API server begins every empty etcd with the same few records.
-        let by_chance = if is_empty { 3 } else { 0 };
+        let by_chance = if is_empty { EQUAL_BY_CHANCE } else { 0 };
         match (equal > against + by_chance || against == 0 && has_own_id, is_empty) {
             (false, true) => History::Empty,
             (false, false) => History::Foreign,

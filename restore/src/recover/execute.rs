@@ -244,6 +244,7 @@ impl Run<'_> {
                 self.outcome.remaining.sort();
                 self.outcome.remaining.dedup();
                 self.done("etcd serves");
+                self.outcome.pending.extend(self.recovery.survey.alarm().await);
                 Ok(true)
             }
             Err(error) if may_wait => {

@@ -17,7 +17,7 @@ use crate::control_plane::unit::{OWN_UNITS, Unit};
 /// Where the agent's configuration is, unless its unit says otherwise.
 pub const AGENT_CONFIG: &str = "/etc/holdfast/agent.yaml";
 /// How the warning about a node without an agent begins.
-pub const NO_BACKUPS: &str = "this node will take no backups";
+pub const NO_BACKUPS: &str = "this recovery starts no backups";
 /// The binary's path in the shipped unit.
 const BINARY: &str = "/usr/local/bin/holdfast";
 const UNIT: &str = include_str!("../../../systemd/holdfast-agent.service");
@@ -139,6 +139,14 @@ impl Agent {
             run(&["systemctl", "start", AGENT_UNIT]).await?;
         }
         Ok(())
+    }
+
+    /// A warning if its unit does not run.
+    pub(super) async fn stoppage(&self) -> Option<String> {
+        let is_stopped =
+            self.has_unit && run(&["systemctl", "is-active", AGENT_UNIT]).await.is_err();
+        is_stopped
+            .then(|| format!("this node's agent does not run: systemctl enable --now {AGENT_UNIT}"))
     }
 
     /// Takes a snapshot, and starts the agent. `takes_over`: the cluster is a new one, which the

@@ -17,7 +17,7 @@ use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::hashkv::{HashScope, RecordSource};
 
-use super::contents::{Contents, Found, INSTALLED, Version};
+use super::contents::{Contents, Found, Version, shows_installation};
 use super::decide::{Data, Seen};
 use super::{RecoverError, cannot, failed};
 use crate::check::{check_database, faults_line, hashkv_of, open_database};
@@ -236,7 +236,7 @@ fn read_database(path: &Path, contents: &Contents) -> Result<(DatabaseFacts, Fou
         keys.add(&record);
         let content = record.key_value()?;
         found.has_keys = true;
-        found.is_installed |= INSTALLED.iter().any(|it| content.key.starts_with(it.as_bytes()));
+        found.is_installed |= shows_installation(content.key);
         if record.at.tombstone {
             found.versions.remove(content.key);
         } else if wanted.contains(content.key) {

@@ -100,8 +100,9 @@ impl Survey {
         decision: Decision,
     ) -> Result<Recovery, RecoverError> {
         let way = decision.way;
-        if way == Way::Keep {
-            self.check_alarms().await?;
+        let stays = way == Way::Keep && matches!(self.situation.local, Seen::Serving(_));
+        if stays && let Some(alarm) = self.alarm().await {
+            return Err(RecoverError::Unfit(alarm));
         }
         let is_needed = way != Way::Keep || self.node.unfinished.is_some() || !self.works().await;
         if is_needed {
@@ -115,9 +116,7 @@ impl Survey {
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
         let is_etcds = |path: &String| self.etcd.paths.contains(path) || path.contains("/etcd/");
-        let restarts_etcd = way != Way::Keep
-            || !matches!(self.situation.local, Seen::Serving(_))
-            || node.files.writes.0.keys().any(is_etcds);
+        let restarts_etcd = !stays || node.files.writes.0.keys().any(is_etcds);
         let others =
             self.situation.others.iter().map(|it| (format!("{} at {}", it.name, it.url), &it.seen));
         let members = [("this node".to_owned(), &self.situation.local)].into_iter().chain(others);
@@ -139,23 +138,21 @@ impl Survey {
             plan.files = planned_files(node, binary)?;
             plan.steps = self.steps(&decision, &restore, restarts_etcd);
             plan.warnings.extend(self.warnings(way, &restore));
+        } else if let Some(agent) = &self.agent {
+            plan.warnings.extend(agent.stoppage().await);
         }
         Ok(Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd })
     }
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.
-    async fn check_alarms(&self) -> Result<(), RecoverError> {
+    pub(super) async fn alarm(&self) -> Option<String> {
         let config = ClientConfig { endpoints: vec![self.local_url()], ..self.login.clone() };
-        let serves = matches!(self.situation.local, Seen::Serving(_));
-        let Some(client) = Client::lazy(config).ok().filter(|_| serves) else { return Ok(()) };
-        let errors = client.members()[0].status().await.map(|it| it.errors).unwrap_or_default();
-        errors.iter().find(|it| it.contains("alarm:")).map_or(Ok(()), |alarm| {
-            Err(RecoverError::Unfit(format!(
-                "etcd refuses writes ({}). For NOSPACE, follow docs/runbooks/nospace.md; for \
-                 CORRUPT, replace that member by docs/runbooks/lost-node.md",
-                alarm.trim()
-            )))
-        })
+        let errors = Client::lazy(config).ok()?.members()[0].status().await.ok()?.errors;
+        let alarm = errors.iter().find(|it| it.contains("alarm:"))?.trim();
+        Some(format!(
+            "etcd refuses writes ({alarm}). For NOSPACE, follow docs/runbooks/nospace.md; for \
+             CORRUPT, replace that member by docs/runbooks/lost-node.md"
+        ))
     }
 
     /// Whether the member serves, and the API server with it.

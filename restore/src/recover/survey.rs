@@ -7,7 +7,7 @@ use holdfast_api::client::{ClientConfig, Pem, Tls};
 use holdfast_api::etcdserverpb::Member;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::NodeFiles;
+use holdfast_vault::proto::{CatalogueEntry, NodeFiles};
 
 use super::checks::Checks;
 use super::contents::{CONFIG_MAPS, Contents};
@@ -97,9 +97,10 @@ impl Node {
         }
         let unfinished = last.filter(|it| it.state == State::Begun);
         let is_new = unfinished.as_ref().is_some_and(|it| !it.had_control_plane);
-        let StoredNodes { current, unreadable } = StoredNodes::read(vault.chain()).await;
+        let StoredNodes { current, unreadable } =
+            StoredNodes::usable(vault.chain()).await.map_err(failed)?;
         let mut prepared = Prepared::new(Disk::own(), identity, &current, is_new)?;
-        let warning = |(node, error)| format!("the files of {node} cannot be read: {error}");
+        let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
         prepared.warnings.extend(unreadable.into_iter().map(warning));
         Ok(Node { prepared, all: current, unfinished })
     }
@@ -125,7 +126,7 @@ impl Node {
             return Ok(());
         }
         let older = StoredNodes::newest(vault.chain(), |it| fits(&FileSet::of(it)) == Some(true));
-        let older = older.await.current;
+        let older = older.await.map_err(failed)?.current;
         if self.prepared.is_installed || older.is_empty() {
             let advice = match older.is_empty() {
                 true => "put your copies of its files in /etc/kubernetes",
@@ -220,6 +221,9 @@ impl Survey {
     ) -> Result<Survey, RecoverError> {
         let state = StateReader::open(vault, &selected).await.map_err(failed)?;
         let contents = Contents::read(&state.reader, state.revision()).await.map_err(failed)?;
+        if !request.has_moment && request.join.is_none() {
+            check_not_emptied(vault, &selected, &contents)?;
+        }
         if !request.accepts_missing_keys {
             node.match_authority(vault, &request.identity, &contents).await?;
         }
@@ -327,6 +331,26 @@ impl Survey {
         let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
         Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))
     }
+}
+
+/// An agent that was told to take over may have stored the empty cluster of a wiped node.
+fn check_not_emptied(
+    vault: &Vault,
+    selected: &Selected,
+    contents: &Contents,
+) -> Result<(), RecoverError> {
+    let entries = || vault.chain().catalogue().entries().rev();
+    let own = entries().find(|it| it.number == selected.number);
+    let own = own.filter(|_| contents.is_kubernetes && !contents.is_installed);
+    let fuller = own.and_then(|own| {
+        entries().find(|it| it.lineage_id != own.lineage_id && it.live_bytes > own.live_bytes * 2)
+    });
+    let Some(CatalogueEntry { number, revision, .. }) = fuller else { return Ok(()) };
+    Err(RecoverError::Unfit(format!(
+        "the vault's newest state is an empty cluster, without any Deployment, DaemonSet or Secret. \
+         The cluster before it has snapshot {number}, revision {revision}: give --snapshot, or a \
+         later --time of that cluster; `holdfast status` lists them"
+    )))
 }
 
 /// The client URL that `--join` means: with the scheme and the port of this node's own.

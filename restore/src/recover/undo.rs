@@ -14,6 +14,9 @@ const WATCHERS: &str = "The revision goes back, so clients that have watched the
     cluster see no more changes: restart kubelet on each worker, and the \
     controllers that run in pods.";
 
+const STILL_A_MEMBER: &str = "The cluster that this node had joined still counts it as a member: \
+    undo there too, or remove it with `holdfast ctl member remove`.";
+
 /// The last recovery on this node.
 pub struct Undo(Journal);
 
@@ -84,15 +87,10 @@ impl Undo {
             services.start().await?;
             said.push(format!("Started {}.", services.units().join(" and ")));
         }
-        said.extend(match journal.way {
-        Some((Way::Join, _)) => Some(
-            "The cluster that this node had joined still counts it as a member: undo there too, or \
-             remove it with `holdfast ctl member remove`."
-                .to_owned(),
-        ),
-        Some(_) => Some(format!("Undo on each node that has joined since, too. {WATCHERS}")),
-        None => None,
-    });
+        said.extend(journal.way.map(|(way, _)| match way {
+            Way::Join => STILL_A_MEMBER.to_owned(),
+            _ => format!("Undo on each node that has joined since, too. {WATCHERS}"),
+        }));
         journal.state = State::Undone;
         journal.save()?;
         Ok(said)

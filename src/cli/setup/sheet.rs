@@ -4,7 +4,7 @@
 use anyhow::{Context, ensure};
 use base64::Engine;
 use holdfast_agent::Config;
-use holdfast_restore::control_plane::files::{Disk, Files, private_file};
+use holdfast_restore::control_plane::files::{Disk, Files, absolute, private_file};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::journal;
 use holdfast_restore::text;
@@ -51,7 +51,7 @@ pub(super) fn write(
          To recover, with the store's credentials in the environment or in --credentials FILE:\n  {recover}",
         command(&["holdfast", "setup", address])
     );
-    let keys = config.vault.encryption_config.as_deref().map(super::plain).transpose()?;
+    let keys = config.vault.encryption_config.as_deref().map(absolute);
     let keys = keys.and_then(|path| disk.text(&path)).context("cannot read the key file")?;
     if disk.has(path) {
         let is_current =

@@ -53,6 +53,10 @@ async fn node() -> (Etcd, Site) {
 fn switch_on(site: &Site) {
     configure(site, "controlPlane: {root: node, node: cp1, paths: /etc/more}\n", "");
     save(site, "etc/more/haproxy.cfg", "first");
+    // As on a real node, the agent's own files are among the node's.
+    for file in [site.path("agent.yaml"), site.keys()] {
+        save(site, &file.to_str().unwrap()[1..], std::fs::read(&file).unwrap());
+    }
 }
 
 async fn status(site: &Site) -> Value {
@@ -124,4 +128,44 @@ async fn a_change_is_stored_but_not_a_wiped_node_nor_another_authority() {
     assert_eq!(current, printed(&site, "files ls -o json").await);
     site.back_up().await;
     agent.wait("the new authority", stored(3)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn a_drill_misses_a_key_that_only_the_log_needs() {
+    let (etcd, site) = node().await;
+    switch_on(&site);
+    let mut agent = active(&site).await;
+    agent.logged("Stored this node's files").await;
+    let secret = put("/registry/secrets/a/b", "k8s:enc:aescbc:v1:gone:x", 0);
+    agent.stored(write(&etcd.client(), [secret]).await).await;
+    let report = printed(&site, "drill").await;
+    assert!(report.contains("lacks the API server's key aescbc:v1:gone"), "{report}");
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn a_wiped_node_does_not_replace_a_damaged_version() {
+    let (_etcd, site) = node().await;
+    let versions = || {
+        let folders = std::fs::read_dir(site.path("vault/c")).unwrap().flatten();
+        let files = folders.filter_map(|it| std::fs::read_dir(it.path().join("files")).ok());
+        Vec::from_iter(files.flatten().flatten().map(|it| it.path()))
+    };
+    switch_on(&site);
+    site.back_up().await;
+    let first = versions();
+    save(&site, "etc/more/haproxy.cfg", "the second");
+    site.back_up().await;
+    let second = versions().into_iter().find(|it| !first.contains(it)).unwrap();
+    std::fs::write(second, "damaged").unwrap();
+
+    let key = format!("{PKI}/ca.key");
+    std::fs::remove_file(site.path("node").join(&key)).unwrap();
+    let said = site.back_up().await.err;
+    assert!(said.contains("ca.key is gone"), "{said}");
+    assert_eq!(status(&site).await["control_plane"]["recoverable"], false);
+    save(&site, &key, "ca.key");
+    site.back_up().await;
+    assert_eq!(status(&site).await["control_plane"]["recoverable"], true);
 }

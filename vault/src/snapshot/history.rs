@@ -100,7 +100,7 @@ const MINORITY: u64 = 10;
 const IDLE_ENTRIES: u64 = 16;
 
 /// An API server begins every empty etcd with the same few records.
-const EQUAL_BY_CHANCE: u64 = 3;
+pub const EQUAL_BY_CHANCE: u64 = 3;
 
 /// Whether the source has begun anew, and shares only its very first records with a full base.
 fn has_begun_anew(base: &BaseFacts, source: &SourceFacts) -> bool {

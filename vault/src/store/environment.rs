@@ -11,11 +11,10 @@ use zeroize::Zeroizing;
 const FAMILIES: [&str; 6] = ["AWS_CA_BUNDLE", "AWS_", "AZURE_", "GOOGLE_", "REPLICA", CA_FILE];
 /// Names further certificate authorities for every store.
 pub(super) const CA_FILE: &str = "SSL_CERT_FILE";
-/// The variables that name a file which is read when a store is opened.
-const FILES: [&str; 7] = [
-    CA_FILE,
-    "AWS_CA_BUNDLE",
-    "AWS_CONFIG_FILE",
+/// The variables that name a file which is read when a store is opened: one with authorities or
+/// settings, and one with credentials.
+const PUBLIC_FILES: [&str; 3] = [CA_FILE, "AWS_CA_BUNDLE", "AWS_CONFIG_FILE"];
+const SECRET_FILES: [&str; 4] = [
     "AWS_SHARED_CREDENTIALS_FILE",
     "GOOGLE_APPLICATION_CREDENTIALS",
     "GOOGLE_SERVICE_ACCOUNT",
@@ -127,7 +126,11 @@ impl Environment {
         for (name, value) in &self.variables {
             [name, "=", value, "\0"].iter().for_each(|part| hash.update(part));
         }
-        let named = FILES.iter().filter_map(|name| self.get(name)).map(PathBuf::from);
+        let named = PUBLIC_FILES
+            .iter()
+            .chain(&SECRET_FILES)
+            .filter_map(|name| self.get(name))
+            .map(PathBuf::from);
         for file in named.chain(self.home.as_ref().map(|home| home.join(".aws/credentials"))) {
             hash.update(&*read_file(&file).unwrap_or_default());
         }
@@ -158,8 +161,7 @@ impl Environment {
         let home = self.home.iter().map(|home| home.join(".aws/credentials"));
         let (mut files, mut secrets) = (Vec::from_iter(home), Vec::new());
         for (name, value) in &self.variables {
-            // The first three name authorities and settings.
-            if FILES[3..].iter().any(|file| name.ends_with(file)) {
+            if SECRET_FILES.iter().any(|file| name.ends_with(file)) {
                 files.push(value.into());
             } else if ["_KEY", "SECRET", "TOKEN"].iter().any(|end| name.ends_with(end)) {
                 secrets.push(Zeroizing::new(value.clone().into_bytes()));
