@@ -114,7 +114,7 @@ runbooks: packages development-binary
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/runbooks.py
 
 recovery: packages development-binary
-	tests/peers/build.sh etcd-3.6 versitygw
+	tests/peers/build.sh etcd-3.6 versitygw helm
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/recovery.py $(T)
 
 installing: packages development-binary

@@ -22,6 +22,7 @@ import pages
 from kubeadm_cluster import (NODES, RIG, VAULT, Failed, Marks, address, create, each, eventually, expect, files,
                              on, protected, recover, replace, rig)
 
+REPOSITORY = pathlib.Path(__file__).parent.parent
 KEYS = "/etc/kubernetes/enc/enc.yaml"
 KEYS_FOR_VAULT = "--keys /shared/sheet.yaml --credentials /shared/agent.env"
 
@@ -222,7 +223,7 @@ def change_image(line):
 
 def by_hand():
     """The steps of by-hand.md, on a survivor that was rebooted without a quorum."""
-    marks, page = Marks().age(), pathlib.Path(__file__).parent.parent / "docs/runbooks/by-hand.md"
+    marks, page = Marks().age(), REPOSITORY / "docs/runbooks/by-hand.md"
     blocks = [it for it in pages.read(page.name, page.read_text()) if it.section == "Steps" and it.kind in ("", "kubeadm")]
     for node in NODES:
         rig("halt", node)
@@ -242,6 +243,36 @@ def by_hand():
     follow("cp1", 8)
     on("w1", "systemctl restart kubelet")
     eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    marks.check()
+
+
+def chart():
+    """The agents are the pods of the Helm chart, which return with the cluster."""
+    helm = pathlib.Path(os.environ.get("PEERS", "~/.cache/holdfast/peers"), "helm").expanduser()
+    values = "config.vault.url=s3://backups/prod,controlPlane.enabled=true,credentialsSecret=store"
+    objects = subprocess.run([helm, "template", "backups", REPOSITORY / "etc/helm/holdfast", "--kube-version", "1.34.0",
+                              "--set", values], capture_output=True, text=True, check=True).stdout
+    pathlib.Path(os.environ["RIG"], "shared/chart.yaml").write_text(objects)
+    each(lambda node: on(node, "systemctl disable --now holdfast-agent; rm -r /etc/holdfast /var/lib/holdfast"), NODES)
+    on("cp1", """kubectl create secret generic holdfast-keys --from-file encryption.yaml=/shared/sheet.yaml
+        kubectl create secret generic store --from-env-file /shared/agent.env
+        kubectl apply -f /shared/chart.yaml; kubectl rollout status daemonset backups-agent --timeout 180s""")
+
+    def backed_up(name):
+        on("cp1", f"kubectl create configmap {name}")
+        eventually(lambda: on("cp1", f"holdfast get {VAULT} /registry/configmaps/default/{name} >/dev/null"), 300)
+
+    for node in NODES:
+        eventually(lambda node=node: on(node, f"holdfast files ls {VAULT} --node {node} >listed; ! grep holdfast/encryption.yaml listed"))
+    marks = Marks()
+    backed_up(f"before-{marks.name}")
+    replace({node: address(node) for node in NODES})
+    recovers("cp1", "restore", "--lost cp2,cp3")
+    backed_up(f"again-{marks.name}")
+    join("cp2", "cp3")
+    on("cp1", "kubectl delete -f /shared/chart.yaml --cascade=foreground; kubectl delete secret holdfast-keys store")
+    for node in NODES:
+        on(node, f"holdfast setup s3://backups/prod {KEYS_FOR_VAULT}")
     marks.check()
 
 
@@ -361,7 +392,7 @@ def refusals():
 
 SCENARIOS = {it.__name__: it for it in (
     data_deleted, same_addresses, other_addresses, two_lost, one_lost, back_in_time, expired, expired_in_place,
-    rotated_key, dropped_key, bundled, by_hand, installed_anew, killed, refusals)}
+    rotated_key, dropped_key, bundled, by_hand, chart, installed_anew, killed, refusals)}
 BRIEF = (data_deleted, same_addresses, other_addresses, two_lost, one_lost)
 
 

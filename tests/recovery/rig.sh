@@ -204,7 +204,7 @@ do_store() {
 install_machine() ( # root address
   mkdir -p "$1"; cd "$1"
   mkdir -p dev proc sys run root shared usr opt/rig .local/bin .sysctl var/{lib/kubelet,log} \
-    etc/{containerd,cni/net.d,kubernetes/manifests,ssl/certs}
+    etc/{containerd,cni/net.d,default,kubernetes/manifests,ssl/certs,systemd/system}
   install -d -m 1777 tmp var/tmp
   ln -s usr/{bin,sbin,lib,lib64} .
   ln -s ../run var/run
