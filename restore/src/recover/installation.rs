@@ -98,7 +98,11 @@ impl Agent {
             node.files.put(private_file(&variables, supply.credentials.to_vec()));
         }
         let problem = match &url {
-            None if in_pod => return Ok(None),
+            None if in_pod => {
+                let text = "the agent's pod returns with the cluster; then run `holdfast status`";
+                node.warnings.push(format!("{NO_BACKUPS}: {text}"));
+                return Ok(None);
+            }
             None => {
                 "it has no configuration of an agent; run `holdfast setup` afterwards".to_owned()
             }
