@@ -186,6 +186,9 @@ class EmptyClusterInTheVault(Recovery):
         expect(site.first.succeed(refused), "has begun anew")
         site.first.succeed(f"({CLIENT}; for n in 1 2 3; do holdfast ctl put /registry/namespaces/n$n new; done)")
         expect(site.first.succeed(refused), "only its first records")
+        # It passes the old one's revision and size.
+        site.first.succeed(f"({CLIENT}; for n in $(seq 15); do seq 999 | holdfast ctl put /registry/clusterroles/r$n; done)")
+        expect(site.first.succeed("holdfast recover --dry-run"), "an empty cluster that started by itself")
         site.first.succeed("holdfast agent --once --take-over")
 
     def end(self, site):
@@ -288,6 +291,58 @@ class LostQuorumAndLog(Recovery):
         self.write_last(site, stored=False)
         site.first.succeed("systemctl stop etcd; for f in /var/lib/etcd/member/wal/*.wal; do echo damaged > $f; done")
         site.stop_etcd("cp2", "cp3")
+
+
+class CorruptSurvivor(Recovery):
+    page, nodes, sections = "lost-quorum.md", 2, ()
+
+    def end(self, site):
+        site.first.succeed("systemctl stop etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
+        site.stop_etcd("cp2")
+        said = self.refuse(site, "--lost cp2", "differs from the vault's in 1 record")
+        site.first.succeed("holdfast recover --yes --lost cp2 " + re.search(r"--revision \d+", said)[0])
+        site.first.succeed(VALUE)
+
+
+class NewerReplica(Recovery):
+    """The new machine knows of it only from the stored agent.yaml."""
+
+    page, nodes, sections = "total-loss.md", 1, ()
+
+    def protect(self, site):
+        site.back_up(stores_files=True)
+        site.first.succeed("sed -i '/^  url: /a\\  replicas: [s3://backups/second]' /etc/holdfast/agent.yaml; holdfast agent --once")
+
+    def end(self, site):
+        vault = "/srv/s3/objects/backups/prod"
+        site.hub.succeed(f"cp -a {vault} /srv/earlier")
+        self.write_last(site, stored=False)
+        site.first.succeed("holdfast agent --once")
+        site.hub.succeed(f"rm -r {vault}; mv /srv/earlier {vault}")
+        node = site.new_machine("cp1")
+        site.bring_keys()
+        keys = "--keys keys.yaml --credentials agent.env"
+        self.refuse(site, f"--from s3://backups/prod {keys}", "s3://backups/second has a newer state")
+        expect(node.succeed(f"holdfast recover --yes --from s3://backups/second {keys}"), "starts no backups")
+        node.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
+        # As the page says.
+        node.succeed("sed -i '/^  replicas: /d; s|backups/prod|backups/second|' /etc/holdfast/agent.yaml")
+        expect(node.succeed("holdfast setup --credentials agent.env"), "The agent runs")
+
+
+class OlderPassword(Recovery):
+    page, nodes, sections = "total-loss.md", 1, ()
+
+    def end(self, site):
+        change = "echo new | holdfast ctl --user root:old user passwd root --interactive=false"
+        said = site.first.succeed(f"""(set -e; {CLIENT}; cd /etc/holdfast
+            holdfast ctl user add root:old; holdfast ctl user grant-role root root; holdfast ctl auth enable
+            echo old > password; sed -i '/^etcd:/a\\  user: root\\n  passwordFile: password' agent.yaml
+            holdfast agent --once; {change}; echo new > password; holdfast agent --once)""")
+        moment = "--snapshot " + re.search(r"(?m)^snapshot (\d+)", said)[1]
+        self.refuse(site, moment, "refuses the agent's password")
+        site.first.succeed(f"({CLIENT}; {change})")
+        expect(site.first.succeed(f"holdfast recover --yes {moment}"), "in place already", "This node works again")
 
 
 class LostNode(Recovery):
@@ -410,6 +465,10 @@ class NoSpace(Emergency):
         site.first.succeed(f"({CLIENT}; until holdfast ctl alarm list | grep NOSPACE; do sleep 0.2; done)")
         if self.kind == "systemd":
             Recovery.refuse(self, site, "", "etcd refuses writes")
+            site.first.succeed("systemctl stop etcd")
+            site.nodes["cp2"].succeed(f"({CLIENT}; until holdfast ctl get x; do sleep 0.2; done)")
+            Recovery.refuse(self, site, "--join cp2", "etcd refuses writes")
+            site.first.succeed(f"systemctl start etcd; ({CLIENT}; until holdfast ctl get x; do sleep 0.2; done)")
 
     def before(self, site, section):
         if section == "Know that it worked":

@@ -7,6 +7,7 @@
 pub mod certificate;
 pub mod collect;
 pub mod coverage;
+pub mod encrypted;
 pub mod encryption;
 pub mod files;
 pub mod key_ids;

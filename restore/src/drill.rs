@@ -32,7 +32,6 @@ use holdfast_core::disk::free_bytes;
 use holdfast_policies::duration;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::ReportId;
-use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
@@ -198,10 +197,11 @@ impl DrillRun<'_> {
     async fn verify(&mut self, chain: &Chain, reader: &StateReader) -> LevelResult {
         let built = self.rebuild(reader).await?;
         let rebuilt_ms = self.elapsed_ms();
-        let encryption_key_ids = built.copied.encryption_key_ids.clone();
-        let facts = Facts { encryption_key_ids, ..reader.reader.facts() };
-        self.report.control_plane = Coverage::find(chain, &facts, self.report.started_ms).await;
+
         self.check(reader, &built).await?;
+        let (facts, database) = (reader.reader.facts(), Some(&*built.database));
+        self.report.control_plane =
+            Coverage::find(chain, &facts, database, self.report.started_ms).await;
         self.log(reader)?;
         let offline = self.hash(&built).await?;
         let boot_began = Instant::now();

@@ -205,7 +205,7 @@ impl Findings {
         let view = async {
             let Some(newest) = &newest else { return Ok(None) };
             let view = SnapshotView::open(chain, newest.number).await?;
-            Ok::<_, SnapshotError>(Coverage::find(chain, view.facts(), now_ms).await)
+            Ok::<_, SnapshotError>(Coverage::find(chain, view.facts(), None, now_ms).await)
         };
         let (lost, hidden, holdings, viewed, reports, status, ()) = futures::join!(
             chain.lost_head(),

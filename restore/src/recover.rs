@@ -24,6 +24,7 @@ mod probe;
 pub mod services;
 mod settings;
 pub mod survey;
+mod survivor;
 pub mod undo;
 
 use std::path::{Path, PathBuf};

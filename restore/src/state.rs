@@ -15,7 +15,6 @@ use holdfast_vault::proto::{Facts, HashKv};
 use holdfast_vault::snapshot::{ReadOptions, RecordStream, SnapshotReader, VerifiedSnapshot};
 
 use crate::compaction::{Bounds, Compaction, Ordinal};
-use crate::control_plane::key_ids::EncryptionKeys;
 use crate::fetch::{FetchError, blocking, small_buckets};
 use crate::plan::Quota;
 use crate::rebuild::{RebuildError, RecordSink, SourceRecord};
@@ -56,8 +55,6 @@ pub struct Copied {
     pub key_count: u64,
     /// Set if the database lacks records of the snapshot, so that it has another HashKV.
     pub hashes: Option<StreamHashes>,
-    /// The ids of the API server's keys in the snapshot, and in the log after it.
-    pub encryption_key_ids: Vec<String>,
 }
 
 /// Hashes that were computed while the records passed.
@@ -193,11 +190,7 @@ impl Records {
         let everything = HashKv { revision, compact_revision: -1, hash: 0 };
         let (mut snapshot, mut written) = (source_hash(&self.facts).map(start), start(everything));
         let (mut ordinal, mut key_count) = (Ordinal::default(), self.facts.key_count);
-        let mut logged = EncryptionKeys::default();
         while let Some(record) = self.stream.next()? {
-            if base < record.main {
-                logged.observe(content(&record)?.value);
-            }
             if base.min(revision) < record.main {
                 let change =
                     i64::from(content(&record)?.version == 1) - i64::from(record.tombstone);
@@ -229,8 +222,7 @@ impl Records {
             snapshot: snapshot.map(KvHasher::finish),
             written: HashKv { hash: written.finish(), ..everything },
         });
-        let encryption_key_ids = logged.ids_since(&self.facts.encryption_key_ids);
-        Ok(Copied { verified: self.stream.finish()?, key_count, hashes, encryption_key_ids })
+        Ok(Copied { verified: self.stream.finish()?, key_count, hashes })
     }
 }
 

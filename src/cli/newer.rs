@@ -18,6 +18,14 @@ pub(super) struct Elsewhere {
     state_directory: Option<PathBuf>,
 }
 
+/// What they hold.
+#[derive(Default)]
+pub(super) struct Newer {
+    pub(super) warnings: Vec<String>,
+    /// The warning about a store that is known to have more.
+    pub(super) certain: Option<String>,
+}
+
 impl Elsewhere {
     pub(super) fn of(place: &VaultPlace) -> anyhow::Result<Elsewhere> {
         let configured = place.configured.as_ref();
@@ -40,19 +48,19 @@ impl Elsewhere {
 
     /// Prints a warning for each place that has more of what was chosen than `vault`, and gives
     /// them.
-    pub(super) async fn warn(&self, vault: &Vault, which: &PointArguments) -> Vec<String> {
+    pub(super) async fn warn(&self, vault: &Vault, which: &PointArguments) -> Newer {
         let spooled = self
             .state_directory
             .as_ref()
             .map(|directory| holdfast_agent::log::spooled(directory, vault.access().cluster()));
         let spooled = spooled.unwrap_or_default();
         if self.stores.is_empty() && spooled.is_empty() {
-            return Vec::new();
+            return Newer::default();
         }
-        let Ok(own) = Restorable::find(vault.chain()).await else { return Vec::new() };
+        let Ok(own) = Restorable::find(vault.chain()).await else { return Newer::default() };
         let Some(newest) = own.newest.as_ref().filter(|span| which.reaches_beyond(span.end()))
         else {
-            return Vec::new();
+            return Newer::default();
         };
         let is_newer = |copy: &Vault, theirs: Restorable| -> Option<RecoveryPoint> {
             let span = theirs.newest?;
@@ -70,18 +78,19 @@ impl Elsewhere {
             match replicas::read(vault, store, find).await {
                 Ok(point) => point.map(|RecoveryPoint { revision, time_ms }| {
                     let time = text::time(time_ms);
-                    format!(
+                    Ok(format!(
                         "the {role} {address} has a newer state, revision {revision} of {time}: \
                          choose it with --from"
-                    )
+                    ))
                 }),
-                Err(error) => Some(format!(
+                Err(error) => Some(Err(format!(
                     "the {role} {address} may have a newer state, but cannot be read: {error}"
-                )),
+                ))),
             }
         };
-        let mut warnings: Vec<String> =
-            join_all(self.stores.iter().map(look)).await.into_iter().flatten().collect();
+        let found = join_all(self.stores.iter().map(look)).await.into_iter().flatten();
+        let certain = found.clone().find_map(Result::ok);
+        let mut warnings = Vec::from_iter(found.map(|it| it.unwrap_or_else(|text| text)));
         let waiting = spooled.into_iter().filter(|place| own.log.size(*place).is_none()).count();
         if waiting > 0 {
             warnings.push(format!(
@@ -93,6 +102,6 @@ impl Elsewhere {
         let warnings: Vec<String> =
             warnings.into_iter().map(|text| format!("{WARNING}{text}")).collect();
         warnings.iter().for_each(|warning| eprintln!("{warning}"));
-        warnings
+        Newer { warnings, certain }
     }
 }

@@ -6,12 +6,13 @@ use super::store::Output;
 use super::{describe, now_ms, runtime};
 use anyhow::{bail, ensure};
 use clap::Args;
+use holdfast_agent::Config;
 use holdfast_agent::config::machine;
 use holdfast_agent::log::rival::evidence_of_busy_cluster;
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::recover::decide::{Decision, Refusal, Way, decide};
+use holdfast_restore::recover::decide::{Decision, Refusal, Situation, Way, decide};
 use holdfast_restore::recover::distribution::Preparation;
 use holdfast_restore::recover::installation::{NO_BACKUPS, Supply};
 use holdfast_restore::recover::plan::Recovery;
@@ -148,9 +149,15 @@ impl Run<'_> {
         if arguments.stop {
             return self.stop().await;
         }
-        let (place, mut vault, selected) = arguments.source.open().await?;
+        let (mut place, mut vault) = arguments.source.open().await?;
         let request = self.request(&place)?;
         let node = Node::read(&vault, &request.identity).await?;
+        if place.configured.is_none() && !place.is_past() {
+            // It names the replicas.
+            let parse = |(path, content): (String, _)| Config::parse(content, path.as_ref()).ok();
+            place.configured = node.agent_config().and_then(parse).map(|config| config.vault);
+        }
+        let (selected, newer) = arguments.source.select(&place, &vault).await?;
         if let Some(program) = node.prepared.layout().distribution {
             let prepared = Preparation::plan(&mut vault, &selected, (node, program), &request);
             return self.prepare(prepared.await?).await;
@@ -163,6 +170,10 @@ impl Run<'_> {
             lost.extend(names.iter().cloned());
         }
         let decision = decide(&survey.situation, &lost)?;
+        let Situation { has_moment, revision, .. } = survey.situation;
+        if let Some(newer) = newer.filter(|_| decision.way == Way::Restore && !has_moment) {
+            bail!("{newer}, or give --revision {revision} to do without it");
+        }
         let mut recovery = survey.plan(&vault, decision.clone()).await?;
         self.report["plan"] = json!(recovery.plan);
         self.say(format_args!("\n{}", recovery.plan));

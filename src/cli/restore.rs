@@ -78,7 +78,8 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
     }
     member.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     runtime()?.block_on(async {
-        let (_, mut vault, mut selected) = arguments.source.open().await?;
+        let (source, mut vault) = arguments.source.open().await?;
+        let (mut selected, _) = arguments.source.select(&source, &vault).await?;
         selected.notes.extend(member.warnings.iter().cloned());
         let state = StateReader::open(&mut vault, &selected).await?;
         let mut place = Place::inspect(&member.data_dir)?;

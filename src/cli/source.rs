@@ -28,25 +28,35 @@ pub(super) struct SourceArguments {
 }
 
 impl SourceArguments {
-    /// Opens the vault and selects the state. Prints what the operator should know of both.
-    pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault, Selected)> {
+    /// Opens the vault, and prints what the operator should know of it.
+    pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault)> {
         let place = self.vault.resolve()?;
-        let (fingerprint, elsewhere) = (self.fingerprint.clone(), Elsewhere::of(&place)?);
+        let fingerprint = self.fingerprint.clone();
         let vault = place.open_with(|options| options.fingerprint = fingerprint).await?;
         explain_fingerprint(&vault, self.fingerprint.as_deref());
         if let Some(at_least) = &self.at_least {
             at_least.check(vault.chain()).await?;
         }
         eprintln!("{}", head(&vault, now_ms()));
-        let hidden = VaultPlace::warn_of_hidden(&vault, LogSearch::Missing);
+        Ok((place, vault))
+    }
+
+    /// Selects the state, and prints its warnings. Also gives that of a store with a newer one.
+    pub(super) async fn select(
+        &self,
+        place: &VaultPlace,
+        vault: &Vault,
+    ) -> anyhow::Result<(Selected, Option<String>)> {
+        let elsewhere = Elsewhere::of(place)?;
+        let hidden = VaultPlace::warn_of_hidden(vault, LogSearch::Missing);
         let (selected, newer, _) = tokio::join!(
             self.which.select(vault.chain()),
-            elsewhere.warn(&vault, &self.which),
+            elsewhere.warn(vault, &self.which),
             hidden
         );
         let mut selected = selected?;
-        selected.notes.extend(newer);
-        Ok((place, vault, selected))
+        selected.notes.extend(newer.warnings);
+        Ok((selected, newer.certain))
     }
 
     /// The flags that open the same vault on another machine.

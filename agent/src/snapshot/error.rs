@@ -61,7 +61,7 @@ pub enum RoundError {
     /// The cluster is not the one in the vault.
     #[error(
         "this is not the cluster in the vault: {reason}; nothing was stored. If the cluster has \
-         lost its data, run `holdfast restore`. Otherwise correct etcd.endpoints or \
+         lost its data, run `holdfast recover`. Otherwise correct etcd.endpoints or \
          vault.clusterId, make a vault for it with `holdfast vault init`, or begin its history in \
          this vault with `holdfast agent --once --take-over`"
     )]
@@ -71,7 +71,7 @@ pub enum RoundError {
     },
     /// The cluster has begun anew, without the data that the vault has.
     #[error("this is not the cluster in the vault: {}, and snapshot {number} has {vault_keys}; \
-         nothing was stored. Bring the data back with `holdfast restore`. If this is intended, \
+         nothing was stored. Bring the data back with `holdfast recover`. If this is intended, \
          run `holdfast agent --once --take-over`", begun_anew(*.keys))]
     Empty {
         /// The cluster's keys.

@@ -7,7 +7,9 @@ use crate::report::outage::{Part, set_outage};
 use crate::vaults::OpenError;
 use holdfast_restore::control_plane::collect::collect;
 use holdfast_restore::control_plane::coverage::StoredNodes;
-use holdfast_restore::control_plane::succession::{is_same_cluster, is_same_node, lost_files};
+use holdfast_restore::control_plane::succession::{
+    is_same_cluster, is_same_node, lost_files, overwritten_key,
+};
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::files::FilesError;
 use holdfast_vault::proto::NodeFiles;
@@ -32,6 +34,10 @@ enum Failure {
         paths.join(", ")
     )]
     Lost { node: String, paths: Vec<String> },
+    #[error(
+        "the API server's key {id} has another secret than before, so the vault keeps the last version. Put the old one back (`holdfast files extract`), and give the new key a new name; if this is intended, run `holdfast files forget {node}`"
+    )]
+    Overwritten { node: String, id: String },
     #[error(
         "they have another certificate authority or token than those in the vault, and wait until this cluster has stored a snapshot"
     )]
@@ -71,6 +77,9 @@ async fn store(
         let paths = lost_files(old, node, exclude);
         if !paths.is_empty() {
             return Err(Failure::Lost { node: old.node.clone(), paths });
+        }
+        if let Some(id) = overwritten_key(old, node) {
+            return Err(Failure::Overwritten { node: old.node.clone(), id });
         }
     }
     let commit = vault.store_files(node).await?;

@@ -1,13 +1,17 @@
 //! Whether a control plane can be recovered from the vault alone, and if not, what is missing.
 
+use std::path::Path;
+
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::proto::{Facts, NodeFiles};
 use serde::Serialize;
 
 use super::certificate;
+use super::encrypted::unopened;
 use super::encryption::{Key, keys_in};
 use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
+use crate::fetch::{FetchError, blocking};
 use crate::text;
 
 /// A certificate that ends within this time is reported.
@@ -114,6 +118,25 @@ pub async fn find_keys<T>(
     Ok(found)
 }
 
+/// The ids in the live values of a database that no stored key opens.
+async fn missing_keys(chain: &Chain, nodes: &StoredNodes, database: &Path) -> Vec<String> {
+    let mut keys = Vec::from_iter(nodes.current.iter().flat_map(keys_of));
+    // Each further pass has a further key, and one name can stand for several.
+    loop {
+        let (path, known) = (database.to_owned(), keys.clone());
+        let scan = blocking(move || Ok::<_, FetchError>(unopened(&path, &known))).await;
+        let mut closed = match scan.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(closed) => closed,
+            Err(error) => return vec![format!("of values that cannot be read ({error})")],
+        };
+        let ids = closed.iter().map(|it| it.id.clone()).collect();
+        match find_keys(chain, &mut closed, |key, it| it.opens_with(key)).await {
+            Ok(more) if !more.is_empty() => keys.extend(more),
+            _ => return ids,
+        }
+    }
+}
+
 /// The answer for one state of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Coverage {
@@ -141,14 +164,23 @@ pub struct Expiry {
 }
 
 impl Coverage {
-    /// For a snapshot with these facts; `None` if it has neither Kubernetes data nor files.
-    pub async fn find(chain: &Chain, facts: &Facts, now_ms: i64) -> Option<Coverage> {
+    /// For a snapshot with these facts; `None` if it has neither Kubernetes data nor files. With
+    /// the restored `database`, the stored keys are tried on its values; else their names count.
+    pub async fn find(
+        chain: &Chain,
+        facts: &Facts,
+        database: Option<&Path>,
+        now_ms: i64,
+    ) -> Option<Coverage> {
         if !facts.kubernetes && !chain.stores_files() {
             return None;
         }
         let (nodes, mut ids) = (StoredNodes::read(chain).await, facts.encryption_key_ids.clone());
-        // A key that cannot be looked for counts as missing.
-        drop(find_keys(chain, &mut ids, |key, id| key.has_id(id)).await);
+        match database.filter(|_| chain.stores_files()) {
+            Some(database) => ids = missing_keys(chain, &nodes, database).await,
+            // A key that cannot be looked for counts as missing.
+            None => drop(find_keys(chain, &mut ids, |key, id| key.has_id(id)).await),
+        }
         Some(Coverage {
             stores_files: chain.stores_files(),
             ..Coverage::judge(&nodes, facts, &ids, now_ms)

@@ -6,6 +6,8 @@
 use holdfast_vault::proto::NodeFiles;
 
 use super::certificate::Certificate;
+use super::coverage::keys_of;
+use super::encryption::Key;
 use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
 
@@ -35,6 +37,18 @@ pub fn is_same_node(one: &NodeFiles, other: &NodeFiles) -> bool {
         files.content(&format!("{}/etcd/peer.crt", Layout::find(&files, &node.node).pki()))
     };
     one.node == other.node || peer(one).is_some_and(|it| Some(it) == peer(other))
+}
+
+/// The id of a key of the API server that has got another secret. What it has encrypted would be
+/// lost with `old`.
+pub fn overwritten_key(old: &NodeFiles, new: &NodeFiles) -> Option<String> {
+    let now = keys_of(new);
+    let is_overwritten = |key: &Key| !now.contains(key) && now.iter().any(|it| it.id == key.id);
+    keys_of(old)
+        .into_iter()
+        .find(is_overwritten)
+        .filter(|_| is_same_cluster(old, new))
+        .map(|it| it.id)
 }
 
 /// What a recovery needs and `old` has, but `new` does not. `exclude` is left out on purpose.

@@ -4,7 +4,7 @@
 //! Neither a cluster id nor a revision proves a history: a wiped member starts an empty cluster
 //! under the old id. So some of the oldest and of the newest live records are looked up.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_core::record::KeyValue;
 use holdfast_vault::access::sha256;
@@ -12,7 +12,7 @@ use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use serde::Serialize;
 
-use crate::control_plane::key_ids::{LIMIT, MARK, key_id};
+use crate::control_plane::encrypted::{Encrypted, Examples};
 use crate::fetch::{FetchError, blocking};
 
 /// How many of the oldest, and of the newest, records are compared.
@@ -46,15 +46,6 @@ impl Version {
     }
 }
 
-/// A value that the API server has encrypted.
-#[derive(Debug, Clone)]
-pub(super) struct Encrypted {
-    /// The id of its key.
-    pub(super) id: String,
-    pub(super) key: Vec<u8>,
-    pub(super) value: Vec<u8>,
-}
-
 /// The selected state of the vault.
 #[derive(Debug, Clone, Default)]
 pub struct Contents {
@@ -75,6 +66,8 @@ pub struct Contents {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Found {
     pub(super) versions: BTreeMap<Vec<u8>, Version>,
+    /// Whether they were read at the vault's revision, and not at the member's later one.
+    pub(super) is_of_then: bool,
     pub(super) has_keys: bool,
     /// Whether it has a key of [`INSTALLED`].
     pub(super) is_installed: bool,
@@ -108,21 +101,17 @@ impl Contents {
             ..Contents::default()
         };
         blocking(move || {
-            let mut uses = HashMap::new();
+            let mut examples = Examples::default();
             while let Some(record) = stream.next()? {
                 let content = KeyValue::decode(record.value).unwrap_or_default();
                 if record.main <= revision && !content.key.is_empty() {
                     let value = (!record.tombstone).then_some(content.value);
                     contents.add(record.main, content.key, value);
-                    contents.note_encryption(&mut uses, content.key, value.unwrap_or_default());
+                    examples.add(content.key, value.unwrap_or_default());
                 }
             }
             stream.finish()?;
-            let mut places = 0..;
-            contents
-                .encrypted
-                .retain(|_| places.next().is_some_and(|at| uses.values().any(|it| *it == at)));
-            Ok(contents)
+            Ok(Contents { encrypted: examples.finish(), ..contents })
         })
         .await
     }
@@ -145,24 +134,6 @@ impl Contents {
         }
     }
 
-    /// `uses`: for the digest of each encrypted key, its place in `encrypted`.
-    fn note_encryption(&mut self, uses: &mut HashMap<[u8; 32], usize>, key: &[u8], value: &[u8]) {
-        let Some(id) = value.starts_with(MARK).then(|| key_id(value)).flatten() else {
-            if !uses.is_empty() {
-                uses.remove(&sha256(key));
-            }
-            return;
-        };
-        let at = self.encrypted.iter().position(|it| it.id == id).unwrap_or(self.encrypted.len());
-        let last = Encrypted { id, key: key.to_vec(), value: value.to_vec() };
-        match self.encrypted.get_mut(at) {
-            Some(known) => *known = last,
-            None if at < LIMIT => self.encrypted.push(last),
-            None => return,
-        }
-        uses.insert(sha256(key), at);
-    }
-
     /// The keys to look up in a member.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.oldest.keys().chain(self.newest.iter().map(|(key, _)| key))
@@ -170,6 +141,7 @@ impl Contents {
 
     /// The history of a member of this cluster id that has reached `revision`.
     pub(super) fn compare(&self, cluster_id: u64, revision: i64, found: &Found) -> History {
+        let revision = if found.is_of_then { revision.min(self.revision) } else { revision };
         let contradicts = |key: &Vec<u8>, known: &Version| {
             known.revision <= revision
                 && found.versions.get(key).map_or(revision <= self.revision, |own| {

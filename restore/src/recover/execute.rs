@@ -37,6 +37,10 @@ const QUORUM: Duration = Duration::from_secs(45);
 /// How long a load balancer may take to notice the node.
 const ENDPOINT: Duration = Duration::from_secs(30);
 
+const OTHER_PASSWORD: &str = "etcd serves, but refuses the agent's password: its users are those of \
+    the restored snapshot. Set the present password with `holdfast ctl user passwd`, logged in with \
+    the one of that time, which `holdfast files extract --time` may have";
+
 /// The result of a recovery.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Outcome {
@@ -235,16 +239,21 @@ impl Run<'_> {
             client.check("MemberList", listed).map(|list| list.members)
         };
         let may_wait = way == Way::Keep && !is_alone;
-        let check = async || members().await.map_err(|error| error.to_string());
+        let check = async || match members().await {
+            Err(error) if error.to_string().contains("authentication failed") => Ok(None),
+            listed => listed.map(Some).map_err(|error| error.to_string()),
+        };
         match wait_for("etcd to serve", if may_wait { QUORUM } else { START }, check).await {
-            Ok(members) => {
+            Ok(None) => Err(RecoverError::Unfit(OTHER_PASSWORD.to_owned())),
+            Ok(Some(members)) => {
                 let known = self.recovery.survey.situation.others.iter().map(|it| it.name.clone());
                 self.outcome.remaining =
                     known.filter(|name| members.iter().all(|it| it.name != *name)).collect();
                 self.outcome.remaining.sort();
                 self.outcome.remaining.dedup();
                 self.done("etcd serves");
-                self.outcome.pending.extend(self.recovery.survey.alarm().await);
+                let survey = &self.recovery.survey;
+                self.outcome.pending.extend(survey.alarm(survey.local_url()).await);
                 Ok(true)
             }
             Err(error) if may_wait => {

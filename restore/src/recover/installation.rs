@@ -50,6 +50,12 @@ pub(super) fn field(files: &dyn Files, config: &str, section: &str, name: &str) 
     document.root.field(section).field(name).scalar().map(str::to_owned)
 }
 
+/// Where a node has its agent's configuration.
+pub(super) fn config_path(node: &Prepared) -> String {
+    let stored = node.stored.as_ref().filter(|it| !it.agent_config.is_empty());
+    stored.map_or(AGENT_CONFIG.to_owned(), |it| it.agent_config.clone())
+}
+
 impl Agent {
     /// Plans a unit for the configuration at `config`, unless the node has one or a static pod.
     ///
@@ -78,7 +84,7 @@ impl Agent {
     /// The agent of a recovered node. If there can be none, the node gets a warning.
     pub(super) fn of(node: &mut Prepared, supply: &Supply) -> Result<Option<Agent>, RecoverError> {
         let stored = node.stored.as_ref().filter(|it| !it.agent_config.is_empty());
-        let config = stored.map_or(AGENT_CONFIG.to_owned(), |it| it.agent_config.clone());
+        let config = config_path(node);
         let in_pod = stored.is_some_and(|it| it.files.iter().any(|file| file.path == config));
         let omitted = node.stored.iter().flat_map(|it| &it.omitted).filter(|it| it.is_vault_key);
         let mut key_files = Vec::from_iter(omitted.map(|it| it.path.clone()));
@@ -108,7 +114,7 @@ impl Agent {
             }
             Some(url) if address != supply.address => format!(
                 "its agent writes to {url}, which is not what is read here; correct {config}, and \
-                 start the agent"
+                 run `holdfast setup` with that store's --credentials"
             ),
             Some(_) if !key_files.iter().all(|path| node.files.has(path)) => {
                 format!("its agent lacks {}; see docs/runbooks/lost-keys.md", key_files.join(", "))

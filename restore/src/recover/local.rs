@@ -16,6 +16,7 @@ use holdfast_core::database::{DatabaseFacts, DatabaseRecords, KeyFacts, read_sma
 use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::hashkv::{HashScope, RecordSource};
+use holdfast_core::meta::CompactionMarks;
 
 use super::contents::{Contents, Found, Version, shows_installation};
 use super::decide::{Data, Seen};
@@ -33,7 +34,7 @@ const REPLAY: Duration = Duration::from_secs(600);
 /// A private copy of a member.
 pub(super) struct Copy {
     sandbox: Sandbox,
-    dirs: MemberDirs,
+    pub(super) dirs: MemberDirs,
 }
 
 impl Copy {
@@ -61,6 +62,14 @@ impl Copy {
         })
         .await?;
         Ok(Copy { sandbox, dirs })
+    }
+
+    /// A copy, if a server has locked the database.
+    pub(super) async fn if_in_use(source: &MemberDirs) -> Result<Option<Copy>, RecoverError> {
+        match holdfast_core::bootstrap::read_cluster_buckets(&source.db()) {
+            Err(SurveyError::Map(MapError::InUse { .. })) => Copy::of(source).await.map(Some),
+            _ => Ok(None),
+        }
     }
 
     /// Copies the member and applies its log. The copy then is a cluster of its own.
@@ -174,15 +183,11 @@ pub(super) async fn look(dirs: &MemberDirs, contents: &Contents, may_replay: boo
     if !dirs.db().exists() {
         return Seen::Absent("has no data".to_owned());
     }
-    let is_locked = |error| matches!(error, SurveyError::Map(MapError::InUse { .. }));
-    let runs = holdfast_core::bootstrap::read_cluster_buckets(&dirs.db()).is_err_and(is_locked);
-    let copy = match runs {
-        true => match Copy::of(dirs).await {
-            Ok(copy) => Some(copy),
-            Err(error) => return Seen::Mute(error.to_string()),
-        },
-        false => None,
+    let copy = match Copy::if_in_use(dirs).await {
+        Ok(copy) => copy,
+        Err(error) => return Seen::Mute(error.to_string()),
     };
+    let runs = copy.is_some();
     let still = copy.as_ref().map_or(dirs, |copy| &copy.dirs);
     let mut data = match read(still, contents).await {
         Ok(data) if runs && data.member_id == 0 => {
@@ -231,12 +236,18 @@ fn read_database(path: &Path, contents: &Contents) -> Result<(DatabaseFacts, Fou
     let db = open_database(path).map_err(failed)?;
     faults_line(&check_database(&db)).map_or(Ok(()), |faults| Err(RecoverError::Unfit(faults)))?;
     let wanted = std::collections::BTreeSet::from_iter(contents.keys().map(Vec::as_slice));
-    let (mut found, mut keys) = (Found::default(), KeyFacts::default());
+    let small = read_small(&db).map_err(failed)?;
+    let is_of_then =
+        CompactionMarks::read(&small).map_err(failed)?.effective() <= contents.revision;
+    let (mut found, mut keys) = (Found { is_of_then, ..Found::default() }, KeyFacts::default());
     let scanned = DatabaseRecords::new(&db).scan(&mut |record| {
         keys.add(&record);
         let content = record.key_value()?;
         found.has_keys = true;
         found.is_installed |= shows_installation(content.key);
+        if is_of_then && record.at.revision.main > contents.revision {
+            return Ok(());
+        }
         if record.at.tombstone {
             found.versions.remove(content.key);
         } else if wanted.contains(content.key) {
@@ -245,6 +256,6 @@ fn read_database(path: &Path, contents: &Contents) -> Result<(DatabaseFacts, Fou
         }
         Ok(())
     });
-    let facts = scanned.and_then(|()| DatabaseFacts::of(&read_small(&db)?, keys));
+    let facts = scanned.and_then(|()| DatabaseFacts::of(&small, keys));
     Ok((facts.map_err(failed)?, found))
 }

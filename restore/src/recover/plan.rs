@@ -13,11 +13,12 @@ use serde::Serialize;
 use super::api_server::ApiServer;
 use super::checks::minor;
 use super::decide::{Decision, Seen, Way};
+use super::installation::NO_BACKUPS;
 use super::journal::destination;
 use super::prepare::Prepared;
 use super::services::Services;
 use super::survey::Survey;
-use super::{RecoverError, failed, settings};
+use super::{RecoverError, failed, settings, survivor};
 use crate::control_plane::files::Files;
 use crate::grow::{MemberStart, NewMember};
 use crate::node::EtcdManifest;
@@ -101,8 +102,16 @@ impl Survey {
     ) -> Result<Recovery, RecoverError> {
         let way = decision.way;
         let stays = way == Way::Keep && matches!(self.situation.local, Seen::Serving(_));
-        if stays && let Some(alarm) = self.alarm().await {
+        let member =
+            decision.endpoints.first().cloned().or_else(|| stays.then(|| self.local_url()));
+        if let Some(url) = member
+            && let Some(alarm) = self.alarm(url).await
+        {
             return Err(RecoverError::Unfit(alarm));
+        }
+        if let Some(data) = self.situation.local.data().filter(|_| way == Way::Survivor) {
+            let is_same = data.cluster_id == self.contents.cluster_id;
+            survivor::check(&self.dirs(), (data, is_same), &self.state).await?;
         }
         let is_needed = way != Way::Keep || self.node.unfinished.is_some() || !self.works().await;
         if is_needed {
@@ -140,18 +149,21 @@ impl Survey {
             plan.warnings.extend(self.warnings(way, &restore));
         } else if let Some(agent) = &self.agent {
             plan.warnings.extend(agent.stoppage().await);
+        } else {
+            plan.warnings
+                .extend(node.warnings.iter().filter(|it| it.starts_with(NO_BACKUPS)).cloned());
         }
         Ok(Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd })
     }
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.
-    pub(super) async fn alarm(&self) -> Option<String> {
-        let config = ClientConfig { endpoints: vec![self.local_url()], ..self.login.clone() };
+    pub(super) async fn alarm(&self, url: String) -> Option<String> {
+        let config = ClientConfig { endpoints: vec![url], ..self.login.clone() };
         let errors = Client::lazy(config).ok()?.members()[0].status().await.ok()?.errors;
         let alarm = errors.iter().find(|it| it.contains("alarm:"))?.trim();
         Some(format!(
             "etcd refuses writes ({alarm}). For NOSPACE, follow docs/runbooks/nospace.md; for \
-             CORRUPT, replace that member by docs/runbooks/lost-node.md"
+             CORRUPT, remove that member, run `holdfast ctl alarm disarm`, and recover its node"
         ))
     }
 

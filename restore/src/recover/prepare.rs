@@ -9,12 +9,13 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::NodeFiles;
 
-use super::contents::{Contents, Encrypted};
+use super::contents::Contents;
 use super::probe::host_and_port;
 use super::settings::{self, replace_word};
 use super::{RecoverError, failed};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::{find_keys, keys_of};
+use crate::control_plane::encrypted::Encrypted;
 use crate::control_plane::encryption::{Key, keys_in, with_keys};
 use crate::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
@@ -265,7 +266,7 @@ impl Prepared {
         if layout.api_server().is_none() {
             return Ok(Vec::new());
         }
-        let opens = |key: &Key, it: &&Encrypted| key.opens(&it.key, &it.value);
+        let opens = |key: &Key, it: &&Encrypted| it.opens_with(key);
         let is_closed = |it: &&Encrypted| !own.iter().any(|key| opens(key, it));
         let mut closed = Vec::from_iter(contents.encrypted.iter().filter(is_closed));
         let path = layout.encryption_file();

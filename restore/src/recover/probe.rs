@@ -112,8 +112,9 @@ impl Prober<'_> {
     async fn ask(&self, config: ClientConfig) -> Result<Seen, ClientError> {
         let client = Client::lazy(config)?;
         let member = &client.members()[0];
-        let read = async |key: &[u8], range_end: Vec<u8>| {
+        let read = async |key: &[u8], range_end: Vec<u8>, revision| {
             let request = RangeRequest {
+                revision,
                 keys_only: !range_end.is_empty(),
                 key: key.to_vec(),
                 range_end,
@@ -123,16 +124,24 @@ impl Prober<'_> {
             };
             member.check("Range", member.kv().range(request).await)
         };
-        let any = read(&[0], vec![0]).await?;
+        let any = read(&[0], vec![0], 0).await?;
         // Read first: what is written meanwhile then counts as newer than the revision.
         let header = any.header.unwrap_or_default();
         let mut found = Found { has_keys: any.count > 0, ..Found::default() };
-        let marks = try_join_all(self.contents.keys().map(|key| read(key, Vec::new()))).await?;
+        let marks =
+            |at| try_join_all(self.contents.keys().map(move |key| read(key, Vec::new(), at)));
+        // That revision may be compacted, or not reached.
+        let then = marks(self.contents.revision).await;
+        found.is_of_then = then.is_ok();
+        let marks = match then {
+            Ok(then) => then,
+            Err(_) => marks(0).await?,
+        };
         for one in marks.into_iter().flat_map(|answer| answer.kvs) {
             found.versions.insert(one.key.to_vec(), Version::of(one.mod_revision, &one.value));
         }
         for prefix in INSTALLED.map(str::as_bytes) {
-            found.is_installed |= read(prefix, [prefix, &[0xff]].concat()).await?.count > 0;
+            found.is_installed |= read(prefix, [prefix, &[0xff]].concat(), 0).await?.count > 0;
         }
         let list = async |linearizable| {
             let listed = member.cluster().member_list(MemberListRequest { linearizable }).await;

@@ -7,12 +7,12 @@ use holdfast_api::client::{ClientConfig, Pem, Tls};
 use holdfast_api::etcdserverpb::Member;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::{CatalogueEntry, NodeFiles};
+use holdfast_vault::proto::NodeFiles;
 
 use super::checks::Checks;
 use super::contents::{CONFIG_MAPS, Contents};
 use super::decide::{Seen, Situation, Way};
-use super::installation::{AGENT_CONFIG, Agent, Supply, field};
+use super::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
 use super::journal::{self, Journal, State, Swaps};
 use super::kubeadm::{Kubeadm, config_map};
 use super::prepare::{Identity, Prepared};
@@ -27,7 +27,7 @@ use crate::select::Selected;
 use crate::state::StateReader;
 use crate::swap::Place;
 
-/// The most earlier lineages whose cluster ids are looked up.
+/// The most earlier lineages that are looked at.
 const LINEAGES: usize = 16;
 
 /// What the operator has asked for.
@@ -103,6 +103,12 @@ impl Node {
         let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
         prepared.warnings.extend(unreadable.into_iter().map(warning));
         Ok(Node { prepared, all: current, unfinished })
+    }
+
+    /// The path and the content of its agent's configuration.
+    pub fn agent_config(&self) -> Option<(String, bytes::Bytes)> {
+        let path = config_path(&self.prepared);
+        self.prepared.files.content(&path).map(|content| (path, content))
     }
 
     /// The newest files may be those of a cluster that was installed anew. Under its authority,
@@ -222,7 +228,7 @@ impl Survey {
         let state = StateReader::open(vault, &selected).await.map_err(failed)?;
         let contents = Contents::read(&state.reader, state.revision()).await.map_err(failed)?;
         if !request.has_moment && request.join.is_none() {
-            check_not_emptied(vault, &selected, &contents)?;
+            check_not_emptied(vault, &selected, &contents).await?;
         }
         if !request.accepts_missing_keys {
             node.match_authority(vault, &request.identity, &contents).await?;
@@ -334,23 +340,25 @@ impl Survey {
 }
 
 /// An agent that was told to take over may have stored the empty cluster of a wiped node.
-fn check_not_emptied(
-    vault: &Vault,
+async fn check_not_emptied(
+    vault: &mut Vault,
     selected: &Selected,
     contents: &Contents,
 ) -> Result<(), RecoverError> {
-    let entries = || vault.chain().catalogue().entries().rev();
-    let own = entries().find(|it| it.number == selected.number);
-    let own = own.filter(|_| contents.is_kubernetes && !contents.is_installed);
-    let fuller = own.and_then(|own| {
-        entries().find(|it| it.lineage_id != own.lineage_id && it.live_bytes > own.live_bytes * 2)
-    });
-    let Some(CatalogueEntry { number, revision, .. }) = fuller else { return Ok(()) };
-    Err(RecoverError::Unfit(format!(
-        "the vault's newest state is an empty cluster, without any Deployment, DaemonSet or Secret. \
-         The cluster before it has snapshot {number}, revision {revision}: give --snapshot, or a \
-         later --time of that cluster; `holdfast status` lists them"
-    )))
+    if !contents.is_kubernetes || contents.is_installed {
+        return Ok(());
+    }
+    for number in last_of_lineages(vault).filter(|number| *number < selected.number) {
+        let Ok(reader) = vault.reader(number).await else { continue };
+        if Contents::read(&reader, i64::MAX).await.is_ok_and(|it| it.is_installed) {
+            return Err(RecoverError::Unfit(format!(
+                "the vault's newest state is an empty cluster, without any Deployment, DaemonSet or \
+                 Secret. The cluster before it has snapshot {number}: give --snapshot, or a later \
+                 --time of that cluster; `holdfast status` lists them"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The client URL that `--join` means: with the scheme and the port of this node's own.
@@ -368,12 +376,17 @@ fn client_url(target: &str, own: &Member) -> String {
     }
 }
 
-/// The cluster ids of the vault's lineages. One that cannot be read is left out.
-async fn former_ids(vault: &mut Vault) -> BTreeSet<u64> {
+/// The last snapshot of each lineage, newest first.
+fn last_of_lineages(vault: &Vault) -> impl Iterator<Item = u64> + use<> {
     let entries = vault.chain().catalogue().entries();
     let last = BTreeMap::from_iter(entries.map(|it| (it.lineage_id.clone(), it.number)));
+    BTreeSet::from_iter(last.into_values()).into_iter().rev().take(LINEAGES)
+}
+
+/// The cluster ids of the vault's lineages. One that cannot be read is left out.
+async fn former_ids(vault: &mut Vault) -> BTreeSet<u64> {
     let mut ids = BTreeSet::new();
-    for number in BTreeSet::from_iter(last.into_values()).into_iter().rev().take(LINEAGES) {
+    for number in last_of_lineages(vault) {
         ids.extend(vault.reader(number).await.map(|reader| reader.facts().etcd_cluster_id));
     }
     ids

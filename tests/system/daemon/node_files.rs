@@ -132,15 +132,19 @@ async fn a_change_is_stored_but_not_a_wiped_node_nor_another_authority() {
 
 #[tokio::test]
 #[ignore = "needs upstream's etcd"]
-async fn a_drill_misses_a_key_that_only_the_log_needs() {
+async fn a_drill_tries_the_keys_on_the_values_of_the_log_too() {
     let (etcd, site) = node().await;
     switch_on(&site);
     let mut agent = active(&site).await;
     agent.logged("Stored this node's files").await;
-    let secret = put("/registry/secrets/a/b", "k8s:enc:aescbc:v1:gone:x", 0);
+    // The stored key has this name, but does not open it.
+    let secret = put("/registry/secrets/a/b", &format!("k8s:enc:aescbc:v1:api:{:032}", 0), 0);
     agent.stored(write(&etcd.client(), [secret]).await).await;
     let report = printed(&site, "drill").await;
-    assert!(report.contains("lacks the API server's key aescbc:v1:gone"), "{report}");
+    assert!(report.contains("lacks the API server's key aescbc:v1:api"), "{report}");
+    let other = encryption_config(&[Provider::Local("aescbc", vec![("api", 8)])]);
+    save(&site, "etc/keys/enc.yaml", other);
+    agent.logged("aescbc:v1:api has another secret").await;
 }
 
 #[tokio::test]
