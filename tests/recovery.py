@@ -186,7 +186,8 @@ def expired_in_place():
 def dropped_key():
     """The key of the Secrets was replaced too early. The data stays, and the key returns from the vault."""
     marks = Marks()
-    on("cp2", f"""sed -i "s|secret: [^}}]*|secret: $(head -c 32 /dev/urandom | base64)|; s|name: [^,]*|name: too-early|" {KEYS}
+    on("cp2", f"""sed -i '/providers:/q' {KEYS}; indent=$(grep -o '^ *' <(tail -n 1 {KEYS}))
+        echo "$indent  - aescbc: {{keys: [{{name: too-early, secret: $(head -c 32 /dev/urandom | base64)}}]}}" >>{KEYS}
         pkill -9 -x kube-apiserver""")
     report = recovers("cp2", "keep")
     expect(any("older keys" in it for it in report["plan"]["warnings"]), report["plan"])
@@ -313,7 +314,8 @@ def installed_anew():
     rig("init", "cp1")
     on("cp1", f"holdfast setup s3://backups/prod {KEYS_FOR_VAULT} || holdfast agent --once --take-over")
     refuses("cp1", "another certificate authority", f"--revision {revision} --lost cp2,cp3")
-    replace({"cp1": first})
+    # As the refusal says. kubelet keeps its certificate of that cluster.
+    on("cp1", "holdfast recover --stop --yes; systemctl stop holdfast-agent; mv /etc/kubernetes /var/lib/etcd /root/")
     on("w1", f"ip route delete unreachable {first}")
     recovers("cp1", "restore", f"--revision {revision} --lost cp2,cp3")
     join("cp2", "cp3")

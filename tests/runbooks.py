@@ -192,8 +192,7 @@ class EmptyClusterInTheVault(Recovery):
         site.first.succeed("holdfast agent --once --take-over")
 
     def end(self, site):
-        said = self.refuse(site, "", "newest state is an empty cluster")
-        site.first.succeed("holdfast recover --yes --snapshot " + re.search(r"has snapshot (\d+)", said)[1])
+        expect(site.first.succeed("holdfast recover --yes"), "newest state is an empty cluster", "Restore from the vault")
         site.first.succeed(VALUE)
         site.first.succeed("systemctl stop holdfast-agent")
         expect(site.first.succeed("holdfast recover"), "Nothing to do", "agent does not run")
@@ -302,6 +301,30 @@ class CorruptSurvivor(Recovery):
         said = self.refuse(site, "--lost cp2", "differs from the vault's in 1 record")
         site.first.succeed("holdfast recover --yes --lost cp2 " + re.search(r"--revision \d+", said)[0])
         site.first.succeed(VALUE)
+        # The operator thinks that the vault was the wrong one.
+        site.first.succeed("holdfast undo --yes; systemctl stop holdfast-agent; until pgrep -x etcd; do sleep 0.1; done; holdfast recover --stop --yes")
+        self.refuse(site, "--lost cp2", "recovery that was undone here")
+        site.first.succeed("holdfast recover --yes --lost cp2 --survivor")
+        site.first.succeed(VALUE.replace("value-7", "wrong-7"))
+
+
+class BackTooFar(Recovery):
+    """Every key was written again, so the old members share no record with the restored one."""
+
+    page, nodes, sections = "total-loss.md", 2, ()
+
+    def write(self, site, value):
+        said = site.first.succeed(f"({CLIENT}; for k in a b c; do printf 'k8s\\0{value}' | holdfast ctl put /events/$k; done; "
+                                  "holdfast agent --once)")
+        return re.search(r"(?m)^snapshot (\d+)", said)[1]
+
+    def end(self, site):
+        site.first.succeed(f"({CLIENT}; holdfast ctl del --prefix /; holdfast ctl put x y; holdfast ctl del x; holdfast ctl compaction 7 --physical)")
+        early, late = self.write(site, "early"), self.write(site, "late")
+        site.nodes["cp2"].succeed("holdfast recover --stop --yes")
+        site.first.succeed(f"holdfast recover --yes --snapshot {early} --lost cp2")
+        site.nodes["cp2"].succeed("holdfast recover --yes --join cp1")
+        self.refuse(site, f"--snapshot {late}", "still runs on cp2")
 
 
 class NewerReplica(Recovery):

@@ -17,6 +17,7 @@ pub mod execute;
 pub mod installation;
 pub mod journal;
 mod kubeadm;
+mod lineages;
 mod local;
 pub mod plan;
 pub mod prepare;

@@ -22,8 +22,8 @@ pub(super) struct Elsewhere {
 #[derive(Default)]
 pub(super) struct Newer {
     pub(super) warnings: Vec<String>,
-    /// The warning about a store that is known to have more.
-    pub(super) certain: Option<String>,
+    /// The highest revision that a store is known to have beyond the vault, and the warning.
+    pub(super) certain: Option<(i64, String)>,
 }
 
 impl Elsewhere {
@@ -78,10 +78,10 @@ impl Elsewhere {
             match replicas::read(vault, store, find).await {
                 Ok(point) => point.map(|RecoveryPoint { revision, time_ms }| {
                     let time = text::time(time_ms);
-                    Ok(format!(
+                    Ok((revision, format!(
                         "the {role} {address} has a newer state, revision {revision} of {time}: \
                          choose it with --from"
-                    ))
+                    )))
                 }),
                 Err(error) => Some(Err(format!(
                     "the {role} {address} may have a newer state, but cannot be read: {error}"
@@ -89,8 +89,8 @@ impl Elsewhere {
             }
         };
         let found = join_all(self.stores.iter().map(look)).await.into_iter().flatten();
-        let certain = found.clone().find_map(Result::ok);
-        let mut warnings = Vec::from_iter(found.map(|it| it.unwrap_or_else(|text| text)));
+        let certain = found.clone().filter_map(Result::ok).max();
+        let mut warnings = Vec::from_iter(found.map(|it| it.map_or_else(|text| text, |it| it.1)));
         let waiting = spooled.into_iter().filter(|place| own.log.size(*place).is_none()).count();
         if waiting > 0 {
             warnings.push(format!(

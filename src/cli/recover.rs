@@ -45,6 +45,9 @@ pub(crate) struct RecoverArguments {
     /// These members give no answer because they are lost, or stopped until they join
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     lost: Vec<String>,
+    /// Without a quorum, continue from this node's data although the vault's differs or is newer
+    #[arg(long, conflicts_with_all = ["join", "snapshot", "revision", "time", "before_delete", "before_delete_prefix"])]
+    survivor: bool,
     /// Do not ask; this does not stand for --lost
     #[arg(short, long)]
     yes: bool,
@@ -52,7 +55,7 @@ pub(crate) struct RecoverArguments {
     #[arg(long, visible_alias = "plan-only")]
     dry_run: bool,
     /// Only stop kubelet, the API server and etcd on this node, so that another can go back in time
-    #[arg(long, conflicts_with_all = ["join", "lost"])]
+    #[arg(long, conflicts_with_all = ["join", "lost", "survivor"])]
     stop: bool,
     /// The node that this machine is to be [default: from its files, or its host name]
     #[arg(long)]
@@ -138,6 +141,7 @@ impl Run<'_> {
             identity: Identity { host: machine::host(), name, address },
             join: arguments.join.clone(),
             has_moment: !arguments.source.which.is_default(),
+            keeps_survivor: arguments.survivor,
             accepts_missing_keys: arguments.accept_missing_keys,
             supply,
             now_ms: self.began_ms,
@@ -170,10 +174,7 @@ impl Run<'_> {
             lost.extend(names.iter().cloned());
         }
         let decision = decide(&survey.situation, &lost)?;
-        let Situation { has_moment, revision, .. } = survey.situation;
-        if let Some(newer) = newer.filter(|_| decision.way == Way::Restore && !has_moment) {
-            bail!("{newer}, or give --revision {revision} to do without it");
-        }
+        check_newer(newer, &survey.situation, decision.way)?;
         let mut recovery = survey.plan(&vault, decision.clone()).await?;
         self.report["plan"] = json!(recovery.plan);
         self.say(format_args!("\n{}", recovery.plan));
@@ -279,6 +280,19 @@ fn confirm_lost(names: &[String]) -> anyhow::Result<()> {
     let typed = BTreeSet::from_iter(answer.split([',', ' ']).filter(|it| !it.is_empty()));
     ensure!(typed == names.iter().map(String::as_str).collect(), "nothing was changed");
     Ok(())
+}
+
+/// A new cluster must not begin below what another store has, unless the operator has chosen.
+fn check_newer(newer: Option<(i64, String)>, seen: &Situation, way: Way) -> anyhow::Result<()> {
+    let is_chosen = seen.has_moment || seen.keeps_survivor;
+    let Some((revision, text)) = newer.filter(|_| !is_chosen) else { return Ok(()) };
+    match (way, seen.local.data()) {
+        (Way::Restore, _) => bail!("{text}, or give --revision {} to do without it", seen.revision),
+        (Way::Survivor, Some(own)) if own.revision < revision => {
+            bail!("{text}, or give --survivor to do without it")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Members that give no answer here may still reach the store.

@@ -46,7 +46,7 @@ impl SourceArguments {
         &self,
         place: &VaultPlace,
         vault: &Vault,
-    ) -> anyhow::Result<(Selected, Option<String>)> {
+    ) -> anyhow::Result<(Selected, Option<(i64, String)>)> {
         let elsewhere = Elsewhere::of(place)?;
         let hidden = VaultPlace::warn_of_hidden(vault, LogSearch::Missing);
         let (selected, newer, _) = tokio::join!(

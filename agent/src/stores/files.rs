@@ -35,7 +35,9 @@ enum Failure {
     )]
     Lost { node: String, paths: Vec<String> },
     #[error(
-        "the API server's key {id} has another secret than before, so the vault keeps the last version. Put the old one back (`holdfast files extract`), and give the new key a new name; if this is intended, run `holdfast files forget {node}`"
+        "the API server's key {id} has another secret than before, so the vault keeps the last \
+         version. Put the old one back (`holdfast files extract`), and give the new key a new \
+         name; if this is intended, run `holdfast files forget {node}`"
     )]
     Overwritten { node: String, id: String },
     #[error(

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use base64::Engine;
 use bytes::Bytes;
 use holdfast_policies::document::{Node, read_document};
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::Pem;
 
 use super::files::{Files, resolve, secret};
@@ -20,6 +20,9 @@ pub struct Certificate {
     /// Its public key, which stays the same when it is renewed.
     pub public_key: Vec<u8>,
     is_authority: bool,
+    /// The ids of its own key and of its issuer's, if it has them.
+    key_id: Option<Vec<u8>>,
+    issuer_key_id: Option<Vec<u8>>,
 }
 
 impl Certificate {
@@ -50,12 +53,30 @@ impl Certificate {
             _ => None,
         };
         let names = parsed.subject_alternative_name().ok().flatten();
+        let (mut key_id, mut issuer_key_id) = (None, None);
+        for extension in parsed.extensions() {
+            match extension.parsed_extension() {
+                ParsedExtension::SubjectKeyIdentifier(id) => key_id = Some(id.0.to_vec()),
+                ParsedExtension::AuthorityKeyIdentifier(it) => {
+                    issuer_key_id = it.key_identifier.as_ref().map(|id| id.0.to_vec());
+                }
+                _ => {}
+            }
+        }
         Some(Certificate {
             until_ms: parsed.validity().not_after.timestamp().saturating_mul(1000),
             names: names.iter().flat_map(|it| &it.value.general_names).filter_map(name).collect(),
             public_key: parsed.public_key().raw.to_vec(),
             is_authority: parsed.is_ca(),
+            key_id,
+            issuer_key_id,
         })
+    }
+
+    /// Whether it names another key as its issuer's than those of these authorities.
+    pub fn is_foreign_to(&self, authorities: &[Certificate]) -> bool {
+        let differs = |it: &Certificate| it.key_id.is_some() && it.key_id != self.issuer_key_id;
+        self.issuer_key_id.is_some() && !authorities.is_empty() && authorities.iter().all(differs)
     }
 
     /// Whether it is valid for a host name or an address.

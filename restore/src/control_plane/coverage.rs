@@ -7,7 +7,7 @@ use holdfast_vault::proto::{Facts, NodeFiles};
 use serde::Serialize;
 
 use super::certificate;
-use super::encrypted::unopened;
+use super::encrypted::{ids_of, unopened};
 use super::encryption::{Key, keys_in};
 use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
@@ -129,7 +129,7 @@ async fn missing_keys(chain: &Chain, nodes: &StoredNodes, database: &Path) -> Ve
             Ok(closed) => closed,
             Err(error) => return vec![format!("of values that cannot be read ({error})")],
         };
-        let ids = closed.iter().map(|it| it.id.clone()).collect();
+        let ids = ids_of(&closed);
         match find_keys(chain, &mut closed, |key, it| it.opens_with(key)).await {
             Ok(more) if !more.is_empty() => keys.extend(more),
             _ => return ids,

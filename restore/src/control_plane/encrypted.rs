@@ -1,6 +1,6 @@
-//! Keeps an example of the live values of each of the API server's keys, while records pass.
+//! Keeps examples of the live values of each of the API server's keys, while records pass.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
 use holdfast_core::database::DatabaseRecords;
@@ -27,38 +27,54 @@ impl Encrypted {
     }
 }
 
-/// The last value under each id.
+/// The most examples that are kept for an id.
+const MOST: usize = 8;
+
+/// The oldest and the last live values under each id. One name may stand for several secrets.
 #[derive(Default)]
 pub struct Examples {
-    last: Vec<Encrypted>,
-    /// For the digest of each etcd key with an encrypted value, its place in `last`.
+    ids: Vec<OfId>,
+    /// For the digest of each etcd key with an encrypted value, its place in `ids`.
     uses: HashMap<[u8; 32], usize>,
+}
+
+struct OfId {
+    live: Vec<Encrypted>,
+    /// It stands in if all of those are gone, while others live.
+    first: Encrypted,
 }
 
 impl Examples {
     /// Takes the next record; a deletion has an empty value.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
-        let Some(id) = value.starts_with(MARK).then(|| key_id(value)).flatten() else {
-            if !self.uses.is_empty() {
-                self.uses.remove(&sha256(key));
-            }
-            return;
-        };
-        let at = self.last.iter().position(|it| it.id == id).unwrap_or(self.last.len());
-        let example = Encrypted { id, key: key.to_vec(), value: value.to_vec() };
-        match self.last.get_mut(at) {
-            Some(known) => *known = example,
-            None if at < LIMIT => self.last.push(example),
-            None => return,
+        if !self.uses.is_empty()
+            && let Some(at) = self.uses.remove(&sha256(key))
+        {
+            self.ids[at].live.retain(|it| it.key != key);
         }
+        let Some(id) = value.starts_with(MARK).then(|| key_id(value)).flatten() else { return };
+        let at = self.ids.iter().position(|it| it.first.id == id).unwrap_or(self.ids.len());
+        let example = Encrypted { id, key: key.to_vec(), value: value.to_vec() };
+        if at == self.ids.len() && at < LIMIT {
+            self.ids.push(OfId { live: Vec::new(), first: example.clone() });
+        }
+        let Some(OfId { live, .. }) = self.ids.get_mut(at) else { return };
+        live.truncate(MOST - 1);
+        live.push(example);
         self.uses.insert(sha256(key), at);
     }
 
-    /// Those whose id a live value has.
+    /// Those of the ids that a live value has.
     pub fn finish(self) -> Vec<Encrypted> {
-        let is_used = |(at, _): &(usize, Encrypted)| self.uses.values().any(|it| it == at);
-        self.last.into_iter().enumerate().filter(is_used).map(|it| it.1).collect()
+        let is_used = |(at, _): &(usize, OfId)| self.uses.values().any(|it| it == at);
+        let used = self.ids.into_iter().enumerate().filter(is_used);
+        used.flat_map(|(_, it)| if it.live.is_empty() { vec![it.first] } else { it.live }).collect()
     }
+}
+
+/// The ids of these values, each once.
+pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Encrypted>) -> Vec<String> {
+    Vec::from_iter(BTreeSet::from_iter(values.into_iter().map(|it| it.id.clone())))
 }
 
 /// Examples of the live values in a database that none of `keys` opens.
@@ -76,4 +92,20 @@ pub fn unopened(database: &Path, keys: &[Key]) -> Result<Vec<Encrypted>, String>
         Ok(())
     });
     scanned.map(|()| examples.finish()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_value_is_no_example() {
+        let mut examples = Examples::default();
+        for (key, id) in [("a", "one"), ("b", "one"), ("c", "two")] {
+            examples.add(key.as_bytes(), format!("k8s:enc:aescbc:v1:{id}:x").as_bytes());
+        }
+        examples.add(b"b", b"");
+        examples.add(b"c", b"plain");
+        assert_eq!(Vec::from_iter(examples.finish().into_iter().map(|it| it.key)), [b"a"]);
+    }
 }

@@ -20,6 +20,11 @@ const MOST_PAGES: usize = 20;
 const MOST_BYTES: usize = 256 << 20;
 const ROLE: &str = "node-role.kubernetes.io/control-plane";
 
+/// The lease that a node's kubelet renews.
+pub(super) fn kubelet_lease(node: &str) -> String {
+    format!("kube-node-lease/leases/{node}")
+}
+
 /// A client with the administrator's certificate.
 pub(super) struct ApiServer {
     client: Client,
@@ -110,6 +115,13 @@ impl ApiServer {
     pub(super) async fn renewal(&self, lease: &str) -> Result<Value, String> {
         let found = self.get(&format!("/apis/coordination.k8s.io/v1/namespaces/{lease}")).await?;
         Ok(found["spec"]["renewTime"].clone())
+    }
+
+    /// Whether kubelet, which has this machine's clock, has renewed its lease within a minute.
+    pub(super) async fn hears_kubelet(&self, node: &str, now_ms: i64) -> bool {
+        let renewed = self.renewal(&kubelet_lease(node)).await.unwrap_or_default();
+        let renewed = renewed.as_str().and_then(|it| it.parse::<jiff::Timestamp>().ok());
+        renewed.is_some_and(|it| it.as_millisecond() > now_ms - 60_000)
     }
 
     /// Waits until a lease is renewed after `known`. A restored one looks as if its holder ran.

@@ -37,12 +37,14 @@ pub(super) fn shows_installation(key: &[u8]) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     pub(super) revision: i64,
+    /// The revision that created the key.
+    created: i64,
     digest: [u8; 32],
 }
 
 impl Version {
-    pub(super) fn of(revision: i64, value: &[u8]) -> Version {
-        Version { revision, digest: sha256(value) }
+    pub(super) fn of(created: i64, revision: i64, value: &[u8]) -> Version {
+        Version { revision, created, digest: sha256(value) }
     }
 }
 
@@ -106,7 +108,7 @@ impl Contents {
                 let content = KeyValue::decode(record.value).unwrap_or_default();
                 if record.main <= revision && !content.key.is_empty() {
                     let value = (!record.tombstone).then_some(content.value);
-                    contents.add(record.main, content.key, value);
+                    contents.add(content.create_revision, record.main, content.key, value);
                     examples.add(content.key, value.unwrap_or_default());
                 }
             }
@@ -117,13 +119,13 @@ impl Contents {
     }
 
     /// Takes the next record; `value` is `None` for a deletion.
-    pub(super) fn add(&mut self, revision: i64, key: &[u8], value: Option<&[u8]>) {
+    pub(super) fn add(&mut self, created: i64, revision: i64, key: &[u8], value: Option<&[u8]>) {
         self.oldest.remove(key);
         self.newest.retain(|(known, _)| known != key);
         self.config_maps.remove(key);
         let Some(value) = value else { return };
         self.is_installed |= shows_installation(key);
-        let version = Version::of(revision, value);
+        let version = Version::of(created, revision, value);
         if self.oldest.len() < MARKS {
             self.oldest.insert(key.to_vec(), version);
         }
@@ -153,8 +155,17 @@ impl Contents {
         let equal = self.oldest.iter().filter(is_equal).count() as u64;
         let against =
             self.oldest.iter().filter(|(key, known)| contradicts(key, known)).count() as u64;
-        let is_empty = !found.has_keys || self.is_kubernetes && !found.is_installed;
-        let has_own_id = cluster_id == self.cluster_id && (!is_empty || revision >= self.revision);
+        let is_empty =
+            !found.has_keys || self.is_kubernetes && self.is_installed && !found.is_installed;
+        // After a compaction nothing contradicts, so some key must have lived on.
+        let marks = || self.oldest.iter().chain(self.newest.iter().map(|(key, it)| (key, it)));
+        let has_witness = marks().all(|(_, known)| known.revision > revision)
+            || marks().any(|(key, known)| {
+                found.versions.get(key).is_some_and(|own| own.created == known.created)
+            });
+        let has_own_id = cluster_id == self.cluster_id
+            && has_witness
+            && (!is_empty || self.newest.is_empty() && revision >= self.revision);
         let by_chance = if is_empty { EQUAL_BY_CHANCE } else { 0 };
         match (equal > against + by_chance || against == 0 && has_own_id, is_empty) {
             (false, true) => History::Empty,
@@ -175,8 +186,10 @@ mod tests {
     fn state(writes: &[(String, &str)]) -> (Contents, Found) {
         let (mut contents, mut found) = (Contents::default(), Found::default());
         for (revision, (key, value)) in (2..).zip(writes) {
-            contents.add(revision, key.as_bytes(), Some(value.as_bytes()));
-            found.versions.insert(key.clone().into(), Version::of(revision, value.as_bytes()));
+            contents.add(revision, revision, key.as_bytes(), Some(value.as_bytes()));
+            found
+                .versions
+                .insert(key.clone().into(), Version::of(revision, revision, value.as_bytes()));
             contents.revision = revision;
         }
         found.has_keys = !writes.is_empty();
@@ -199,7 +212,19 @@ mod tests {
         assert_eq!(of(&vault, 7, &[]), History::Empty);
         assert_eq!(of(&vault, 7, &writes(5, "other")), History::Foreign);
         assert_eq!(of(&vault, 7, &writes(500, "other")), History::Foreign);
-        let kubernetes = Contents { is_kubernetes: true, ..vault };
+        // Compacted beyond the vault: every key has a later value, or is a new one.
+        let later = |created: fn(i64) -> i64| {
+            let renewed = |(key, it): (Vec<u8>, Version)| {
+                (key, Version::of(created(it.created), 900, b"later"))
+            };
+            let (_, found) = state(&writes(100, "ours"));
+            let versions = found.versions.into_iter().map(renewed).collect();
+            vault.compare(7, 900, &Found { versions, ..found })
+        };
+        assert_eq!((later(|same| same), later(|_| 800)), (History::Same, History::Foreign));
+        let events = Contents { is_kubernetes: true, ..vault };
+        assert_eq!(of(&events, 7, &writes(500, "other")), History::Foreign);
+        let kubernetes = Contents { is_installed: true, ..events };
         assert_eq!(of(&kubernetes, 7, &writes(500, "other")), History::Empty);
     }
 }

@@ -74,6 +74,10 @@ pub struct Situation {
     pub join: Option<String>,
     /// Whether a run that was killed has already put the wanted data in place.
     pub is_placed: bool,
+    /// Whether the operator has chosen this node's data, whatever the vault has.
+    pub keeps_survivor: bool,
+    /// Whether this node has begun a new cluster, and undone that.
+    pub was_undone: bool,
 }
 
 /// What becomes of this node's member.
@@ -160,6 +164,22 @@ pub enum Refusal {
         /// Its revision.
         revision: i64,
     },
+    /// This node and the vault each have what the other lacks.
+    #[error(
+        "{why}. Choose: --survivor continues from this node's data, revision {own}; --revision \
+         {stored} restores the vault's"
+    )]
+    Choice {
+        /// How that came about.
+        why: &'static str,
+        /// This node's revision.
+        own: i64,
+        /// The vault's.
+        stored: i64,
+    },
+    /// `--survivor` on a node without data.
+    #[error("--survivor needs this cluster's data on this node, and there is: {0}")]
+    NoSurvivor(String),
     /// Another member runs, and may have more.
     #[error(
         "etcd runs on {name} but tells nothing ({reason}). It may have newer data: recover there \
@@ -187,13 +207,24 @@ pub enum Refusal {
     NameInUse(String),
 }
 
+impl Data {
+    /// For two that serve. An id is not enough: a wiped member gets its old one.
+    fn serves_with(&self, other: &Data) -> bool {
+        let lists = |one: &Data, id| one.members.iter().any(|it| it.id == id);
+        self.cluster_id == other.cluster_id
+            && lists(self, other.member_id)
+            && lists(other, self.member_id)
+    }
+}
+
 impl Seen {
     /// The data, if it shares a past with the vault's.
     pub(super) fn related(&self) -> Option<&Data> {
         self.data().filter(|it| matches!(it.history, History::Same | History::Diverged))
     }
 
-    pub(super) fn data(&self) -> Option<&Data> {
+    /// The data, whatever its history.
+    pub fn data(&self) -> Option<&Data> {
         match self {
             Seen::Serving(data) | Seen::Holding(data) => Some(data),
             Seen::Mute(_) | Seen::Absent(_) => None,
@@ -263,6 +294,16 @@ pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusa
             other.name
         ));
     }
+    let goes_further =
+        |it: &&Other| it.seen.related().is_some_and(|it| it.revision > situation.revision);
+    let is_default_restore = decision.way == Way::Restore && !situation.has_moment;
+    for other in situation.others.iter().filter(goes_further).filter(|_| is_default_restore) {
+        decision.warnings.push(format!(
+            "{} has a higher revision, of another history than the vault's; to continue from that, \
+             recover there with --survivor",
+            other.name
+        ));
+    }
     Ok(decision)
 }
 
@@ -307,7 +348,7 @@ impl<'a> Judge<'a> {
         let all = others.chain(is_free.then_some(("this node", &self.seen.local)));
         let mut living = all.filter_map(|(name, seen)| Some((name, seen.living()?)));
         let Some((first, cluster)) = living.next() else { return Ok(None) };
-        match living.find(|(_, data)| data.cluster_id != cluster.cluster_id) {
+        match living.find(|(_, data)| !data.serves_with(cluster)) {
             Some((second, _)) => Err(Refusal::TwoClusters(first.to_owned(), second.to_owned())),
             None => Ok(Some(cluster)),
         }
@@ -321,8 +362,10 @@ impl<'a> Judge<'a> {
     }
 
     fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
-        let (own, entry) = (&self.seen.own, self.own_entry(cluster));
-        let serves = self.seen.local.living().is_some();
+        let (own, living) = (&self.seen.own, self.seen.local.living());
+        let entry =
+            self.own_entry(cluster).filter(|_| living.is_none_or(|it| it.serves_with(cluster)));
+        let serves = living.is_some();
         // A member that does not come up on its data is replaced if the operator asks for a join.
         if entry.is_some_and(|it| !it.is_learner) && (serves || self.seen.join.is_none()) {
             let reason = "the cluster has a quorum, and this node has its data; nothing is lost";
@@ -359,8 +402,7 @@ impl<'a> Judge<'a> {
             list.push(member.clone());
         }
         self.check_confirmed(absent)?;
-        let is_member =
-            |it: &Other| it.seen.living().is_some_and(|it| it.cluster_id == cluster.cluster_id);
+        let is_member = |it: &Other| it.seen.living().is_some_and(|it| it.serves_with(cluster));
         decision.endpoints = self.others(is_member).map(|it| it.url.clone()).collect();
         if decision.endpoints.is_empty() {
             return Err(Refusal::Unreadable(
@@ -408,6 +450,9 @@ impl<'a> Judge<'a> {
             return Err(Refusal::NothingToJoin { target, seen: Vec::from_iter(seen).join("; ") });
         }
         let survivor = self.seen.local.related().filter(|data| self.is_current(data));
+        if survivor.is_none() {
+            self.check_nothing_to_choose()?;
+        }
         let best = survivor.map_or(self.seen.revision, |data| data.revision);
         for other in &self.seen.others {
             let name = other.name.clone();
@@ -423,6 +468,7 @@ impl<'a> Judge<'a> {
         }
         self.check_all_confirmed()?;
         let (way, source) = match survivor {
+            Some(_) if self.seen.keeps_survivor => (Way::Survivor, "this node's data was chosen"),
             Some(_) => (Way::Survivor, "this node has all that the vault has"),
             None => (Way::Restore, "no member has newer data than the vault"),
         };
@@ -431,8 +477,27 @@ impl<'a> Judge<'a> {
         Ok(Decision::new(way, reason))
     }
 
+    /// Before a restore takes the place of this node's data.
+    fn check_nothing_to_choose(&self) -> Result<(), Refusal> {
+        let Situation { local, revision: stored, .. } = self.seen;
+        let why = match local.related() {
+            None if self.seen.keeps_survivor => return Err(Refusal::NoSurvivor(local.to_string())),
+            Some(data) if data.cluster_id != self.seen.cluster_id && self.seen.was_undone => {
+                "the vault's newest state may be that of the recovery that was undone here"
+            }
+            Some(data) if data.cluster_id == self.seen.cluster_id && data.revision > *stored => {
+                "this node's data goes further than the vault's, but differs from it"
+            }
+            _ => return Ok(()),
+        };
+        Err(Refusal::Choice { why, own: local.data().map_or(0, |it| it.revision), stored: *stored })
+    }
+
     /// Whether it has all that the vault has, or belongs to a cluster that was restored from it.
     fn is_current(&self, data: &Data) -> bool {
+        if let Some(chosen) = self.seen.local.related().filter(|_| self.seen.keeps_survivor) {
+            return data.cluster_id == chosen.cluster_id;
+        }
         data.revision >= self.seen.revision
             && match data.cluster_id == self.seen.cluster_id {
                 true => data.history == History::Same,
@@ -451,13 +516,16 @@ impl<'a> Judge<'a> {
             };
             has_data && voters.iter().any(|it| shares_url(&it.peer_urls, &other.peer_urls))
         };
-        let fellows = Vec::from_iter(self.others(is_fellow).map(|other| other.seen.related()));
+        let fellows = Vec::from_iter(self.others(is_fellow));
+        let has_target = self.seen.join.is_none() || fellows.iter().any(|it| it.is_wanted);
+        let fellows = Vec::from_iter(fellows.iter().map(|other| other.seen.related()));
         let is_fresh = fellows.iter().any(|data| data.is_none_or(|it| self.is_current(it)))
             || self.is_current(local);
         self.own_entry(local).is_some()
             && (fellows.len() + 1) * 2 > voters.len()
             && (!fellows.is_empty() || local.cluster_id == self.seen.cluster_id)
             && is_fresh
+            && has_target
     }
 
     fn check_all_confirmed(&self) -> Result<(), Refusal> {

@@ -12,7 +12,7 @@ use holdfast_policies::duration::millis;
 use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
-use super::api_server::ApiServer;
+use super::api_server::{ApiServer, kubelet_lease};
 use super::checks::missing_images;
 use super::decide::Way;
 use super::journal::{self, Journal, State, Swaps, destination};
@@ -37,9 +37,9 @@ const QUORUM: Duration = Duration::from_secs(45);
 /// How long a load balancer may take to notice the node.
 const ENDPOINT: Duration = Duration::from_secs(30);
 
-const OTHER_PASSWORD: &str = "etcd serves, but refuses the agent's password: its users are those of \
-    the restored snapshot. Set the present password with `holdfast ctl user passwd`, logged in with \
-    the one of that time, which `holdfast files extract --time` may have";
+const OTHER_PASSWORD: &str = "etcd serves, but refuses the agent's password: its users are those \
+    of the restored snapshot. Set the present password with `holdfast ctl user passwd`, logged in \
+    with the one of that time, which `holdfast files extract --time` may have";
 
 /// The result of a recovery.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -341,9 +341,7 @@ impl Run<'_> {
         };
         let controllers = ["kube-controller-manager", "kube-scheduler"].into_iter().filter(elects);
         let controllers = controllers.map(|name| (name, format!("kube-system/leases/{name}")));
-        controllers
-            .chain([("kubelet", format!("kube-node-lease/leases/{}", self.node().name))])
-            .collect()
+        controllers.chain([("kubelet", kubelet_lease(&self.node().name))]).collect()
     }
 }
 

@@ -235,12 +235,15 @@ impl Kubeadm {
                     .is_none_or(|it| *has_address && is_for_old(&it))
         };
         let leaves = LEAVES.iter().take(if is_stacked { 7 } else { 3 }).filter(is_stale);
+        // kubelet's outlasts /etc/kubernetes, and may be from a cluster that was installed anew.
+        let trusted =
+            Certificate::all_in(&files.content(&format!("{pki}/ca.crt")).unwrap_or_default());
         let is_due = |name: &&str| {
             let path = format!("/etc/kubernetes/{name}.conf");
             let host = Kubeconfig::read(files, &path).and_then(|it| host_and_port(&it.server));
             let address = host.and_then(|it| it.0.parse().ok());
             (files.has(&path) || *name != "super-admin")
-                && (lasts(&path).is_none()
+                && (lasts(&path).is_none_or(|it| *name == "kubelet" && it.is_foreign_to(&trusted))
                     || *name == "kubelet" && node.is_renamed
                     || address.is_some_and(|it| node.old_addresses.contains(&it)))
         };

@@ -251,7 +251,7 @@ fn read_database(path: &Path, contents: &Contents) -> Result<(DatabaseFacts, Fou
         if record.at.tombstone {
             found.versions.remove(content.key);
         } else if wanted.contains(content.key) {
-            let version = Version::of(content.mod_revision, content.value);
+            let version = Version::of(content.create_revision, content.mod_revision, content.value);
             found.versions.insert(content.key.to_vec(), version);
         }
         Ok(())

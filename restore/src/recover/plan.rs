@@ -109,7 +109,8 @@ impl Survey {
         {
             return Err(RecoverError::Unfit(alarm));
         }
-        if let Some(data) = self.situation.local.data().filter(|_| way == Way::Survivor) {
+        let is_checked = way == Way::Survivor && !self.request.keeps_survivor;
+        if let Some(data) = self.situation.local.data().filter(|_| is_checked) {
             let is_same = data.cluster_id == self.contents.cluster_id;
             survivor::check(&self.dirs(), (data, is_same), &self.state).await?;
         }
@@ -167,11 +168,12 @@ impl Survey {
         ))
     }
 
-    /// Whether the member serves, and the API server with it.
+    /// Whether the member serves, and the API server and kubelet with it.
     async fn works(&self) -> bool {
         let api = async {
             let Some(api) = ApiServer::of(&self.node.prepared).ok()? else { return Some(()) };
-            api.lists_pods().await.and(api.reads_secrets().await).ok().map(drop)
+            api.lists_pods().await.and(api.reads_secrets().await).ok()?;
+            api.hears_kubelet(&self.node.prepared.name, self.request.now_ms).await.then_some(())
         };
         let disk = &self.node.prepared.files.disk;
         // A pod outlives its manifest and its certificates, but only until its next start.

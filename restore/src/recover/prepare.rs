@@ -15,7 +15,7 @@ use super::settings::{self, replace_word};
 use super::{RecoverError, failed};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::{find_keys, keys_of};
-use crate::control_plane::encrypted::Encrypted;
+use crate::control_plane::encrypted::{Encrypted, ids_of};
 use crate::control_plane::encryption::{Key, keys_in, with_keys};
 use crate::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
@@ -272,7 +272,7 @@ impl Prepared {
         let path = layout.encryption_file();
         let Some((content, path)) = path.as_ref().and_then(|it| self.files.content(it)).zip(path)
         else {
-            return Ok(closed.iter().map(|it| it.id.clone()).collect());
+            return Ok(ids_of(closed));
         };
         let mut more = find_keys(chain, &mut closed, opens).await.map_err(failed)?;
         for key in others.iter().flat_map(keys_of).filter(|key| key.is_first) {
@@ -288,6 +288,6 @@ impl Prepared {
                  encrypted object was written again"
             ));
         }
-        Ok(closed.iter().map(|it| it.id.clone()).collect())
+        Ok(ids_of(closed))
     }
 }

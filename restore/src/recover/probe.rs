@@ -138,7 +138,10 @@ impl Prober<'_> {
             Err(_) => marks(0).await?,
         };
         for one in marks.into_iter().flat_map(|answer| answer.kvs) {
-            found.versions.insert(one.key.to_vec(), Version::of(one.mod_revision, &one.value));
+            found.versions.insert(
+                one.key.to_vec(),
+                Version::of(one.create_revision, one.mod_revision, &one.value),
+            );
         }
         for prefix in INSTALLED.map(str::as_bytes) {
             found.is_installed |= read(prefix, [prefix, &[0xff]].concat(), 0).await?.count > 0;

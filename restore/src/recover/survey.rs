@@ -1,5 +1,6 @@
 //! Looks at the vault, this machine and the other members, and changes none of them.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -10,14 +11,14 @@ use holdfast_vault::Vault;
 use holdfast_vault::proto::NodeFiles;
 
 use super::checks::Checks;
-use super::contents::{CONFIG_MAPS, Contents};
+use super::contents::{CONFIG_MAPS, Contents, History};
 use super::decide::{Seen, Situation, Way};
 use super::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
 use super::journal::{self, Journal, State, Swaps};
 use super::kubeadm::{Kubeadm, config_map};
 use super::prepare::{Identity, Prepared};
 use super::probe::{Prober, host_and_port};
-use super::{RecoverError, failed, local};
+use super::{RecoverError, failed, lineages, local};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::StoredNodes;
 use crate::control_plane::files::{Disk, FileSet, Files, resolve};
@@ -27,8 +28,8 @@ use crate::select::Selected;
 use crate::state::StateReader;
 use crate::swap::Place;
 
-/// The most earlier lineages that are looked at.
-const LINEAGES: usize = 16;
+/// The snapshots of other lineages that were read, by number.
+type Lineages = BTreeMap<u64, Option<Contents>>;
 
 /// What the operator has asked for.
 #[derive(Clone)]
@@ -39,6 +40,8 @@ pub struct Request {
     pub join: Option<String>,
     /// Whether the state was chosen, and is not simply the newest.
     pub has_moment: bool,
+    /// Whether this node's data counts, whatever the vault has.
+    pub keeps_survivor: bool,
     /// Whether to restore although some values cannot be decrypted.
     pub accepts_missing_keys: bool,
     /// What the agent needs.
@@ -221,14 +224,16 @@ impl Survey {
     /// This machine cannot run the node, or the vault cannot be read.
     pub async fn take(
         vault: &mut Vault,
-        selected: Selected,
+        mut selected: Selected,
         mut node: Node,
         request: Request,
     ) -> Result<Survey, RecoverError> {
-        let state = StateReader::open(vault, &selected).await.map_err(failed)?;
-        let contents = Contents::read(&state.reader, state.revision()).await.map_err(failed)?;
-        if !request.has_moment && request.join.is_none() {
-            check_not_emptied(vault, &selected, &contents).await?;
+        let (mut state, mut contents) = read_state(vault, &selected).await?;
+        if !request.has_moment
+            && let Some(earlier) = lineages::before_emptied(vault, &selected, &contents).await?
+        {
+            (state, contents) = read_state(vault, &earlier).await?;
+            selected = earlier;
         }
         if !request.accepts_missing_keys {
             node.match_authority(vault, &request.identity, &contents).await?;
@@ -260,6 +265,8 @@ impl Survey {
             has_moment: request.has_moment,
             join: request.join.clone(),
             is_placed: false,
+            keeps_survivor: request.keeps_survivor,
+            was_undone: Journal::has_undone_new_cluster(Path::new(journal::FOLDER))?,
         };
         let mut survey = Survey {
             situation,
@@ -300,13 +307,11 @@ impl Survey {
             join.push(client_url(&target, own));
             known.push(Member { name: target, client_urls: join.clone(), ..Member::default() });
         }
-        let here = async {
-            match prober.member(&self.local_url()).await {
-                seen if seen.data().is_some() => seen,
-                _ => local::look(&self.dirs(), &self.contents, !self.request.has_moment).await,
-            }
-        };
-        let (local, mut others) = futures::join!(here, prober.others(own, known.clone(), &join));
+        let here = self.look_here(&self.contents, !self.request.has_moment);
+        let (mut local, mut others) =
+            futures::join!(here, prober.others(own, known.clone(), &join));
+        let mut read = Lineages::default();
+        self.recognise(vault, &mut read, None, &mut local).await;
         let is_known = |it: &Member| {
             it.peer_urls == own.peer_urls
                 || others.iter().any(|other| other.peer_urls == it.peer_urls)
@@ -314,15 +319,59 @@ impl Survey {
         if let Some(data) = local.related().filter(|data| !data.members.iter().all(is_known)) {
             others = prober.others(own, [known, data.members.clone()].concat(), &join).await;
         }
+        for other in &mut others {
+            self.recognise(vault, &mut read, Some(&other.url), &mut other.seen).await;
+        }
         let is_of_another = |seen: &Seen| {
             seen.related().is_some_and(|data| data.cluster_id != self.contents.cluster_id)
         };
         if others.iter().map(|it| &it.seen).chain([&local]).any(is_of_another) {
-            self.situation.former_ids = former_ids(vault).await;
+            let all = lineages::last_snapshots(vault).await;
+            self.situation.former_ids = all.into_iter().map(|it| it.1).collect();
         }
         self.situation.is_placed = self.is_placed(&local)?;
         (self.situation.local, self.situation.others) = (local, others);
         Ok(())
+    }
+
+    async fn look_here(&self, contents: &Contents, may_replay: bool) -> Seen {
+        match (Prober { login: &self.login, contents }).member(&self.local_url()).await {
+            seen if seen.data().is_some() => seen,
+            _ => local::look(&self.dirs(), contents, may_replay).await,
+        }
+    }
+
+    /// A member that shares nothing with the selected state may be of another of the vault's
+    /// histories. `url`: `None` for this node's.
+    async fn recognise(
+        &self,
+        vault: &mut Vault,
+        read: &mut Lineages,
+        url: Option<&str>,
+        seen: &mut Seen,
+    ) {
+        let (Seen::Serving(data) | Seen::Holding(data)) = seen else { return };
+        if matches!(data.history, History::Same | History::Diverged) {
+            return;
+        }
+        for (number, id) in lineages::last_snapshots(vault).await {
+            if number == self.selected.number || id != data.cluster_id && data.member_id != 0 {
+                continue;
+            }
+            if let Entry::Vacant(place) = read.entry(number) {
+                place.insert(lineages::contents_of(vault, number).await);
+            }
+            let is_real = |it: &&Contents| it.is_installed || !self.contents.is_installed;
+            let Some(contents) = read[&number].as_ref().filter(is_real) else { continue };
+            let again = match url {
+                Some(url) => Prober { login: &self.login, contents }.member(url).await,
+                None => self.look_here(contents, false).await,
+            };
+            if again.related().is_some() {
+                data.history = History::Diverged;
+                return;
+            }
+        }
     }
 
     fn is_placed(&self, local: &Seen) -> Result<bool, RecoverError> {
@@ -339,26 +388,13 @@ impl Survey {
     }
 }
 
-/// An agent that was told to take over may have stored the empty cluster of a wiped node.
-async fn check_not_emptied(
+async fn read_state(
     vault: &mut Vault,
     selected: &Selected,
-    contents: &Contents,
-) -> Result<(), RecoverError> {
-    if !contents.is_kubernetes || contents.is_installed {
-        return Ok(());
-    }
-    for number in last_of_lineages(vault).filter(|number| *number < selected.number) {
-        let Ok(reader) = vault.reader(number).await else { continue };
-        if Contents::read(&reader, i64::MAX).await.is_ok_and(|it| it.is_installed) {
-            return Err(RecoverError::Unfit(format!(
-                "the vault's newest state is an empty cluster, without any Deployment, DaemonSet or \
-                 Secret. The cluster before it has snapshot {number}: give --snapshot, or a later \
-                 --time of that cluster; `holdfast status` lists them"
-            )));
-        }
-    }
-    Ok(())
+) -> Result<(StateReader, Contents), RecoverError> {
+    let state = StateReader::open(vault, selected).await.map_err(failed)?;
+    let contents = Contents::read(&state.reader, state.revision()).await?;
+    Ok((state, contents))
 }
 
 /// The client URL that `--join` means: with the scheme and the port of this node's own.
@@ -374,20 +410,4 @@ fn client_url(target: &str, own: &Member) -> String {
         _ if target.contains(':') => format!("{scheme}://{target}"),
         _ => format!("{scheme}://{target}:{port}"),
     }
-}
-
-/// The last snapshot of each lineage, newest first.
-fn last_of_lineages(vault: &Vault) -> impl Iterator<Item = u64> + use<> {
-    let entries = vault.chain().catalogue().entries();
-    let last = BTreeMap::from_iter(entries.map(|it| (it.lineage_id.clone(), it.number)));
-    BTreeSet::from_iter(last.into_values()).into_iter().rev().take(LINEAGES)
-}
-
-/// The cluster ids of the vault's lineages. One that cannot be read is left out.
-async fn former_ids(vault: &mut Vault) -> BTreeSet<u64> {
-    let mut ids = BTreeSet::new();
-    for number in last_of_lineages(vault) {
-        ids.extend(vault.reader(number).await.map(|reader| reader.facts().etcd_cluster_id));
-    }
-    ids
 }

@@ -125,8 +125,9 @@ pub(super) async fn check(
     });
     let Some(fault) = fault.await? else { return Ok(()) };
     Err(RecoverError::Unfit(format!(
-        "{fault}, so it is not continued. Recover on another survivor, or restore the vault's state \
-         with --revision {revision}; this node's data, up to revision {}, is then moved aside",
+        "{fault}, so it is not continued. Recover on another survivor, or choose: --revision \
+         {revision} restores the vault's data; --survivor continues from this node's all the same, \
+         revision {}",
         data.revision
     )))
 }

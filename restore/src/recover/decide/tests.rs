@@ -44,6 +44,8 @@ fn situation(words: &[&str]) -> Situation {
         has_moment: false,
         join: None,
         is_placed: false,
+        keeps_survivor: false,
+        was_undone: false,
     }
 }
 
@@ -88,7 +90,31 @@ fn a_database_without_its_log_can_be_continued_but_not_started() {
 fn a_member_of_a_cluster_that_was_replaced_is_no_survivor() {
     let mut situation = situation(&["150", "-", "-"]);
     (situation.cluster_id, situation.former_ids) = (8, [7].into());
-    assert_eq!(decide(&situation, &["cp2".into(), "cp3".into()]).unwrap().way, Way::Restore);
+    let way = |it: &Situation| decide(it, &["cp2".into(), "cp3".into()]).map(|it| it.way);
+    assert_eq!(way(&situation), Ok(Way::Restore));
+    situation.was_undone = true;
+    assert!(matches!(way(&situation), Err(Refusal::Choice { .. })));
+    situation.keeps_survivor = true;
+    assert_eq!(way(&situation), Ok(Way::Survivor));
+}
+
+#[test]
+fn data_that_differs_and_goes_further_is_not_dropped_unasked() {
+    let local = Seen::Holding(data(1, 110, History::Diverged));
+    let decided = decide(&Situation { local, ..situation(&["-", "-", "-"]) }, &[]);
+    assert!(matches!(decided, Err(Refusal::Choice { own: 110, stored: VAULT, .. })));
+}
+
+#[test]
+fn a_node_that_is_a_cluster_of_its_own_under_the_old_id_is_not_kept() {
+    let alone = Data { members: vec![member(1)], ..data(1, 200, History::Diverged) };
+    let mut it = Situation { local: Seen::Serving(alone.clone()), ..situation(&["-", "q", "q"]) };
+    assert!(matches!(decide(&it, &[]), Err(Refusal::TwoClusters(..))));
+    (it.join, it.others[0].is_wanted) = (Some("cp2".into()), true);
+    assert_eq!(decide(&it, &[]).unwrap().way, Way::Join);
+    it.local = Seen::Holding(Data { history: History::Same, ..alone });
+    it.others.iter_mut().for_each(|other| other.seen = seen(0, "-"));
+    assert!(matches!(decide(&it, &[]), Err(Refusal::NothingToJoin { .. })));
 }
 
 proptest! {

@@ -1,0 +1,62 @@
+//! The vault's other histories. A restore, an undo and a take-over each begin one, and a member
+//! may still have the data of any of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_vault::Vault;
+
+use super::contents::Contents;
+use super::{RecoverError, failed};
+use crate::point::{Points, WARNING};
+use crate::select::Selected;
+
+/// The most lineages that are looked at.
+const MOST: usize = 16;
+
+/// The last snapshot of each lineage with its cluster's id, newest first. One that cannot be read
+/// is left out.
+pub(super) async fn last_snapshots(vault: &mut Vault) -> Vec<(u64, u64)> {
+    let entries = vault.chain().catalogue().entries();
+    let last = BTreeMap::from_iter(entries.map(|it| (it.lineage_id.clone(), it.number)));
+    let mut all = Vec::new();
+    for number in BTreeSet::from_iter(last.into_values()).into_iter().rev().take(MOST) {
+        all.extend(vault.reader(number).await.map(|it| (number, it.facts().etcd_cluster_id)));
+    }
+    all
+}
+
+/// The contents of a snapshot, if it can be read.
+pub(super) async fn contents_of(vault: &mut Vault, number: u64) -> Option<Contents> {
+    let reader = vault.reader(number).await.ok()?;
+    Contents::read(&reader, reader.entry().revision).await.ok()
+}
+
+/// If the newest state is the empty cluster of a wiped node, which an agent was told to take over:
+/// the last state of the cluster before it.
+pub(super) async fn before_emptied(
+    vault: &mut Vault,
+    newest: &Selected,
+    contents: &Contents,
+) -> Result<Option<Selected>, RecoverError> {
+    if !contents.is_kubernetes || contents.is_installed {
+        return Ok(None);
+    }
+    for (number, _) in last_snapshots(vault).await.into_iter().filter(|it| it.0 < newest.number) {
+        if !contents_of(vault, number).await.is_some_and(|it| it.is_installed) {
+            continue;
+        }
+        let points = Points::find(vault.chain()).await.map_err(failed)?;
+        let Some(entry) = vault.chain().catalogue().get(number) else { continue };
+        let own =
+            points.restorable.intervals().into_iter().filter(|it| it.lineage == entry.lineage_id);
+        let last = own.map(|it| it.last).max().unwrap_or(entry.revision);
+        let mut selected =
+            points.at_revision(last, Some(&entry.lineage_id)).await.map_err(failed)?;
+        selected.notes.push(format!(
+            "{WARNING}the vault's newest state is an empty cluster, without any Deployment, \
+             DaemonSet or Secret, so the cluster before it counts"
+        ));
+        return Ok(Some(selected));
+    }
+    Ok(None)
+}
