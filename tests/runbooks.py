@@ -233,7 +233,8 @@ class TotalLossOfK3s(Recovery):
 
     def protect(self, site):
         self.install(site.first)
-        site.first.put(f"{self.SERVER}/token", "the-old-token\n")
+        site.first.put(f"{self.SERVER}/token", "K10abc::server:the-old-token\n")
+        site.first.succeed(f"({CLIENT}; holdfast ctl put /bootstrap/$(printf the-old-token | sha256sum | cut -c 1-12) sealed)")
         site.first.put("/etc/rancher/k3s/config.yaml", "server: https://10.0.0.2:6443\n")
         for ours, its in (("ca.crt", "server-ca.crt"), ("peer.crt", "client.crt"), ("peer.key", "client.key")):
             site.first.succeed(f"install -D -m 600 {PKI}/{ours} {self.SERVER}/tls/etcd/{its}")
@@ -243,13 +244,15 @@ class TotalLossOfK3s(Recovery):
     def begin(self, site):
         for name in ("cp1", "cp2"):
             self.install(site.new_machine(name))
+        # The installer has started k3s.
+        site.nodes["cp2"].put(f"{self.SERVER}/token", "K10def::server:a-new-token\n")
 
     def order(self, blocks):
         return [block for block in super().order(blocks) if block.machine != "cp3"]
 
     def after(self, site, block, printed):
         node = site.nodes[block.machine]
-        node.succeed(f"grep -x the-old-token {self.SERVER}/token")
+        node.succeed(f"grep :the-old-token {self.SERVER}/token")
         if "--join" in block.script:
             expect(printed, "server: https://cp1:6443", "systemctl start k3s")
             return
@@ -303,7 +306,7 @@ class CorruptSurvivor(Recovery):
         site.first.succeed(VALUE)
         # The operator thinks that the vault was the wrong one.
         site.first.succeed("holdfast undo --yes; systemctl stop holdfast-agent; until pgrep -x etcd; do sleep 0.1; done; holdfast recover --stop --yes")
-        self.refuse(site, "--lost cp2", "recovery that was undone here")
+        self.refuse(site, "--lost cp2", "Choose: --survivor")
         site.first.succeed("holdfast recover --yes --lost cp2 --survivor")
         site.first.succeed(VALUE.replace("value-7", "wrong-7"))
 
@@ -325,6 +328,21 @@ class BackTooFar(Recovery):
         site.first.succeed(f"holdfast recover --yes --snapshot {early} --lost cp2")
         site.nodes["cp2"].succeed("holdfast recover --yes --join cp1")
         self.refuse(site, f"--snapshot {late}", "still runs on cp2")
+
+
+class OldMembersReturn(Recovery):
+    """Only the snapshots of the cluster before the recovery know them."""
+
+    page, sections = "total-loss.md", ()
+
+    def end(self, site):
+        site.stop_etcd(*site.nodes)
+        site.first.succeed("rm -r /var/lib/etcd/member; holdfast recover --yes --lost cp2,cp3")
+        for name in ("cp2", "cp3"):
+            site.nodes[name].succeed("systemctl start etcd")
+        site.first.succeed(HEALTHY % "https://10.0.0.2:2379,https://10.0.0.3:2379")
+        self.refuse(site, "", "serve different clusters")
+        expect(site.nodes["cp2"].succeed("holdfast recover --dry-run --join cp1"), "earlier cluster has", "cp3 still serves another")
 
 
 class NewerReplica(Recovery):

@@ -163,8 +163,13 @@ impl Run<'_> {
         }
         let (selected, newer) = arguments.source.select(&place, &vault).await?;
         if let Some(program) = node.prepared.layout().distribution {
-            let prepared = Preparation::plan(&mut vault, &selected, (node, program), &request);
-            return self.prepare(prepared.await?).await;
+            let prepared =
+                Preparation::plan(&mut vault, selected, (node, program), &request).await?;
+            if let Some((_, text)) = newer.filter(|_| !request.has_moment && request.join.is_none())
+            {
+                bail!("{text}, or give --revision {} to do without it", prepared.plan.revision);
+            }
+            return self.prepare(prepared).await;
         }
         let survey = Survey::take(&mut vault, selected, node, request).await?;
         let (decided, mut lost) =

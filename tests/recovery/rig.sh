@@ -177,7 +177,8 @@ start_network() {
 do_inside_network() {
   [ $$ = 1 ] || die "only for the rig itself"
   ip link set lo up
-  ip link add rig-switch up type bridge
+  # Without an address of its own it takes that of a new port, and the machines lose the store.
+  ip link add rig-switch address 02:00:00:00:00:fe up type bridge
   ip address add $gateway/24 dev rig-switch
   note_pid "$RIG/network"
   exec sleep inf

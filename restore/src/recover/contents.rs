@@ -4,7 +4,7 @@
 //! Neither a cluster id nor a revision proves a history: a wiped member starts an empty cluster
 //! under the old id. So some of the oldest and of the newest live records are looked up.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
 use holdfast_core::record::KeyValue;
 use holdfast_vault::access::sha256;
@@ -28,7 +28,10 @@ pub(super) const CONFIG_MAPS: [&str; 3] = [
 pub(super) const INSTALLED: [&str; 4] =
     [CONFIG_MAPS[0], "/registry/daemonsets/", "/registry/deployments/", "/registry/secrets/"];
 
-/// Whether a key is one of these.
+/// Where k3s and rke2 keep their authorities, under a digest of the server token.
+pub(super) const BOOTSTRAP: &str = "/bootstrap/";
+
+/// Whether a key is one of [`INSTALLED`].
 pub(super) fn shows_installation(key: &[u8]) -> bool {
     INSTALLED.iter().any(|it| key.starts_with(it.as_bytes()))
 }
@@ -57,6 +60,8 @@ pub struct Contents {
     pub(super) is_kubernetes: bool,
     /// Whether it has a key of [`INSTALLED`].
     pub(super) is_installed: bool,
+    /// The keys under which k3s and rke2 keep what their token opens.
+    pub(super) bootstrap: BTreeSet<Vec<u8>>,
     pub(super) oldest: BTreeMap<Vec<u8>, Version>,
     pub(super) newest: VecDeque<(Vec<u8>, Version)>,
     /// The last value of each encryption key that a live value needs.
@@ -81,7 +86,7 @@ pub(super) struct Found {
 pub enum History {
     /// They agree as far as both go.
     Same,
-    /// They have a common past, and went different ways.
+    /// They have a common past, and went different ways or cannot be compared any more.
     Diverged,
     /// It has started by itself without data.
     Empty,
@@ -103,17 +108,26 @@ impl Contents {
             ..Contents::default()
         };
         blocking(move || {
-            let mut examples = Examples::default();
+            let (mut examples, mut installed) = (Examples::default(), HashSet::new());
             while let Some(record) = stream.next()? {
                 let content = KeyValue::decode(record.value).unwrap_or_default();
                 if record.main <= revision && !content.key.is_empty() {
                     let value = (!record.tombstone).then_some(content.value);
                     contents.add(content.create_revision, record.main, content.key, value);
                     examples.add(content.key, value.unwrap_or_default());
+                    match value {
+                        _ if !shows_installation(content.key) => false,
+                        Some(_) => installed.insert(sha256(content.key)),
+                        None => installed.remove(&sha256(content.key)),
+                    };
                 }
             }
             stream.finish()?;
-            Ok(Contents { encrypted: examples.finish(), ..contents })
+            Ok(Contents {
+                encrypted: examples.finish(),
+                is_installed: !installed.is_empty(),
+                ..contents
+            })
         })
         .await
     }
@@ -123,14 +137,18 @@ impl Contents {
         self.oldest.remove(key);
         self.newest.retain(|(known, _)| known != key);
         self.config_maps.remove(key);
+        self.bootstrap.remove(key);
         let Some(value) = value else { return };
-        self.is_installed |= shows_installation(key);
+
         let version = Version::of(created, revision, value);
         if self.oldest.len() < MARKS {
             self.oldest.insert(key.to_vec(), version);
         }
         self.newest.push_front((key.to_vec(), version));
         self.newest.truncate(MARKS);
+        if key.starts_with(BOOTSTRAP.as_bytes()) && self.bootstrap.len() < MARKS {
+            self.bootstrap.insert(key.to_vec());
+        }
         if CONFIG_MAPS.iter().any(|name| name.as_bytes() == key) {
             self.config_maps.insert(key.to_vec(), value.to_vec());
         }
@@ -157,15 +175,19 @@ impl Contents {
             self.oldest.iter().filter(|(key, known)| contradicts(key, known)).count() as u64;
         let is_empty =
             !found.has_keys || self.is_kubernetes && self.is_installed && !found.is_installed;
-        // After a compaction nothing contradicts, so some key must have lived on.
-        let marks = || self.oldest.iter().chain(self.newest.iter().map(|(key, it)| (key, it)));
-        let has_witness = marks().all(|(_, known)| known.revision > revision)
-            || marks().any(|(key, known)| {
-                found.versions.get(key).is_some_and(|own| own.created == known.created)
-            });
-        let has_own_id = cluster_id == self.cluster_id
-            && has_witness
-            && (!is_empty || self.newest.is_empty() && revision >= self.revision);
+        // After a compaction beyond the vault nothing contradicts, so keys must have lived on.
+        let marks = BTreeMap::from_iter(
+            self.oldest.iter().chain(self.newest.iter().map(|(key, it)| (key, it))),
+        );
+        let has_lived_on = |(key, known): &(&&Vec<u8>, &&Version)| {
+            found.versions.get(**key).is_some_and(|own| own.created == known.created)
+        };
+        let (lived_on, all) =
+            (marks.iter().filter(has_lived_on).count() as u64, marks.len() as u64);
+        let is_unproven =
+            revision > self.revision && all > 0 && lived_on <= EQUAL_BY_CHANCE.min(all / 2);
+        let has_own_id =
+            cluster_id == self.cluster_id && (!is_empty || all == 0 && revision >= self.revision);
         let by_chance = if is_empty { EQUAL_BY_CHANCE } else { 0 };
         match (equal > against + by_chance || against == 0 && has_own_id, is_empty) {
             (false, true) => History::Empty,
@@ -173,6 +195,7 @@ impl Contents {
             _ if self.newest.iter().any(|(key, known)| contradicts(key, known)) => {
                 History::Diverged
             }
+            _ if is_unproven => History::Diverged,
             _ => History::Same,
         }
     }
@@ -221,7 +244,7 @@ mod tests {
             let versions = found.versions.into_iter().map(renewed).collect();
             vault.compare(7, 900, &Found { versions, ..found })
         };
-        assert_eq!((later(|same| same), later(|_| 800)), (History::Same, History::Foreign));
+        assert_eq!((later(|same| same), later(|_| 800)), (History::Same, History::Diverged));
         let events = Contents { is_kubernetes: true, ..vault };
         assert_eq!(of(&events, 7, &writes(500, "other")), History::Foreign);
         let kubernetes = Contents { is_installed: true, ..events };

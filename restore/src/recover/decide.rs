@@ -76,8 +76,6 @@ pub struct Situation {
     pub is_placed: bool,
     /// Whether the operator has chosen this node's data, whatever the vault has.
     pub keeps_survivor: bool,
-    /// Whether this node has begun a new cluster, and undone that.
-    pub was_undone: bool,
 }
 
 /// What becomes of this node's member.
@@ -294,12 +292,15 @@ pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusa
             other.name
         ));
     }
-    let goes_further =
-        |it: &&Other| it.seen.related().is_some_and(|it| it.revision > situation.revision);
+    let goes_further = |it: &&Other| {
+        it.seen.related().is_some_and(|it| {
+            it.revision > situation.revision || it.cluster_id != situation.cluster_id
+        })
+    };
     let is_default_restore = decision.way == Way::Restore && !situation.has_moment;
     for other in situation.others.iter().filter(goes_further).filter(|_| is_default_restore) {
         decision.warnings.push(format!(
-            "{} has a higher revision, of another history than the vault's; to continue from that, \
+            "{} has data of another history than the vault's newest; to continue from that, \
              recover there with --survivor",
             other.name
         ));
@@ -362,7 +363,7 @@ impl<'a> Judge<'a> {
     }
 
     fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
-        let (own, living) = (&self.seen.own, self.seen.local.living());
+        let living = self.seen.local.living();
         let entry =
             self.own_entry(cluster).filter(|_| living.is_none_or(|it| it.serves_with(cluster)));
         let serves = living.is_some();
@@ -370,7 +371,15 @@ impl<'a> Judge<'a> {
         if entry.is_some_and(|it| !it.is_learner) && (serves || self.seen.join.is_none()) {
             let reason = "the cluster has a quorum, and this node has its data; nothing is lost";
             let mut decision = Decision::new(Way::Keep, reason);
-            if cluster.revision < self.seen.revision {
+            if cluster.history == History::Diverged {
+                "the cluster has a quorum, and this node has its data"
+                    .clone_into(&mut decision.reason);
+                decision.warnings.push(
+                    "its records are not those of the vault's newest state. If it has lost its \
+                     data, choose a snapshot with --snapshot"
+                        .to_owned(),
+                );
+            } else if cluster.revision < self.seen.revision {
                 decision.warnings.push(format!(
                     "the vault has revisions up to {}, the cluster only up to {}; to go there, \
                      choose that moment with --revision",
@@ -379,7 +388,27 @@ impl<'a> Judge<'a> {
             }
             return Ok(decision);
         }
-        let reason = "the cluster has a quorum without this node; nothing is lost";
+        self.join(cluster, entry)
+    }
+
+    /// `entry`: the member whose data this node has.
+    fn join(&self, cluster: &'a Data, entry: Option<&Member>) -> Result<Decision, Refusal> {
+        let (own, serves) = (&self.seen.own, self.seen.local.living().is_some());
+        let is_member = |it: &Other| it.seen.living().is_some_and(|it| it.serves_with(cluster));
+        if self.seen.keeps_survivor {
+            let names = self.others(is_member).map(|it| it.name.clone()).collect();
+            return Err(Refusal::StillRunning { why: "--survivor begins a new cluster", names });
+        }
+        let is_apart =
+            |it: &&Data| it.cluster_id != cluster.cluster_id || serves && entry.is_none();
+        let loss =
+            self.seen.local.related().filter(is_apart).map_or("nothing is lost".to_owned(), |it| {
+                format!(
+                    "what only this node's earlier cluster has, up to revision {}, is lost",
+                    it.revision
+                )
+            });
+        let reason = format!("the cluster has a quorum without this node; {loss}");
         let keeps_data = entry.is_some_and(|it| it.is_learner);
         let mut decision = Decision { keeps_data, ..Decision::new(Way::Join, reason) };
         let mut absent = Vec::new();
@@ -392,7 +421,7 @@ impl<'a> Judge<'a> {
                 }
                 _ if member.name == own.name && is_absent => true,
                 _ if member.name == own.name => return Err(Refusal::NameInUse(own.name.clone())),
-                Some(other) if is_absent && !member.is_learner => {
+                Some(other) if is_absent => {
                     absent.push(other);
                     true
                 }
@@ -402,7 +431,10 @@ impl<'a> Judge<'a> {
             list.push(member.clone());
         }
         self.check_confirmed(absent)?;
-        let is_member = |it: &Other| it.seen.living().is_some_and(|it| it.serves_with(cluster));
+        let has_other_cluster = |it: &Other| it.seen.living().is_some() && !is_member(it);
+        let warning =
+            |it: &Other| format!("{} still serves another cluster: join that node next", it.name);
+        decision.warnings.extend(self.others(has_other_cluster).map(warning));
         decision.endpoints = self.others(is_member).map(|it| it.url.clone()).collect();
         if decision.endpoints.is_empty() {
             return Err(Refusal::Unreadable(
@@ -482,8 +514,8 @@ impl<'a> Judge<'a> {
         let Situation { local, revision: stored, .. } = self.seen;
         let why = match local.related() {
             None if self.seen.keeps_survivor => return Err(Refusal::NoSurvivor(local.to_string())),
-            Some(data) if data.cluster_id != self.seen.cluster_id && self.seen.was_undone => {
-                "the vault's newest state may be that of the recovery that was undone here"
+            Some(data) if data.cluster_id != self.seen.cluster_id => {
+                "this node has the data of the cluster before the vault's newest, which a recovery began"
             }
             Some(data) if data.cluster_id == self.seen.cluster_id && data.revision > *stored => {
                 "this node's data goes further than the vault's, but differs from it"

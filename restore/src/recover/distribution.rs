@@ -6,16 +6,21 @@ use std::path::Path;
 
 use holdfast_policies::document::read_document;
 use holdfast_vault::Vault;
+use holdfast_vault::access::sha256;
+use holdfast_vault::chain::Chain;
+use holdfast_vault::format::hex;
 use serde::Serialize;
 
+use super::contents::{BOOTSTRAP, Contents};
 use super::execute::write_files;
 use super::installation::Agent;
 use super::journal::{self, Journal, State, destination};
 use super::plan::{PlannedFile, files_from, planned_files, print_files};
 use super::prepare::Prepared;
 use super::survey::{Node, Request};
-use super::{RecoverError, cannot, failed};
-use crate::control_plane::files::Files;
+use super::{RecoverError, cannot, failed, lineages};
+use crate::control_plane::coverage::StoredNodes;
+use crate::control_plane::files::{FileSet, Files};
 use crate::control_plane::layout::{server_token, server_unit};
 use crate::node::reset_command;
 use crate::plan::{BumpChoice, BumpDecision};
@@ -99,6 +104,45 @@ fn steps(
     steps
 }
 
+/// The key under which the data keeps what this token opens. In its long form,
+/// `K10<digest>::server:<password>`, only the password counts.
+fn bootstrap_key(token: &str) -> Vec<u8> {
+    let long =
+        token.trim().strip_prefix("K10").and_then(|it| it.split_once("::")?.1.split_once(':'));
+    let password = long.map_or(token.trim(), |it| it.1);
+    format!("{BOOTSTRAP}{}", hex(&sha256(password.as_bytes())[..6])).into_bytes()
+}
+
+/// Gives the node the token that opens the data. An installer leaves a new one, and that of an
+/// earlier moment may have been rotated since.
+async fn choose_token(
+    node: &mut Prepared,
+    chain: &Chain,
+    contents: &Contents,
+    path: &str,
+) -> Result<(), RecoverError> {
+    let fits = |files: &dyn Files| {
+        let is_wanted = |key| contents.bootstrap.is_empty() || contents.bootstrap.contains(&key);
+        files.text(path).is_some_and(|token| is_wanted(bootstrap_key(&token)))
+    };
+    if fits(&node.files) {
+        return Ok(());
+    }
+    let stored = StoredNodes::newest(chain, |it| fits(&FileSet::of(it))).await.map_err(failed)?;
+    let Some(token) = stored.current.last().and_then(|it| FileSet::of(it).read(path).ok()) else {
+        return Err(RecoverError::Unfit(format!(
+            "neither this machine nor the vault has the {path} that opens this data: put your \
+             copy there"
+        )));
+    };
+    node.files.put(token);
+    node.warnings.push(format!(
+        "{path} becomes the one that opens this data; a `token` in the configuration or the unit \
+         must be the same"
+    ));
+    Ok(())
+}
+
 impl Preparation {
     /// Makes the plan for a node of `program`.
     ///
@@ -106,16 +150,20 @@ impl Preparation {
     /// The token is missing, or the vault cannot be read.
     pub async fn plan(
         vault: &mut Vault,
-        selected: &Selected,
+        mut selected: Selected,
         (mut node, program): (Node, &'static str),
         request: &Request,
     ) -> Result<Preparation, RecoverError> {
-        let (prepared, token) = (&mut node.prepared, server_token(program));
-        if !prepared.files.has(&token) {
-            let text =
-                format!("neither this machine nor the vault has {token}: put your copy there");
+        if request.keeps_survivor {
+            let text = format!(
+                "{program} continues from its own data by `{program} server --cluster-reset`"
+            );
             return Err(RecoverError::Unfit(text));
         }
+        let (state, contents) =
+            lineages::read_state(vault, &mut selected, request.has_moment).await?;
+        let (prepared, selected) = (&mut node.prepared, &selected);
+        choose_token(prepared, vault.chain(), &contents, &server_token(program)).await?;
         if prepared.stored.as_ref().is_some_and(|it| it.node != prepared.name) {
             // Another node's password would take its name.
             prepared.files.writes.0.remove("/etc/rancher/node/password");
@@ -124,7 +172,7 @@ impl Preparation {
                 .push("the configuration is another node's: check names and addresses".into());
         }
         let agent = Agent::of(prepared, &request.supply)?;
-        let state = StateReader::open(vault, selected).await.map_err(failed)?;
+
         let (revision, mark) = (state.revision(), point::high_water(vault.chain(), selected).await);
         let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
         let time = text::file_time(request.now_ms);

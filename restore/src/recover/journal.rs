@@ -107,17 +107,6 @@ fn numbers(parent: &Path) -> Vec<u32> {
 impl Journal {
     /// The newest journal below `parent` that was not undone.
     pub(super) fn last(parent: &Path) -> Result<Option<Journal>, RecoverError> {
-        Journal::newest(parent, |it| it.state != State::Undone)
-    }
-
-    /// Whether the last recovery that changed the data began a new cluster, and was undone.
-    pub(super) fn has_undone_new_cluster(parent: &Path) -> Result<bool, RecoverError> {
-        let last = Journal::newest(parent, |it| it.way.is_some())?;
-        Ok(last
-            .is_some_and(|it| it.state == State::Undone && !matches!(it.way, Some((Way::Join, _)))))
-    }
-
-    fn newest(parent: &Path, test: fn(&Journal) -> bool) -> Result<Option<Journal>, RecoverError> {
         for folder in numbers(parent).into_iter().rev().map(|it| parent.join(it.to_string())) {
             let path = folder.join("journal.json");
             let bytes = match fs::read(&path) {
@@ -126,7 +115,7 @@ impl Journal {
             };
             let journal: Journal =
                 serde_json::from_slice(&bytes).map_err(|it| cannot("read", &path)(it.into()))?;
-            if test(&journal) {
+            if journal.state != State::Undone {
                 return Ok(Some(Journal { folder, ..journal }));
             }
         }

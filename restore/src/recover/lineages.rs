@@ -4,23 +4,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_vault::Vault;
+use holdfast_vault::proto::Facts;
 
 use super::contents::Contents;
 use super::{RecoverError, failed};
 use crate::point::{Points, WARNING};
 use crate::select::Selected;
+use crate::state::StateReader;
 
 /// The most lineages that are looked at.
 const MOST: usize = 16;
 
-/// The last snapshot of each lineage with its cluster's id, newest first. One that cannot be read
+/// The last snapshot of each lineage with its facts, newest first. One that cannot be read
 /// is left out.
-pub(super) async fn last_snapshots(vault: &mut Vault) -> Vec<(u64, u64)> {
+pub(super) async fn last_snapshots(vault: &mut Vault) -> Vec<(u64, Facts)> {
     let entries = vault.chain().catalogue().entries();
     let last = BTreeMap::from_iter(entries.map(|it| (it.lineage_id.clone(), it.number)));
     let mut all = Vec::new();
     for number in BTreeSet::from_iter(last.into_values()).into_iter().rev().take(MOST) {
-        all.extend(vault.reader(number).await.map(|it| (number, it.facts().etcd_cluster_id)));
+        all.extend(vault.reader(number).await.map(|it| (number, it.facts())));
     }
     all
 }
@@ -31,17 +33,48 @@ pub(super) async fn contents_of(vault: &mut Vault, number: u64) -> Option<Conten
     Contents::read(&reader, reader.entry().revision).await.ok()
 }
 
-/// If the newest state is the empty cluster of a wiped node, which an agent was told to take over:
-/// the last state of the cluster before it.
-pub(super) async fn before_emptied(
+/// Reads the selected state. Unless the operator has chosen it, an empty cluster gives way to the
+/// one before it.
+pub(super) async fn read_state(
     vault: &mut Vault,
-    newest: &Selected,
+    selected: &mut Selected,
+    has_moment: bool,
+) -> Result<(StateReader, Contents), RecoverError> {
+    let mut read = open(vault, selected).await?;
+    let Some(earlier) = before_emptied(vault, selected, &read.1).await? else { return Ok(read) };
+    let (what, number) =
+        ("an empty cluster, without any Deployment, DaemonSet or Secret", earlier.number);
+    let note = match has_moment {
+        true => format!("this state is {what}; the cluster before it has snapshot {number}"),
+        false => {
+            (read, *selected) = (open(vault, &earlier).await?, earlier);
+            format!("the vault's newest state is {what}, so the cluster before it counts")
+        }
+    };
+    selected.notes.push(format!("{WARNING}{note}"));
+    Ok(read)
+}
+
+async fn open(
+    vault: &mut Vault,
+    selected: &Selected,
+) -> Result<(StateReader, Contents), RecoverError> {
+    let state = StateReader::open(vault, selected).await.map_err(failed)?;
+    let contents = Contents::read(&state.reader, state.revision()).await?;
+    Ok((state, contents))
+}
+
+/// If a state is the empty cluster of a wiped node, which an agent was told to take over:
+/// the last state of the cluster before it.
+async fn before_emptied(
+    vault: &mut Vault,
+    selected: &Selected,
     contents: &Contents,
 ) -> Result<Option<Selected>, RecoverError> {
     if !contents.is_kubernetes || contents.is_installed {
         return Ok(None);
     }
-    for (number, _) in last_snapshots(vault).await.into_iter().filter(|it| it.0 < newest.number) {
+    for (number, _) in last_snapshots(vault).await.into_iter().filter(|it| it.0 < selected.number) {
         if !contents_of(vault, number).await.is_some_and(|it| it.is_installed) {
             continue;
         }
@@ -50,13 +83,7 @@ pub(super) async fn before_emptied(
         let own =
             points.restorable.intervals().into_iter().filter(|it| it.lineage == entry.lineage_id);
         let last = own.map(|it| it.last).max().unwrap_or(entry.revision);
-        let mut selected =
-            points.at_revision(last, Some(&entry.lineage_id)).await.map_err(failed)?;
-        selected.notes.push(format!(
-            "{WARNING}the vault's newest state is an empty cluster, without any Deployment, \
-             DaemonSet or Secret, so the cluster before it counts"
-        ));
-        return Ok(Some(selected));
+        return points.at_revision(last, Some(&entry.lineage_id)).await.map(Some).map_err(failed);
     }
     Ok(None)
 }

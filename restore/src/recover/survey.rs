@@ -8,7 +8,7 @@ use holdfast_api::client::{ClientConfig, Pem, Tls};
 use holdfast_api::etcdserverpb::Member;
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::NodeFiles;
+use holdfast_vault::proto::{Facts, NodeFiles};
 
 use super::checks::Checks;
 use super::contents::{CONFIG_MAPS, Contents, History};
@@ -28,8 +28,14 @@ use crate::select::Selected;
 use crate::state::StateReader;
 use crate::swap::Place;
 
-/// The snapshots of other lineages that were read, by number.
-type Lineages = BTreeMap<u64, Option<Contents>>;
+/// Of how many of the newest lineages the members are asked.
+const ASKED_LINEAGES: usize = 3;
+
+/// The last snapshot of each lineage, and the contents of those that were read.
+struct Lineages {
+    last: Vec<(u64, Facts)>,
+    contents: BTreeMap<u64, Option<Contents>>,
+}
 
 /// What the operator has asked for.
 #[derive(Clone)]
@@ -228,13 +234,8 @@ impl Survey {
         mut node: Node,
         request: Request,
     ) -> Result<Survey, RecoverError> {
-        let (mut state, mut contents) = read_state(vault, &selected).await?;
-        if !request.has_moment
-            && let Some(earlier) = lineages::before_emptied(vault, &selected, &contents).await?
-        {
-            (state, contents) = read_state(vault, &earlier).await?;
-            selected = earlier;
-        }
+        let (state, contents) =
+            lineages::read_state(vault, &mut selected, request.has_moment).await?;
         if !request.accepts_missing_keys {
             node.match_authority(vault, &request.identity, &contents).await?;
         }
@@ -245,14 +246,9 @@ impl Survey {
         let checks = Checks::run(&node.prepared, &etcd, now_ms).await?;
         let (place, login) = (node.place(&etcd)?, node.login(&etcd, agent.as_ref()));
 
-        let listed =
-            vault.newest_facts().await.map_err(failed)?.members.into_iter().map(|it| Member {
-                id: it.member_id,
-                name: it.name,
-                peer_urls: it.peer_urls,
-                client_urls: it.client_urls,
-                is_learner: it.learner,
-            });
+        let newest = vault.newest_facts().await.map_err(failed)?;
+        let chosen = (!request.has_moment).then(|| state.reader.facts());
+        let listed = [newest].into_iter().chain(chosen).flat_map(members_in);
         let stored = node.all.iter().filter_map(|it| Layout::find(&FileSet::of(it), &it.node).etcd);
         let known = listed.chain(stored.map(|it| member_of(&it.command))).collect();
         let situation = Situation {
@@ -266,7 +262,6 @@ impl Survey {
             join: request.join.clone(),
             is_placed: false,
             keeps_survivor: request.keeps_survivor,
-            was_undone: Journal::has_undone_new_cluster(Path::new(journal::FOLDER))?,
         };
         let mut survey = Survey {
             situation,
@@ -303,14 +298,26 @@ impl Survey {
         let prober = Prober { login: &self.login, contents: &self.contents };
         let (own, mut known) = (&self.situation.own, self.known.clone());
         let mut join = Vec::from_iter(self.request.join.clone());
+        let mut read =
+            Lineages { last: lineages::last_snapshots(vault).await, contents: BTreeMap::new() };
+        // Members of earlier clusters count only if they answer, or are to be joined.
+        let earlier = read.last.iter().take(ASKED_LINEAGES).map(|it| it.1.clone());
+        let mut former =
+            Vec::from_iter(earlier.chain([self.state.reader.facts()]).flat_map(members_in));
+        former.retain(|it| known.iter().all(|own| own.peer_urls != it.peer_urls));
+        if known.iter().all(|it| !join.contains(&it.name)) {
+            known.extend(former.iter().find(|it| join.contains(&it.name)).cloned());
+        }
         if let Some(target) = join.pop_if(|name| known.iter().all(|it| it.name != *name)) {
             join.push(client_url(&target, own));
             known.push(Member { name: target, client_urls: join.clone(), ..Member::default() });
         }
         let here = self.look_here(&self.contents, !self.request.has_moment);
-        let (mut local, mut others) =
-            futures::join!(here, prober.others(own, known.clone(), &join));
-        let mut read = Lineages::default();
+        let (mut local, mut others, former) = futures::join!(
+            here,
+            prober.others(own, known.clone(), &join),
+            prober.others(own, former, &[])
+        );
         self.recognise(vault, &mut read, None, &mut local).await;
         let is_known = |it: &Member| {
             it.peer_urls == own.peer_urls
@@ -322,13 +329,13 @@ impl Survey {
         for other in &mut others {
             self.recognise(vault, &mut read, Some(&other.url), &mut other.seen).await;
         }
-        let is_of_another = |seen: &Seen| {
-            seen.related().is_some_and(|data| data.cluster_id != self.contents.cluster_id)
-        };
-        if others.iter().map(|it| &it.seen).chain([&local]).any(is_of_another) {
-            let all = lineages::last_snapshots(vault).await;
-            self.situation.former_ids = all.into_iter().map(|it| it.1).collect();
+        for mut other in former {
+            self.recognise(vault, &mut read, Some(&other.url), &mut other.seen).await;
+            if other.seen.related().is_some() && others.iter().all(|it| it.url != other.url) {
+                others.push(other);
+            }
         }
+        self.situation.former_ids = read.last.iter().map(|it| it.1.etcd_cluster_id).collect();
         self.situation.is_placed = self.is_placed(&local)?;
         (self.situation.local, self.situation.others) = (local, others);
         Ok(())
@@ -354,15 +361,15 @@ impl Survey {
         if matches!(data.history, History::Same | History::Diverged) {
             return;
         }
-        for (number, id) in lineages::last_snapshots(vault).await {
+        for (number, id) in read.last.iter().map(|it| (it.0, it.1.etcd_cluster_id)) {
             if number == self.selected.number || id != data.cluster_id && data.member_id != 0 {
                 continue;
             }
-            if let Entry::Vacant(place) = read.entry(number) {
+            if let Entry::Vacant(place) = read.contents.entry(number) {
                 place.insert(lineages::contents_of(vault, number).await);
             }
             let is_real = |it: &&Contents| it.is_installed || !self.contents.is_installed;
-            let Some(contents) = read[&number].as_ref().filter(is_real) else { continue };
+            let Some(contents) = read.contents[&number].as_ref().filter(is_real) else { continue };
             let again = match url {
                 Some(url) => Prober { login: &self.login, contents }.member(url).await,
                 None => self.look_here(contents, false).await,
@@ -388,13 +395,14 @@ impl Survey {
     }
 }
 
-async fn read_state(
-    vault: &mut Vault,
-    selected: &Selected,
-) -> Result<(StateReader, Contents), RecoverError> {
-    let state = StateReader::open(vault, selected).await.map_err(failed)?;
-    let contents = Contents::read(&state.reader, state.revision()).await?;
-    Ok((state, contents))
+fn members_in(facts: Facts) -> impl Iterator<Item = Member> {
+    facts.members.into_iter().map(|it| Member {
+        id: it.member_id,
+        name: it.name,
+        peer_urls: it.peer_urls,
+        client_urls: it.client_urls,
+        is_learner: it.learner,
+    })
 }
 
 /// The client URL that `--join` means: with the scheme and the port of this node's own.

@@ -45,7 +45,6 @@ fn situation(words: &[&str]) -> Situation {
         join: None,
         is_placed: false,
         keeps_survivor: false,
-        was_undone: false,
     }
 }
 
@@ -91,11 +90,25 @@ fn a_member_of_a_cluster_that_was_replaced_is_no_survivor() {
     let mut situation = situation(&["150", "-", "-"]);
     (situation.cluster_id, situation.former_ids) = (8, [7].into());
     let way = |it: &Situation| decide(it, &["cp2".into(), "cp3".into()]).map(|it| it.way);
-    assert_eq!(way(&situation), Ok(Way::Restore));
-    situation.was_undone = true;
     assert!(matches!(way(&situation), Err(Refusal::Choice { .. })));
     situation.keeps_survivor = true;
     assert_eq!(way(&situation), Ok(Way::Survivor));
+}
+
+#[test]
+fn a_join_says_what_it_sets_aside_and_removes_a_lost_learner() {
+    let mut members = Vec::from_iter((2..=3).map(member));
+    members[1].is_learner = true;
+    let mut it = situation(&["150", "-", "-"]);
+    it.others[0].seen =
+        Seen::Serving(Data { cluster_id: 8, members, ..data(2, 900, History::Same) });
+    assert!(matches!(decide(&it, &[]), Err(Refusal::Unconfirmed { .. })));
+    let decision = decide(&it, &["cp3".into()]).unwrap();
+    assert!(
+        decision.reason.ends_with("up to revision 150, is lost") && decision.removed.len() == 1
+    );
+    it.keeps_survivor = true;
+    assert!(matches!(decide(&it, &["cp3".into()]), Err(Refusal::StillRunning { .. })));
 }
 
 #[test]
