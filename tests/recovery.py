@@ -10,6 +10,7 @@ Exit code 77: this machine cannot run tests/recovery/rig.sh.
 
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import sys
@@ -234,8 +235,8 @@ def by_hand():
     def follow(node, *steps):
         # The first block sets the variables of the shell.
         chosen = dict.fromkeys(it.script for it in blocks if it is blocks[0] or it.step in steps)
-        script = "\n".join(chosen).replace("cp2", node).replace("10.0.0.2", address(node))
-        on(node, script.replace("10.0.0.1", address("cp1")))
+        own = {"cp2": node, "10.0.0.2": address(node), "10.0.0.1": address("cp1")}
+        on(node, re.sub("|".join(map(re.escape, own)), lambda word: own[word[0]], "\n".join(chosen)))
 
     follow("cp1", 3, 4, 5, 6)
     for node in NODES[1:]:

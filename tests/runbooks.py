@@ -29,6 +29,8 @@ import pages  # noqa: E402
 from cluster import CLIENT, ENCRYPTION, PKI, SEED, UNITS, Site, certificates  # noqa: E402
 from machines import Machine, Refused  # noqa: E402
 
+PEERS = pathlib.Path(os.environ.get("HOLDFAST_PEERS") or pathlib.Path(
+    os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "holdfast/peers")
 PAGES = HERE.parent / "docs/runbooks"
 BOTH = ("kubeadm", "systemd")
 HEALTHY = f"({CLIENT}; export ETCDCTL_ENDPOINTS=%s; until holdfast ctl endpoint health; do sleep 0.3; done)"
@@ -235,6 +237,7 @@ class TotalLossOfK3s(Recovery):
         self.install(site.first)
         site.first.put(f"{self.SERVER}/token", "K10abc::server:the-old-token\n")
         site.first.succeed(f"({CLIENT}; holdfast ctl put /bootstrap/$(printf the-old-token | sha256sum | cut -c 1-12) sealed)")
+        site.first.put("/etc/rancher/node/password", "the-old-password\n")
         site.first.put("/etc/rancher/k3s/config.yaml", "server: https://10.0.0.2:6443\n")
         for ours, its in (("ca.crt", "server-ca.crt"), ("peer.crt", "client.crt"), ("peer.key", "client.key")):
             site.first.succeed(f"install -D -m 600 {PKI}/{ours} {self.SERVER}/tls/etcd/{its}")
@@ -254,13 +257,17 @@ class TotalLossOfK3s(Recovery):
         node = site.nodes[block.machine]
         node.succeed(f"grep :the-old-token {self.SERVER}/token")
         if "--join" in block.script:
-            expect(printed, "server: https://cp1:6443", "systemctl start k3s")
+            expect(printed, "server: https://cp1:6443", "systemctl start k3s", "must be the same as on cp1")
             return
         expect(printed, "remove `server:` from /etc/rancher/k3s/config.yaml", "k3s server --cluster-reset ")
         node.succeed(HOLDS_VALUE % re.search(r"--cluster-reset-restore-path=(\S+)", printed)[1])
 
     def end(self, site):
         site.first.succeed(f"holdfast undo; test ! -e {self.SERVER}/token")
+        site.first.put(f"{self.SERVER}/token", "K10def::server:a-new-token\n")
+        site.first.put("/etc/rancher/node/password", "a-new-password\n")
+        site.first.succeed("holdfast recover --yes --from s3://backups/prod --keys keys.yaml --credentials agent.env || test $? = 3\n"
+                           "grep the-old-password /etc/rancher/node/password")
 
 
 class LostQuorumAndUndo(Recovery):
@@ -342,7 +349,42 @@ class OldMembersReturn(Recovery):
             site.nodes[name].succeed("systemctl start etcd")
         site.first.succeed(HEALTHY % "https://10.0.0.2:2379,https://10.0.0.3:2379")
         self.refuse(site, "", "serve different clusters")
-        expect(site.nodes["cp2"].succeed("holdfast recover --dry-run --join cp1"), "earlier cluster has", "cp3 still serves another")
+        expect(site.nodes["cp2"].succeed("holdfast recover --dry-run --join cp1"), "only this node has", "cp3 still serves another")
+        site.stop_etcd("cp1")
+        self.refuse(site, "", "a cluster that has replaced it")
+
+
+class MajorityRestoredByEtcdutl(Recovery):
+    """The two have their old ids again, and writes at the revisions of one that only cp1 has."""
+
+    page, sections = "lost-node.md", ()
+    AT_CP2 = f"{CLIENT}; export ETCDCTL_ENDPOINTS=https://10.0.0.2:2379"
+
+    def begin(self, site):
+        self.write_last(site, stored=False)
+        site.first.succeed("systemctl stop etcd")
+        site.stop_etcd("cp2", "cp3")
+        for node in (site.nodes["cp2"], site.nodes["cp3"]):
+            node.put("/opt/etcdutl", (PEERS / "etcdutl-3.6").read_bytes(), 0o755)
+            node.succeed("""holdfast vault export --to s.db; mv /var/lib/etcd/member old; (. /etc/default/etcd
+                /opt/etcdutl snapshot restore s.db --data-dir new --name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER \\
+                    --initial-advertise-peer-urls $ETCD_INITIAL_ADVERTISE_PEER_URLS)
+                chown -R etcd new; mv new/member /var/lib/etcd/; systemctl start etcd""")
+        site.first.succeed(HEALTHY % "https://10.0.0.2:2379,https://10.0.0.3:2379")
+
+    def end(self, site):
+        self.refuse(site, "", "this node has data of another history")
+        site.first.succeed(f"({self.AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done)")
+        self.refuse(site, "", "this node has data of another history")
+        self.refuse(site, "--survivor", "still runs on")
+        # Nothing is left to compare with, until the member has started.
+        site.first.succeed(f"({self.AT_CP2}; holdfast ctl compaction 20 --physical)")
+        self.refuse(site, "", "so it is stopped again")
+        site.first.succeed(f"! pgrep -x etcd && ! holdfast get {LAST}")
+        site.first.succeed("systemctl start etcd; " + HEALTHY % ALL)
+        self.refuse(site, "", "this node has data of another history")
+        expect(site.first.succeed("holdfast recover --yes --join cp2"), "only this node has", "with equal data")
+        site.first.succeed(f"({CLIENT}; test -z \"$(holdfast ctl get {LAST})\")")
 
 
 class NewerReplica(Recovery):
@@ -624,10 +666,8 @@ def subclasses(of):
 
 def main():
     repository = HERE.parent
-    peers = pathlib.Path(os.environ.get("HOLDFAST_PEERS") or pathlib.Path(
-        os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "holdfast/peers")
     programs = {"holdfast": pathlib.Path(os.environ.get("HOLDFAST_BIN", repository / "target/debug/holdfast")).resolve(),
-                "etcd": peers / "etcd-3.6", "versitygw": peers / "versitygw"}
+                "etcd": PEERS / "etcd-3.6", "versitygw": PEERS / "versitygw"}
     for file in programs.values():
         if not os.access(file, os.X_OK):
             raise SystemExit(f"runbooks: {file} is missing: run `cargo build` and `make peers`")

@@ -23,6 +23,7 @@ use holdfast_api::etcdserverpb::{Member, MemberListRequest};
 use holdfast_policies::duration;
 use tokio::time::Instant;
 
+pub(crate) use health::have_equal_data;
 pub use health::{EqualHash, ReachableMember};
 pub use narrator::Report;
 pub use peer_url::Reach;

@@ -8,6 +8,7 @@
 //! Every run looks again, so a run after a killed one finishes the work. The [`journal`] only keeps
 //! what was replaced, for [`undo`].
 
+mod agreement;
 mod api_server;
 mod checks;
 pub mod contents;

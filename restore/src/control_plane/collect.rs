@@ -14,7 +14,8 @@ use zeroize::Zeroizing;
 use super::encryption::keys_in;
 use super::files::{Disk, FileSet, Files, NOT_A_FILE, resolve, secret};
 use super::layout::{
-    KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token, server_unit,
+    KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, NODE_PASSWORD, server_token,
+    server_unit,
 };
 use super::unit::{OWN_UNITS, Unit};
 use crate::node::Command;
@@ -135,7 +136,7 @@ impl Collector<'_> {
         for file in ["config.yaml", "config.yaml.d", "registries.yaml"] {
             self.tree(&format!("/etc/rancher/{name}/{file}"), Need::IfThere, 1);
         }
-        self.file("/etc/rancher/node/password", Need::IfThere);
+        self.file(NODE_PASSWORD, Need::IfThere);
         let keys = format!("/var/lib/rancher/{name}/server/cred/encryption-config.json");
         self.file(&keys, Need::Reference);
         self.unit(server_unit(name));

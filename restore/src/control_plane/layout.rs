@@ -23,6 +23,8 @@ pub const AUTHORITIES: [&str; 8] = [
     "etcd/ca.crt",
     "etcd/ca.key",
 ];
+/// With which a node of k3s or rke2 proves its name.
+pub const NODE_PASSWORD: &str = "/etc/rancher/node/password";
 /// kubelet's configuration, as kubeadm writes it.
 pub const KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 /// Its flags.

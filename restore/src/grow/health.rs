@@ -179,6 +179,21 @@ pub(super) async fn compare_data(
     Ok(Ok(EqualHash { revision, compact_revision, hash, members }))
 }
 
+/// Whether two members have the same HashKV; `None` if they cannot be compared.
+pub(crate) async fn have_equal_data(clients: [Client; 2]) -> Option<bool> {
+    let both = clients.map(|client| ReachableMember { name: String::new(), client });
+    // A compaction may come between the two answers.
+    for _ in 0..3 {
+        match compare_data(&both).await {
+            Ok(Ok(_)) => return Some(true),
+            Err(GrowError::HashDiffers { .. }) => return Some(false),
+            Ok(Err(_)) => {}
+            Err(_) => break,
+        }
+    }
+    None
+}
+
 async fn request_hashes(
     reachable: &[ReachableMember],
     revision: i64,

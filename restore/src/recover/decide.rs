@@ -51,6 +51,8 @@ pub struct Other {
     pub is_wanted: bool,
     /// What was seen.
     pub seen: Seen,
+    /// Whether it has this node's records, as far as both go. `None`: they were not compared.
+    pub agrees: Option<bool>,
 }
 
 /// All that the decision depends on.
@@ -175,6 +177,28 @@ pub enum Refusal {
         /// The vault's.
         stored: i64,
     },
+    /// The cluster that serves may be the wrong one.
+    #[error(
+        "{name} serves, but {why}. Choose: --join {name} makes this node a member of that \
+         cluster; or run `holdfast recover --stop` on its members, and recover here again"
+    )]
+    Doubtful {
+        /// A member of it.
+        name: String,
+        /// What speaks against it.
+        why: String,
+    },
+    /// Another member and the vault each have what the other lacks.
+    #[error(
+        "{name} has revision {revision} of another history than the vault's newest. Choose: \
+         recover there; or run `holdfast recover --stop` there and name it in --lost"
+    )]
+    OtherHistory {
+        /// Its name.
+        name: String,
+        /// Its revision.
+        revision: i64,
+    },
     /// `--survivor` on a node without data.
     #[error("--survivor needs this cluster's data on this node, and there is: {0}")]
     NoSurvivor(String),
@@ -259,6 +283,11 @@ pub(super) fn shares_url(one: &[String], other: &[String]) -> bool {
     one.iter().any(|url| other.contains(url))
 }
 
+/// What is said of members that differ from this node, while another agrees with it.
+pub(super) fn has_other_data(names: &str) -> String {
+    format!("the data of {names} differs from this node's: run `holdfast recover` there")
+}
+
 impl Decision {
     fn new(way: Way, reason: impl Into<String>) -> Decision {
         let (endpoints, removed, members, warnings) = Default::default();
@@ -292,13 +321,10 @@ pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusa
             other.name
         ));
     }
-    let goes_further = |it: &&Other| {
-        it.seen.related().is_some_and(|it| {
-            it.revision > situation.revision || it.cluster_id != situation.cluster_id
-        })
-    };
+    let is_former =
+        |it: &&Other| it.seen.related().is_some_and(|it| it.cluster_id != situation.cluster_id);
     let is_default_restore = decision.way == Way::Restore && !situation.has_moment;
-    for other in situation.others.iter().filter(goes_further).filter(|_| is_default_restore) {
+    for other in situation.others.iter().filter(is_former).filter(|_| is_default_restore) {
         decision.warnings.push(format!(
             "{} has data of another history than the vault's newest; to continue from that, \
              recover there with --survivor",
@@ -362,52 +388,102 @@ impl<'a> Judge<'a> {
         listed.filter(|member| shares_url(&member.peer_urls, &self.seen.own.peer_urls))
     }
 
-    fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
-        let living = self.seen.local.living();
-        let entry =
-            self.own_entry(cluster).filter(|_| living.is_none_or(|it| it.serves_with(cluster)));
-        let serves = living.is_some();
-        // A member that does not come up on its data is replaced if the operator asks for a join.
-        if entry.is_some_and(|it| !it.is_learner) && (serves || self.seen.join.is_none()) {
-            let reason = "the cluster has a quorum, and this node has its data; nothing is lost";
-            let mut decision = Decision::new(Way::Keep, reason);
-            if cluster.history == History::Diverged {
-                "the cluster has a quorum, and this node has its data"
-                    .clone_into(&mut decision.reason);
-                decision.warnings.push(
-                    "its records are not those of the vault's newest state. If it has lost its \
-                     data, choose a snapshot with --snapshot"
-                        .to_owned(),
-                );
-            } else if cluster.revision < self.seen.revision {
-                decision.warnings.push(format!(
-                    "the vault has revisions up to {}, the cluster only up to {}; to go there, \
-                     choose that moment with --revision",
-                    self.seen.revision, cluster.revision
-                ));
-            }
-            return Ok(decision);
-        }
-        self.join(cluster, entry)
+    /// Whether it has this node's cluster id, and other records. If they could not be compared, one
+    /// of the two has what the vault has and the other does not.
+    fn differs(&self, other: &Other) -> bool {
+        let both = self.seen.local.related().zip(other.seen.related());
+        both.is_some_and(|(own, its)| {
+            own.cluster_id == its.cluster_id && !other.agrees.unwrap_or(own.history == its.history)
+        })
     }
 
-    /// `entry`: the member whose data this node has.
-    fn join(&self, cluster: &'a Data, entry: Option<&Member>) -> Result<Decision, Refusal> {
+    /// The other members that serve in a cluster.
+    fn members_of(&self, cluster: &'a Data) -> impl Iterator<Item = &'a Other> {
+        self.others(|it| it.seen.living().is_some_and(|it| it.serves_with(cluster)))
+    }
+
+    /// What a cluster lacks of the vault's newest state.
+    fn shortfall(&self, cluster: &Data) -> Option<String> {
+        let Situation { revision: stored, cluster_id, former_ids, .. } = self.seen;
+        if cluster.cluster_id != *cluster_id && former_ids.contains(&cluster.cluster_id) {
+            return Some(format!(
+                "the vault's newest state, revision {stored}, is of a cluster that has replaced it"
+            ));
+        }
+        if cluster.history == History::Diverged {
+            return Some("its records are not those of the vault's newest state".to_owned());
+        }
+        (cluster.revision < *stored)
+            .then(|| format!("it has revision {}, and the vault has {stored}", cluster.revision))
+    }
+
+    fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
+        let living = self.seen.local.living();
+        let members = Vec::from_iter(self.members_of(cluster));
+        let differing = Vec::from_iter(members.iter().filter(|it| self.differs(it)));
+        let stands_alone =
+            !differing.is_empty() && members.iter().all(|it| it.agrees != Some(true));
+        let entry = self
+            .own_entry(cluster)
+            .filter(|_| !stands_alone && living.is_none_or(|it| it.serves_with(cluster)));
+        // A member that does not come up on its data is replaced if the operator asks for a join.
+        let is_free = self.seen.join.is_none() && !self.seen.keeps_survivor;
+        if entry.is_none_or(|it| it.is_learner) || living.is_none() && !is_free {
+            return self.join(cluster, entry, stands_alone);
+        }
+        let shortfall = self.shortfall(cluster);
+        let loss = if shortfall.is_none() { "; nothing is lost" } else { "" };
+        let reason = format!("the cluster has a quorum, and this node has its data{loss}");
+        let mut decision = Decision::new(Way::Keep, reason);
+        decision.warnings.extend(shortfall.map(|it| {
+            format!(
+                "the cluster serves, but {it}. To go there, give --revision {}",
+                self.seen.revision
+            )
+        }));
+        decision.warnings.extend(differing.iter().map(|it| has_other_data(&it.name)));
+        Ok(decision)
+    }
+
+    /// Says what a join sets aside. If that may be the better data, only `--join` allows it.
+    fn loss_by_join(&self, cluster: &'a Data, apart: Option<&Data>) -> Result<String, Refusal> {
+        let is_replaced = |it: &&Data| it.cluster_id != cluster.cluster_id && !self.is_current(it);
+        let own = apart
+            .filter(|it| !is_replaced(it))
+            .map(|it| format!("this node has data of another history, revision {}", it.revision));
+        let shortfall = self.shortfall(cluster);
+        let doubts = Vec::from_iter(shortfall.iter().cloned().chain(own));
+        if let Some(member) = self.members_of(cluster).next().filter(|_| self.seen.join.is_none())
+            && !doubts.is_empty()
+        {
+            return Err(Refusal::Doubtful {
+                name: member.name.clone(),
+                why: doubts.join(", and "),
+            });
+        }
+        let set_aside = apart
+            .map(|it| format!("what only this node has, up to revision {}, is lost", it.revision));
+        let losses = Vec::from_iter(shortfall.into_iter().chain(set_aside));
+        Ok(if losses.is_empty() { "nothing is lost".to_owned() } else { losses.join("; ") })
+    }
+
+    /// `entry`: the member whose data this node has. `differs`: the cluster has other records.
+    fn join(
+        &self,
+        cluster: &'a Data,
+        entry: Option<&Member>,
+        differs: bool,
+    ) -> Result<Decision, Refusal> {
         let (own, serves) = (&self.seen.own, self.seen.local.living().is_some());
         let is_member = |it: &Other| it.seen.living().is_some_and(|it| it.serves_with(cluster));
         if self.seen.keeps_survivor {
-            let names = self.others(is_member).map(|it| it.name.clone()).collect();
+            let names = self.members_of(cluster).map(|it| it.name.clone()).collect();
             return Err(Refusal::StillRunning { why: "--survivor begins a new cluster", names });
         }
-        let is_apart =
-            |it: &&Data| it.cluster_id != cluster.cluster_id || serves && entry.is_none();
-        let loss =
-            self.seen.local.related().filter(is_apart).map_or("nothing is lost".to_owned(), |it| {
-                format!(
-                    "what only this node's earlier cluster has, up to revision {}, is lost",
-                    it.revision
-                )
-            });
+        let is_apart = |it: &&Data| {
+            differs || it.cluster_id != cluster.cluster_id || serves && entry.is_none()
+        };
+        let loss = self.loss_by_join(cluster, self.seen.local.related().filter(is_apart))?;
         let reason = format!("the cluster has a quorum without this node; {loss}");
         let keeps_data = entry.is_some_and(|it| it.is_learner);
         let mut decision = Decision { keeps_data, ..Decision::new(Way::Join, reason) };
@@ -435,7 +511,7 @@ impl<'a> Judge<'a> {
         let warning =
             |it: &Other| format!("{} still serves another cluster: join that node next", it.name);
         decision.warnings.extend(self.others(has_other_cluster).map(warning));
-        decision.endpoints = self.others(is_member).map(|it| it.url.clone()).collect();
+        decision.endpoints = self.members_of(cluster).map(|it| it.url.clone()).collect();
         if decision.endpoints.is_empty() {
             return Err(Refusal::Unreadable(
                 "it serves at another address than its own".to_owned(),
@@ -492,8 +568,12 @@ impl<'a> Judge<'a> {
                 (Seen::Mute(reason), _) => {
                     return Err(Refusal::Mute { name, reason: reason.clone() });
                 }
+                _ if self.seen.keeps_survivor && self.differs(other) => {}
                 (_, Some(data)) if self.is_current(data) && data.revision > best => {
                     return Err(Refusal::NewerElsewhere { name, revision: data.revision });
+                }
+                (_, Some(data)) if !self.seen.keeps_survivor && self.is_unrecorded(data, best) => {
+                    return Err(Refusal::OtherHistory { name, revision: data.revision });
                 }
                 _ => {}
             }
@@ -537,6 +617,17 @@ impl<'a> Judge<'a> {
             }
     }
 
+    /// Whether it may have writes that are not in the vault, and that no recovery has given up.
+    fn is_unrecorded(&self, data: &Data, best: i64) -> bool {
+        match data.cluster_id == self.seen.cluster_id {
+            true => data.revision > best,
+            false => {
+                !self.seen.former_ids.contains(&data.cluster_id)
+                    && self.seen.local.related().is_none_or(|it| it.cluster_id != data.cluster_id)
+            }
+        }
+    }
+
     /// Whether starting this node's member is enough for a quorum with data that is not stale.
     fn can_have_quorum(&self) -> bool {
         let Some(local) = self.seen.local.related() else { return false };
@@ -546,7 +637,9 @@ impl<'a> Judge<'a> {
                 Seen::Mute(_) => !self.is_lost(other),
                 seen => seen.related().is_some_and(|it| it.cluster_id == local.cluster_id),
             };
-            has_data && voters.iter().any(|it| shares_url(&it.peer_urls, &other.peer_urls))
+            has_data
+                && !self.differs(other)
+                && voters.iter().any(|it| shares_url(&it.peer_urls, &other.peer_urls))
         };
         let fellows = Vec::from_iter(self.others(is_fellow));
         let has_target = self.seen.join.is_none() || fellows.iter().any(|it| it.is_wanted);

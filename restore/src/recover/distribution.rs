@@ -21,7 +21,7 @@ use super::survey::{Node, Request};
 use super::{RecoverError, cannot, failed, lineages};
 use crate::control_plane::coverage::StoredNodes;
 use crate::control_plane::files::{FileSet, Files};
-use crate::control_plane::layout::{server_token, server_unit};
+use crate::control_plane::layout::{NODE_PASSWORD, server_token, server_unit};
 use crate::node::reset_command;
 use crate::plan::{BumpChoice, BumpDecision};
 use crate::point::{self, WARNING};
@@ -136,6 +136,9 @@ async fn choose_token(
         )));
     };
     node.files.put(token);
+    // The installer has made a new password too, and the cluster knows the node by its old one.
+    let password = node.stored.as_ref().and_then(|it| FileSet::of(it).read(NODE_PASSWORD).ok());
+    password.into_iter().for_each(|file| node.files.put(file));
     node.warnings.push(format!(
         "{path} becomes the one that opens this data; a `token` in the configuration or the unit \
          must be the same"
@@ -163,10 +166,16 @@ impl Preparation {
         let (state, contents) =
             lineages::read_state(vault, &mut selected, request.has_moment).await?;
         let (prepared, selected) = (&mut node.prepared, &selected);
-        choose_token(prepared, vault.chain(), &contents, &server_token(program)).await?;
+        let token = server_token(program);
+        choose_token(prepared, vault.chain(), &contents, &token).await?;
+        prepared.warnings.extend(request.join.iter().map(|target| {
+            format!(
+                "{token} must be the same as on {target}: compare them before you start {program}"
+            )
+        }));
         if prepared.stored.as_ref().is_some_and(|it| it.node != prepared.name) {
             // Another node's password would take its name.
-            prepared.files.writes.0.remove("/etc/rancher/node/password");
+            prepared.files.writes.0.remove(NODE_PASSWORD);
             prepared
                 .warnings
                 .push("the configuration is another node's: check names and addresses".into());

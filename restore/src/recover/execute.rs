@@ -7,21 +7,21 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use holdfast_api::client::{Client, ClientConfig};
-use holdfast_api::etcdserverpb::MemberListRequest;
+use holdfast_api::etcdserverpb::{Member, MemberListRequest};
 use holdfast_policies::duration::millis;
 use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
 use super::api_server::{ApiServer, kubelet_lease};
 use super::checks::missing_images;
-use super::decide::Way;
+use super::decide::{Other, Way, has_other_data, shares_url};
 use super::journal::{self, Journal, State, Swaps, destination};
 use super::kubeadm::runtime_socket;
 use super::plan::{Recovery, planned_files};
 use super::prepare::Prepared;
 use super::probe::host_and_port;
 use super::services::{Services, installed, run, wait_for};
-use super::{RecoverError, failed, local, settings};
+use super::{RecoverError, agreement, failed, local, settings};
 use crate::control_plane::collect::AGENT_UNIT;
 use crate::control_plane::files::FileSet;
 use crate::control_plane::unit::is_enabled;
@@ -252,6 +252,9 @@ impl Run<'_> {
                 self.outcome.remaining.sort();
                 self.outcome.remaining.dedup();
                 self.done("etcd serves");
+                if may_wait {
+                    self.compare_data(&members).await?;
+                }
                 let survey = &self.recovery.survey;
                 self.outcome.pending.extend(survey.alarm(survey.local_url()).await);
                 Ok(true)
@@ -263,6 +266,34 @@ impl Run<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// A member that has started on its own data could not always be compared before. If it stands
+    /// alone with other records, it must neither serve them nor be backed up.
+    async fn compare_data(&mut self, members: &[Member]) -> Result<(), RecoverError> {
+        let survey = &self.recovery.survey;
+        let (own, mut differing, mut has_equal) = (survey.local_url(), Vec::new(), false);
+        let is_member = |other: &&Other| {
+            members.iter().any(|it| !it.is_learner && shares_url(&it.peer_urls, &other.peer_urls))
+        };
+        for other in survey.situation.others.iter().filter(is_member) {
+            match agreement::of_running(&survey.login, [&own, &other.url]).await {
+                Some(false) => differing.push(other.name.clone()),
+                Some(true) => has_equal = true,
+                None => {}
+            }
+        }
+        let Some(first) = differing.first() else { return Ok(()) };
+        let names = differing.join(", ");
+        if has_equal {
+            self.outcome.pending.push(has_other_data(&names));
+            return Ok(());
+        }
+        self.services.stop(true).await?;
+        Err(RecoverError::Unfit(format!(
+            "this node's data differs from that of {names}, so it is stopped again. If theirs is \
+             right, give --join {first}"
+        )))
     }
 
     async fn join(&mut self) -> Result<(), RecoverError> {

@@ -64,7 +64,7 @@ impl Prober<'_> {
                     Some(same) => same.is_wanted |= is_wanted,
                     None if count < MOST_MEMBERS => {
                         let (peer_urls, seen) = (member.peer_urls, Seen::Absent(String::new()));
-                        new.push(Other { name, url, peer_urls, is_wanted, seen });
+                        new.push(Other { name, url, peer_urls, is_wanted, seen, agrees: None });
                     }
                     None => {}
                 }

@@ -12,13 +12,13 @@ use holdfast_vault::proto::{Facts, NodeFiles};
 
 use super::checks::Checks;
 use super::contents::{CONFIG_MAPS, Contents, History};
-use super::decide::{Seen, Situation, Way};
+use super::decide::{Other, Seen, Situation, Way};
 use super::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
 use super::journal::{self, Journal, State, Swaps};
 use super::kubeadm::{Kubeadm, config_map};
 use super::prepare::{Identity, Prepared};
 use super::probe::{Prober, host_and_port};
-use super::{RecoverError, failed, lineages, local};
+use super::{RecoverError, agreement, failed, lineages, local};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::StoredNodes;
 use crate::control_plane::files::{Disk, FileSet, Files, resolve};
@@ -335,10 +335,27 @@ impl Survey {
                 others.push(other);
             }
         }
+        for other in others.iter_mut().filter(|_| !self.request.has_moment) {
+            other.agrees = self.agrees(&local, other).await;
+        }
         self.situation.former_ids = read.last.iter().map(|it| it.1.etcd_cluster_id).collect();
         self.situation.is_placed = self.is_placed(&local)?;
         (self.situation.local, self.situation.others) = (local, others);
         Ok(())
+    }
+
+    /// See [`Other::agrees`].
+    async fn agrees(&self, local: &Seen, other: &Other) -> Option<bool> {
+        let (own, login, url) = (local.related()?, &self.login, other.url.as_str());
+        let theirs = other.seen.related().filter(|it| it.cluster_id == own.cluster_id)?;
+        let may_be_ahead = other.seen.living().is_some() && own.revision > theirs.revision;
+        if may_be_ahead && agreement::is_behind(login, url, own.revision).await {
+            return Some(false);
+        }
+        match agreement::of_running(login, [&self.local_url(), url]).await {
+            None => agreement::of_stopped(login, &self.dirs(), (url, theirs)).await,
+            known => known,
+        }
     }
 
     async fn look_here(&self, contents: &Contents, may_replay: bool) -> Seen {

@@ -106,7 +106,7 @@ async fn an_empty_cluster_is_advised_to_restore_and_a_foreign_one_may_take_over(
     prepare(&site, &etcd).await;
     reconfigure(&site, &etcd.endpoint(), &empty.endpoint());
     let refusal = site.refuse(&once(&site, &[])).await;
-    assert!(refusal.contains("etcd is empty") && refusal.contains("holdfast restore"), "{refusal}");
+    assert!(refusal.contains("etcd is empty") && refusal.contains("holdfast recover"), "{refusal}");
     write(&empty.client(), [put("foreign", "", 0)]).await;
     assert!(site.refuse(&once(&site, &[])).await.contains("not the cluster in the vault"));
     site.succeed(&once(&site, &["--take-over"])).await;
@@ -165,7 +165,7 @@ async fn a_wiped_cluster_is_refused_although_its_first_write_is_the_same() {
     etcd.boot().await;
     write(&etcd.client(), [put("first", "1", 0)]).await;
     let refusal = site.refuse(&once(&site, &[])).await;
-    assert!(refusal.contains("begun anew") && refusal.contains("holdfast restore"), "{refusal}");
+    assert!(refusal.contains("begun anew") && refusal.contains("holdfast recover"), "{refusal}");
 }
 
 #[tokio::test]

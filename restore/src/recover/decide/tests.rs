@@ -32,7 +32,7 @@ fn situation(words: &[&str]) -> Situation {
     let other = |id: u64| {
         let Member { name, peer_urls, .. } = member(id);
         let seen = seen(id, words[usize::try_from(id).unwrap() - 1]);
-        Other { url: name.clone(), name, peer_urls, is_wanted: false, seen }
+        Other { url: name.clone(), name, peer_urls, is_wanted: false, seen, agrees: None }
     };
     Situation {
         own: member(1),
@@ -102,6 +102,8 @@ fn a_join_says_what_it_sets_aside_and_removes_a_lost_learner() {
     let mut it = situation(&["150", "-", "-"]);
     it.others[0].seen =
         Seen::Serving(Data { cluster_id: 8, members, ..data(2, 900, History::Same) });
+    assert!(matches!(decide(&it, &[]), Err(Refusal::Doubtful { .. })));
+    (it.cluster_id, it.former_ids) = (8, [7, 8].into());
     assert!(matches!(decide(&it, &[]), Err(Refusal::Unconfirmed { .. })));
     let decision = decide(&it, &["cp3".into()]).unwrap();
     assert!(
@@ -109,6 +111,54 @@ fn a_join_says_what_it_sets_aside_and_removes_a_lost_learner() {
     );
     it.keeps_survivor = true;
     assert!(matches!(decide(&it, &["cp3".into()]), Err(Refusal::StillRunning { .. })));
+}
+
+#[test]
+fn a_node_does_not_start_beside_members_with_its_ids_and_other_records() {
+    let with = |words: &[&str], agrees: [Option<bool>; 2]| {
+        let mut it = situation(words);
+        it.others.iter_mut().zip(agrees).for_each(|(other, agrees)| other.agrees = agrees);
+        it
+    };
+    for local in ["110", "q"] {
+        let mut it = with(&[local, "q", "q"], [Some(false), None]);
+        assert!(matches!(decide(&it, &[]), Err(Refusal::Doubtful { .. })));
+        (it.join, it.others[0].is_wanted) = (Some("cp2".into()), true);
+        let decision = decide(&it, &[]).unwrap();
+        assert!(decision.way == Way::Join && decision.reason.contains("only this node has"));
+        let decision = decide(&with(&[local, "q", "q"], [Some(false), Some(true)]), &[]).unwrap();
+        assert!(decision.way == Way::Keep && decision.warnings == [has_other_data("cp2")]);
+    }
+    let way = |it: &Situation| decide(it, &["cp3".into()]).map(|it| it.way);
+    assert_eq!(way(&with(&["110", "100", "-"], [Some(false), None])), Ok(Way::Survivor));
+    // Compacted beyond this node's revision: only the vault tells them apart.
+    let mut it = situation(&["110", "q", "-"]);
+    it.others[0].seen = Seen::Serving(data(2, 200, History::Diverged));
+    assert!(matches!(way(&it), Err(Refusal::Doubtful { .. })));
+    it.others[0].agrees = Some(true);
+    assert_eq!(way(&it), Ok(Way::Keep));
+    it.keeps_survivor = true;
+    assert!(matches!(way(&it), Err(Refusal::StillRunning { .. })));
+}
+
+#[test]
+fn a_cluster_that_was_replaced_is_joined_only_on_request() {
+    let mut it =
+        Situation { cluster_id: 8, former_ids: [7, 8].into(), ..situation(&["-", "q", "q"]) };
+    assert!(matches!(decide(&it, &[]), Err(Refusal::Doubtful { .. })));
+    (it.join, it.others[0].is_wanted) = (Some("cp2".into()), true);
+    assert!(decide(&it, &[]).unwrap().reason.ends_with("has replaced it"));
+}
+
+#[test]
+fn another_members_unrecorded_writes_stop_a_restore() {
+    let went_back = Data { cluster_id: 8, ..data(2, 50, History::Diverged) };
+    for theirs in [data(2, 110, History::Diverged), went_back] {
+        let mut it = situation(&["-", "-", "-"]);
+        it.others[0].seen = Seen::Holding(theirs);
+        let decided = decide(&it, &["cp2".into(), "cp3".into()]);
+        assert!(matches!(decided, Err(Refusal::OtherHistory { .. })));
+    }
 }
 
 #[test]

@@ -1,0 +1,79 @@
+//! Compares this node's data with another member's, by HashKV.
+//!
+//! Ids prove nothing: members that were wiped, or restored by `etcdutl`, get their old ones. Raft
+//! may then take a member with the old data for one that only lags, and both histories mix.
+
+use std::time::Duration;
+
+use holdfast_api::client::{Client, ClientConfig};
+use holdfast_api::etcdserverpb::HashKvRequest;
+use holdfast_core::bootstrap::MemberDirs;
+use holdfast_core::database::DatabaseFacts;
+use holdfast_core::hashkv::HashScope;
+use tokio::time::timeout;
+
+use super::RecoverError;
+use super::decide::Data;
+use crate::check::{hashkv_of, open_database};
+use crate::fetch::blocking;
+use crate::grow;
+
+/// How long a member may take to answer, and to hash its database.
+const ANSWER: Duration = Duration::from_secs(3);
+const HASH: Duration = Duration::from_secs(60);
+
+fn client(login: &ClientConfig, url: &str) -> Option<Client> {
+    let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..login.clone() };
+    (config.connect_timeout, config.request_timeout) = (ANSWER, HASH);
+    config.tls.take_if(|_| url.starts_with("http:"));
+    Client::lazy(config).ok()
+}
+
+/// Whether two members that run have the same records, as far as both go. `None`: it is unknown.
+pub(super) async fn of_running(login: &ClientConfig, urls: [&str; 2]) -> Option<bool> {
+    for [first, second] in [urls, [urls[1], urls[0]]] {
+        let Some(revision) = agreed_revision(login, first).await else { break };
+        if is_behind(login, second, revision).await {
+            return Some(false);
+        }
+    }
+    grow::have_equal_data([client(login, urls[0])?, client(login, urls[1])?]).await
+}
+
+/// The same for this node's database and the member at `url`, of which `theirs` was seen.
+pub(super) async fn of_stopped(
+    login: &ClientConfig,
+    dirs: &MemberDirs,
+    (url, theirs): (&str, &Data),
+) -> Option<bool> {
+    let path = dirs.db();
+    let read = blocking(move || {
+        let facts = open_database(&path).ok().and_then(|db| DatabaseFacts::read(&db).ok());
+        Ok::<_, RecoverError>(facts.map(|it| (it.revision, it.meta.marks.effective())))
+    });
+    let ((own, compacted), client) = (read.await.ok()??, client(login, url)?);
+    let revision = own.min(theirs.revision);
+    let answer = client.maintenance().hash_kv(HashKvRequest { revision }).await;
+    let answer = client.check("HashKV", answer).ok()?;
+    let (scope, path) =
+        (HashScope { revision, compact_revision: answer.compact_revision }, dirs.db());
+    if scope.compact_revision < compacted {
+        return None;
+    }
+    let hash = blocking(move || {
+        Ok::<_, RecoverError>(open_database(&path).and_then(|db| hashkv_of(&db, scope)).ok())
+    });
+    Some(hash.await.ok()?? == answer.hash)
+}
+
+/// Whether the cluster at `url` has a quorum and has not reached `revision`. A member of it cannot
+/// be ahead of it.
+pub(super) async fn is_behind(login: &ClientConfig, url: &str, revision: i64) -> bool {
+    agreed_revision(login, url).await.is_some_and(|it| it < revision)
+}
+
+/// The revision of a linearizable read; `None` without a quorum.
+async fn agreed_revision(login: &ClientConfig, url: &str) -> Option<i64> {
+    let header = timeout(ANSWER, client(login, url)?.members()[0].linearizable_header()).await;
+    Some(header.ok()?.ok()?.revision)
+}
