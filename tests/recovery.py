@@ -390,6 +390,11 @@ def refusals():
     eventually(lambda: refuses("cp1", "--accept-missing-keys", f"--revision {revision} --lost cp2,cp3"), 30)
     for node in NODES[1:]:
         recovers(node, "keep")
+    # `status` asks for that key until a snapshot of the whole database lacks the old value.
+    on("cp1", f"ctl compaction --physical {current_revision()}")
+    for node in NODES:
+        on(node, "sed -i '/^etcd:/a\\  wholeReading: 0s' /etc/holdfast/agent.yaml; holdfast agent --reload")
+    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
     marks.check()
 
 

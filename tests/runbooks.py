@@ -380,7 +380,8 @@ class MajorityRestoredByEtcdutl(Recovery):
         # Nothing is left to compare with, until the member has started.
         site.first.succeed(f"({self.AT_CP2}; holdfast ctl compaction 20 --physical)")
         self.refuse(site, "", "so it is stopped again")
-        site.first.succeed(f"! pgrep -x etcd && ! holdfast get {LAST}")
+        site.first.succeed(f"if pgrep -x etcd || holdfast get {LAST}; then false; fi")
+        self.refuse(site, "", "this node has data of another history")
         site.first.succeed("systemctl start etcd; " + HEALTHY % ALL)
         self.refuse(site, "", "this node has data of another history")
         expect(site.first.succeed("holdfast recover --yes --join cp2"), "only this node has", "with equal data")

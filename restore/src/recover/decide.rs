@@ -550,7 +550,14 @@ impl<'a> Judge<'a> {
             return Ok(self.finish());
         }
         if self.can_have_quorum() {
-            let reason = "with this node, a majority of the members has its data; nothing is lost";
+            let is_mute = |it: &Other| matches!(it.seen, Seen::Mute(_));
+            let reason = match self.others(is_mute).next() {
+                Some(_) => {
+                    "with this node a majority runs; members that tell nothing are taken \
+                    to have the same history"
+                }
+                None => "with this node, a majority of the members has its data; nothing is lost",
+            };
             return Ok(Decision::new(Way::Keep, reason));
         }
         if let Some(target) = self.seen.join.clone() {

@@ -165,6 +165,7 @@ impl Run<'_> {
             self.journal.swaps = Some((first, now));
             self.journal.way = Some((way, plan.revision));
             self.journal.has_moment = survey.request.has_moment;
+            self.journal.differing.clear();
         }
         self.journal.data_dir = Some(place.data_dir.clone());
         self.journal.services = self.services.clone();
@@ -260,7 +261,9 @@ impl Run<'_> {
                 Ok(true)
             }
             Err(error) if may_wait => {
-                let advice = "if the others have no quorum either, run this on the next node";
+                let advice = "if the others have no quorum either, run this on the next node. If \
+                    most members run already, their histories may differ: run `holdfast recover \
+                    --stop` on each node that was left out of a restore";
                 self.outcome.pending.push(format!("{error}; {advice}"));
                 Ok(false)
             }
@@ -289,6 +292,8 @@ impl Run<'_> {
             self.outcome.pending.push(has_other_data(&names));
             return Ok(());
         }
+        self.journal.differing.clone_from(&differing);
+        self.journal.save()?;
         self.services.stop(true).await?;
         Err(RecoverError::Unfit(format!(
             "this node's data differs from that of {names}, so it is stopped again. If theirs is \

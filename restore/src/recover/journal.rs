@@ -48,6 +48,9 @@ pub struct Journal {
     pub(super) data_dir: Option<PathBuf>,
     /// The swaps of that directory before this recovery, and before its last run.
     pub(super) swaps: Option<(Swaps, Swaps)>,
+    /// The members whose data differed from this node's when it had started.
+    #[serde(default)]
+    pub(super) differing: Vec<String>,
     /// The paths that were written, and whether each existed.
     files: BTreeMap<PathBuf, bool>,
 }

@@ -352,10 +352,12 @@ impl Survey {
         if may_be_ahead && agreement::is_behind(login, url, own.revision).await {
             return Some(false);
         }
-        match agreement::of_running(login, [&self.local_url(), url]).await {
+        let found = match agreement::of_running(login, [&self.local_url(), url]).await {
             None => agreement::of_stopped(login, &self.dirs(), (url, theirs)).await,
             known => known,
-        }
+        };
+        let has_differed = self.node.unfinished.iter().any(|it| it.differing.contains(&other.name));
+        found.or(has_differed.then_some(false))
     }
 
     async fn look_here(&self, contents: &Contents, may_replay: bool) -> Seen {
