@@ -38,6 +38,7 @@ ALL = ",".join(f"https://10.0.0.{n}:2379" for n in (1, 2, 3))
 VALUE = f'({CLIENT}; test "$(holdfast ctl get --print-value-only /registry/pods/default/p7)" = value-7)'
 VOTERS = f"({CLIENT}; test $(holdfast ctl member list | grep -c ', started, .*, false$') = %d)"
 HOLDS_VALUE = "holdfast utl snapshot restore %s --data-dir /root/exported; grep -q value-7 /root/exported/member/snap/db"
+AT_CP2 = f"{CLIENT}; export ETCDCTL_ENDPOINTS=https://10.0.0.2:2379"
 LAST = "/registry/namespaces/last"
 
 
@@ -358,7 +359,6 @@ class MajorityRestoredByEtcdutl(Recovery):
     """The two have their old ids again, and writes at the revisions of one that only cp1 has."""
 
     page, sections = "lost-node.md", ()
-    AT_CP2 = f"{CLIENT}; export ETCDCTL_ENDPOINTS=https://10.0.0.2:2379"
 
     def begin(self, site):
         self.write_last(site, stored=False)
@@ -374,18 +374,28 @@ class MajorityRestoredByEtcdutl(Recovery):
 
     def end(self, site):
         self.refuse(site, "", "this node has data of another history")
-        site.first.succeed(f"({self.AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done)")
+        site.first.succeed(f"({AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done)")
         self.refuse(site, "", "this node has data of another history")
         self.refuse(site, "--survivor", "still runs on")
-        # Nothing is left to compare with, until the member has started.
-        site.first.succeed(f"({self.AT_CP2}; holdfast ctl compaction 20 --physical)")
-        self.refuse(site, "", "so it is stopped again")
-        site.first.succeed(f"if pgrep -x etcd || holdfast get {LAST}; then false; fi")
-        self.refuse(site, "", "this node has data of another history")
-        site.first.succeed("systemctl start etcd; " + HEALTHY % ALL)
-        self.refuse(site, "", "this node has data of another history")
         expect(site.first.succeed("holdfast recover --yes --join cp2"), "only this node has", "with equal data")
         site.first.succeed(f"({CLIENT}; test -z \"$(holdfast ctl get {LAST})\")")
+
+
+class CorruptMemberBehindACompaction(Recovery):
+    """Nothing is left to compare it with, until it has started."""
+
+    page, sections = "lost-node.md", ()
+
+    def end(self, site):
+        site.first.succeed("systemctl stop etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
+        site.first.succeed(HEALTHY % "https://10.0.0.2:2379,https://10.0.0.3:2379")
+        site.first.succeed(f"({AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done; holdfast ctl compaction 20 --physical)")
+        self.refuse(site, "", "so it is stopped again")
+        site.first.succeed("if pgrep -x etcd; then false; fi")
+        site.first.succeed(f"({AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done; holdfast ctl compaction 50 --physical)")
+        self.refuse(site, "", "this node has data of another history")
+        site.first.succeed("holdfast recover --yes --join cp2")
+        site.first.succeed(VALUE)
 
 
 class NewerReplica(Recovery):

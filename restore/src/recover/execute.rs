@@ -261,13 +261,27 @@ impl Run<'_> {
                 Ok(true)
             }
             Err(error) if may_wait => {
-                let advice = "if the others have no quorum either, run this on the next node. If \
-                    most members run already, their histories may differ: run `holdfast recover \
-                    --stop` on each node that was left out of a restore";
+                let advice = self.advice_without_quorum();
                 self.outcome.pending.push(format!("{error}; {advice}"));
                 Ok(false)
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// For a member that has started on its own data, and does not serve.
+    fn advice_without_quorum(&self) -> String {
+        let others = &self.recovery.survey.situation.others;
+        match others.iter().find(|it| it.seen.living().is_some()) {
+            Some(Other { name, .. }) => format!(
+                "{name} has a quorum: if this member does not catch up, replace it with --join {name}"
+            ),
+            None => {
+                "if the others have no quorum either, run this on the next node. If most members \
+                run already, their histories may differ: run `holdfast recover --stop` on each \
+                node that was left out of a restore"
+                    .to_owned()
+            }
         }
     }
 
