@@ -178,7 +178,7 @@ def expired_in_place():
     for node in NODES:
         eventually(lambda node=node: on(node, "pgrep -x etcd"))
     first = recover("cp1", code=3, vault="")
-    expect(first["plan"]["way"] == "keep" and "nothing is lost" in first["plan"]["reason"], first)
+    expect(first["plan"]["way"] == "keep" and "majority" in first["plan"]["reason"], first)
     for node in ("cp2", "cp3", "cp1"):
         expect(recover(node, vault="")["plan"]["way"] == "keep", f"{node} has not kept its data")
     marks.check()
