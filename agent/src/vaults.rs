@@ -18,8 +18,8 @@ use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::hidden::{self, Hidden};
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::keys::{
-    EncryptionConfig, KeyService, KmsConfig, ProviderConfig, Providers, Recipient, RecoveryKey,
-    RecoveryTextError, Sealing, read_encryption_config,
+    EncryptionConfig, ProviderConfig, Providers, Recipient, RecoveryKey, RecoveryTextError,
+    Sealing, read_encryption_config,
 };
 use holdfast_vault::relief::{ListedRelief, begun_since, key_service_away, reliefs};
 use holdfast_vault::store::Address;
@@ -27,11 +27,9 @@ use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, StoreError, StoreOptions};
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Makes the client of a KMS plugin. The vault crate knows plugins only as a trait.
-pub type ConnectKms = Arc<dyn Fn(&KmsConfig) -> Arc<dyn KeyService> + Send + Sync>;
+pub use holdfast_restore::objects::keys::ConnectKms;
 
 /// Why the vault cannot be opened.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,6 @@ pub mod diff;
 mod get;
 mod hint;
 mod history;
-mod lifecycle;
 mod list;
 mod logged;
 mod sorted;
@@ -15,7 +14,7 @@ mod sorted;
 pub use get::get;
 pub use hint::value_hint;
 pub use history::{KeyChange, KeyHistory, Keys, Unknown};
-pub use lifecycle::Lifecycle;
+pub use holdfast_kube::Lifecycle;
 pub use list::{Listing, Values, list};
 
 use holdfast_core::record::KeyValue;

@@ -20,6 +20,7 @@ pub mod fetch;
 pub mod grow;
 mod leases;
 pub mod node;
+pub mod objects;
 pub mod plan;
 pub mod point;
 pub mod readiness;

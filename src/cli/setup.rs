@@ -15,7 +15,7 @@ use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_agent::{Config, Mode, Outcome, Parts};
-use holdfast_restore::control_plane::encryption::keys_in;
+use holdfast_kube::encryption::keys_in;
 use holdfast_restore::control_plane::files::{
     Disk, FileSet, Files, Planned, absolute, private_file, resolve,
 };

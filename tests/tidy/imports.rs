@@ -25,6 +25,7 @@ const BOLT: &str = "holdfast-bolt";
 const CORE: &str = "holdfast-core";
 const CTL: &str = "holdfast-ctl";
 const KMS: &str = "holdfast-kms";
+const KUBE: &str = "holdfast-kube";
 const POLICIES: &str = "holdfast-policies";
 const RESTORE: &str = "holdfast-restore";
 const VAULT: &str = "holdfast-vault";
@@ -33,8 +34,12 @@ const SERVER: &str = "holdfast-server";
 const PEERS: &str = "holdfast-peers";
 
 /// The same table as in docs/ARCHITECTURE.md.
-pub(crate) const CRATES: [Row; 13] = [
-    row("", "holdfast", &[AGENT, API, BOLT, CORE, CTL, KMS, POLICIES, RESTORE, SERVER, VAULT]),
+pub(crate) const CRATES: [Row; 14] = [
+    row(
+        "",
+        "holdfast",
+        &[AGENT, API, BOLT, CORE, CTL, KMS, KUBE, POLICIES, RESTORE, SERVER, VAULT],
+    ),
     row("policies", POLICIES, &[]),
     row("vault", VAULT, &[POLICIES]),
     row("vault/kms", KMS, &[VAULT]),
@@ -43,9 +48,14 @@ pub(crate) const CRATES: [Row; 13] = [
     row("server/core", CORE, &[API, BOLT]),
     row("server", SERVER, &[API, BOLT, CORE, POLICIES]),
     row("ctl", CTL, &[API, BOLT, CORE]),
-    row("restore", RESTORE, &[API, BOLT, CORE, POLICIES, VAULT]),
-    row("agent", AGENT, &[API, BOLT, CORE, POLICIES, RESTORE, VAULT]),
-    row("tests", "holdfast-tests", &[AGENT, API, BOLT, CORE, KMS, PEERS, POLICIES, RESTORE, VAULT]),
+    row("kube", KUBE, &[CORE, POLICIES]),
+    row("restore", RESTORE, &[API, BOLT, CORE, KUBE, POLICIES, VAULT]),
+    row("agent", AGENT, &[API, BOLT, CORE, KUBE, POLICIES, RESTORE, VAULT]),
+    row(
+        "tests",
+        "holdfast-tests",
+        &[AGENT, API, BOLT, CORE, KMS, KUBE, PEERS, POLICIES, RESTORE, VAULT],
+    ),
     row("tests/peers", PEERS, &[]),
 ];
 

@@ -5,7 +5,7 @@ use super::{Incident, Log, Sealed};
 use crate::etcd::continuity::{HistoryEnd, RECORDS};
 use crate::etcd::leases::KnownLeases;
 use crate::report::metrics::gauge;
-use holdfast_restore::control_plane::key_ids::is_sensitive;
+use holdfast_kube::key_ids::is_sensitive;
 
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};

@@ -11,7 +11,6 @@ use holdfast_vault::format::{MAX_FILES, MAX_FILES_BYTES, is_plain_path};
 use holdfast_vault::proto::{NodeFile, NodeFiles, OmittedFile};
 use zeroize::Zeroizing;
 
-use super::encryption::keys_in;
 use super::files::{Disk, FileSet, Files, NOT_A_FILE, resolve, secret};
 use super::layout::{
     KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, NODE_PASSWORD, server_token,
@@ -19,6 +18,7 @@ use super::layout::{
 };
 use super::unit::{OWN_UNITS, Unit};
 use crate::node::Command;
+use holdfast_kube::encryption::keys_in;
 
 /// The agent's unit.
 pub const AGENT_UNIT: &str = "holdfast-agent";

@@ -8,11 +8,11 @@ use serde::Serialize;
 
 use super::certificate;
 use super::encrypted::{ids_of, unopened};
-use super::encryption::{Key, keys_in};
 use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
 use crate::fetch::{FetchError, blocking};
 use crate::text;
+use holdfast_kube::encryption::{Key, keys_in};
 
 /// A certificate that ends within this time is reported.
 const SOON_MS: i64 = 30 * 86_400_000;

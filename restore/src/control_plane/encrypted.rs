@@ -7,9 +7,9 @@ use holdfast_core::database::DatabaseRecords;
 use holdfast_core::hashkv::RecordSource;
 use holdfast_vault::access::sha256;
 
-use super::encryption::Key;
-use super::key_ids::{LIMIT, MARK, key_id};
 use crate::check::open_database;
+use holdfast_kube::encryption::Key;
+use holdfast_kube::key_ids::{LIMIT, MARK, key_id};
 
 /// A value that the API server has encrypted.
 #[derive(Debug, Clone)]

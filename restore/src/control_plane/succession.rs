@@ -7,9 +7,9 @@ use holdfast_vault::proto::NodeFiles;
 
 use super::certificate::Certificate;
 use super::coverage::keys_of;
-use super::encryption::Key;
 use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
+use holdfast_kube::encryption::Key;
 
 /// What tells a cluster from another: the keys of its authority, or its token.
 fn identity(node: &NodeFiles) -> Vec<Vec<u8>> {

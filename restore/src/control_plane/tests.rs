@@ -1,10 +1,10 @@
 //! What is read from the files of each kind of node.
 
 use super::collect::{Wanted, collect};
-use super::encryption::{keys_in, with_keys};
 use super::files::{Disk, FileSet};
 use super::layout::Layout;
 use super::succession::{is_same_cluster, lost_files};
+use holdfast_kube::encryption::{keys_in, with_keys};
 use holdfast_vault::proto::NodeFiles;
 
 fn collected(files: &[(&str, &str)]) -> NodeFiles {

@@ -16,9 +16,9 @@ use super::{RecoverError, failed};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::{find_keys, keys_of};
 use crate::control_plane::encrypted::{Encrypted, ids_of};
-use crate::control_plane::encryption::{Key, keys_in, with_keys};
 use crate::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
+use holdfast_kube::encryption::{Key, keys_in, with_keys};
 
 /// Who this machine is.
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@ use crate::snapshot::whole::SmallBucketWalk;
 use holdfast_bolt::PageSource;
 use holdfast_core::buckets::SmallBuckets;
 use holdfast_core::record::KeyValue;
-use holdfast_restore::control_plane::key_ids::{EncryptionKeys, is_sensitive};
+use holdfast_kube::key_ids::{EncryptionKeys, is_sensitive};
 use holdfast_vault::log::FROM_LOG;
 use holdfast_vault::proto::Facts;
 use holdfast_vault::snapshot::{

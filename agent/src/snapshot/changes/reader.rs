@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_core::changes::{Item, ItemReader};
 use holdfast_core::record::KeyValue;
 use holdfast_core::revision::Revision;
-use holdfast_restore::control_plane::key_ids::{self, EncryptionKeys};
+use holdfast_kube::key_ids::{self, EncryptionKeys};
 use holdfast_vault::proto::{Facts, HashKv};
 use holdfast_vault::snapshot::{
     Differences, Entry, LiveTotals, Source, SourceBucket, SourceError, SourceItem, SourceRecord,

@@ -8,7 +8,7 @@ use holdfast_bolt::PageSource;
 use holdfast_core::compaction::{RecordState, ScanError};
 use holdfast_core::hashkv::{HashScope, KvHasher};
 use holdfast_core::record::Record;
-use holdfast_restore::control_plane::key_ids::{self, EncryptionKeys};
+use holdfast_kube::key_ids::{self, EncryptionKeys};
 use holdfast_vault::snapshot::walk::SourceRecord;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

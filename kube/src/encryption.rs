@@ -2,12 +2,30 @@
 //! tries them on a value, and adds old ones to a newer file.
 //!
 //! After its prefix, a value of aescbc has 16 bytes of IV and the padded text; one of aesgcm has 12
-//! bytes of nonce and is bound to its etcd key. Keys of the other providers are known by name.
+//! bytes of nonce and is bound to its etcd key; one of secretbox has 24 bytes of nonce and the tag.
+
+use std::time::Duration;
 
 use aws_lc_rs::{aead, cipher, iv::FixedLength};
 use base64::Engine;
+use crypto_secretbox::XSalsa20Poly1305;
+use crypto_secretbox::aead::{Aead, KeyInit};
 use holdfast_policies::document::{Node, read_document};
+use holdfast_policies::duration;
 use zeroize::Zeroizing;
+
+use crate::decode::has_mark;
+
+/// A KMS plugin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plugin {
+    /// Its name.
+    pub name: String,
+    /// Its socket, as `unix:///path`.
+    pub endpoint: String,
+    /// How long a call may take.
+    pub timeout: Duration,
+}
 
 /// One key, or one KMS plugin. It has no `Debug`.
 #[derive(Clone)]
@@ -16,6 +34,8 @@ pub struct Key {
     pub id: String,
     /// Whether the API server writes with it.
     pub is_first: bool,
+    /// Set for a KMS plugin.
+    pub plugin: Option<Plugin>,
     /// In base64.
     secret: Zeroizing<String>,
     /// A provider with this key alone, in YAML's flow style.
@@ -44,8 +64,15 @@ pub fn keys_in(content: &[u8]) -> Vec<Key> {
     for entry in document.root.field("resources").items() {
         for (place, provider) in entry.field("providers").items().iter().enumerate() {
             let mut add = |at: usize, id: String, key: &Node, provider: String| {
+                let plugin = id.starts_with("kms:").then(|| Plugin {
+                    name: text(key.field("name")),
+                    endpoint: text(key.field("endpoint")),
+                    timeout: duration::parse(&text(key.field("timeout")))
+                        .unwrap_or(Duration::from_secs(3)),
+                });
                 keys.push(Key {
                     id,
+                    plugin,
                     is_first: place + at == 0,
                     secret: text(key.field("secret")).into(),
                     provider: provider.into(),
@@ -82,46 +109,65 @@ impl Key {
         continues(id, &self.id) || continues(&self.id, id)
     }
 
-    fn sealed_part<'v>(&self, value: &'v [u8]) -> Option<&'v [u8]> {
+    pub(crate) fn sealed_part<'v>(&self, value: &'v [u8]) -> Option<&'v [u8]> {
         value.strip_prefix(format!("k8s:enc:{}:", self.id).as_bytes())
     }
 
-    /// Whether it opens the value of this etcd key, as far as that can be told here.
+    /// Whether it opens the value of this etcd key, as far as that can be told without a plugin.
     pub fn opens(&self, key: &[u8], value: &[u8]) -> bool {
-        match self.id.starts_with("aes") {
+        match self.plugin.is_none() {
             true => self.decrypt(key, value).is_some(),
             false => self.sealed_part(value).is_some(),
         }
     }
 
-    /// The plain value, for aescbc and aesgcm.
+    /// The plain value. A plugin gives none here: see [`crate::Keyring`].
     pub fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let sealed = self.sealed_part(value)?;
         let secret = base64::engine::general_purpose::STANDARD.decode(self.secret.trim());
         let secret = Zeroizing::new(secret.ok()?);
-        let (mode, chained) = match secret.len() {
-            16 => (&aead::AES_128_GCM, &cipher::AES_128),
-            24 => (&aead::AES_192_GCM, &cipher::AES_192),
-            _ => (&aead::AES_256_GCM, &cipher::AES_256),
-        };
-        if self.id.starts_with("aesgcm:") {
-            let (nonce, rest) = sealed.split_first_chunk()?;
-            let (nonce, mut rest) =
-                (aead::Nonce::assume_unique_for_key(*nonce), Zeroizing::new(rest.to_vec()));
-            let opener = aead::LessSafeKey::new(aead::UnboundKey::new(mode, &secret).ok()?);
-            let plain = opener.open_in_place(nonce, aead::Aad::from(key), &mut rest).ok()?;
-            return Some(Zeroizing::new(plain.to_vec()));
+        match self.id.split_once(':')?.0 {
+            "aesgcm" => open_gcm(&secret, key, sealed),
+            "aescbc" => open_cbc(&secret, sealed),
+            "secretbox" => {
+                let (nonce, rest) = sealed.split_first_chunk::<24>()?;
+                let opener = XSalsa20Poly1305::new_from_slice(&secret).ok()?;
+                opener.decrypt(nonce.into(), rest).ok().map(Zeroizing::new)
+            }
+            _ => None,
         }
-        let (iv, rest) =
-            sealed.split_first_chunk::<16>().filter(|_| self.id.starts_with("aescbc:"))?;
-        let opener = cipher::UnboundCipherKey::new(chained, &secret).ok()?;
-        let opener = cipher::PaddedBlockDecryptingKey::cbc_pkcs7(opener).ok()?;
-        let (iv, mut rest) = (FixedLength::from(iv), Zeroizing::new(rest.to_vec()));
-        let plain = opener.decrypt(&mut rest, cipher::DecryptionContext::Iv128(iv)).ok()?;
-        // One wrong key in 256 gives a valid padding. Objects are protobuf, JSON or CBOR.
-        let marks: [&[u8]; 3] = [b"k8s\0", b"{\"", &[0xd9, 0xd9, 0xf7]];
-        marks.iter().any(|mark| plain.starts_with(mark)).then(|| Zeroizing::new(plain.to_vec()))
     }
+}
+
+pub(crate) fn open_gcm(secret: &[u8], key: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    let mode = match secret.len() {
+        16 => &aead::AES_128_GCM,
+        24 => &aead::AES_192_GCM,
+        _ => &aead::AES_256_GCM,
+    };
+    let (nonce, rest) = sealed.split_first_chunk()?;
+    let (nonce, mut rest) =
+        (aead::Nonce::assume_unique_for_key(*nonce), Zeroizing::new(rest.to_vec()));
+    let opener = aead::LessSafeKey::new(aead::UnboundKey::new(mode, secret).ok()?);
+    let length = opener.open_in_place(nonce, aead::Aad::from(key), &mut rest).ok()?.len();
+    rest.truncate(length);
+    Some(rest)
+}
+
+fn open_cbc(secret: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    let mode = match secret.len() {
+        16 => &cipher::AES_128,
+        24 => &cipher::AES_192,
+        _ => &cipher::AES_256,
+    };
+    let (iv, rest) = sealed.split_first_chunk::<16>().filter(|(_, rest)| !rest.is_empty())?;
+    let opener = cipher::UnboundCipherKey::new(mode, secret).ok()?;
+    let opener = cipher::PaddedBlockDecryptingKey::cbc_pkcs7(opener).ok()?;
+    let (iv, mut rest) = (FixedLength::from(iv), Zeroizing::new(rest.to_vec()));
+    let length = opener.decrypt(&mut rest, cipher::DecryptionContext::Iv128(iv)).ok()?.len();
+    rest.truncate(length);
+    // One wrong key in 256 gives a valid padding.
+    has_mark(&rest).then_some(rest)
 }
 
 /// The configuration with further keys that only read: each comes last in the entries for its

@@ -110,7 +110,7 @@ impl EncryptionKeys {
 }
 
 /// The id of the key in an encrypted value.
-pub(crate) fn key_id(value: &[u8]) -> Option<String> {
+pub fn key_id(value: &[u8]) -> Option<String> {
     let (provider, rest) = part(value.strip_prefix(MARK)?)?;
     let (version, rest) = part(rest)?;
     let (mut name, after) = part(rest)?;

@@ -1,0 +1,51 @@
+//! What the API server changes in a stored object before it returns it.
+
+use serde_json::{Map, Value, json};
+
+/// Converts the built-in kinds that are not stored as they are served.
+pub(crate) fn convert(object: &mut Value) {
+    if object["apiVersion"] == "apiextensions.k8s.io/v1beta1" {
+        object["apiVersion"] = "apiextensions.k8s.io/v1".into();
+        if let Some(Value::Object(spec)) = object.get_mut("spec") {
+            definition_to_v1(spec);
+        }
+    }
+    if object["apiVersion"] == "apps/v1" && object["kind"] == "StatefulSet" {
+        for claim in maps(object.pointer_mut("/spec/volumeClaimTemplates")) {
+            claim.insert("apiVersion".to_owned(), "v1".into());
+            claim.insert("kind".to_owned(), "PersistentVolumeClaim".into());
+        }
+    }
+}
+
+/// The maps in a list.
+pub(crate) fn maps(list: Option<&mut Value>) -> impl Iterator<Item = &mut Map<String, Value>> {
+    list.and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut)
+}
+
+/// v1beta1 has once, at the top, what all versions of a definition agree on.
+fn definition_to_v1(spec: &mut Map<String, Value>) {
+    spec.remove("version");
+    for name in ["validation", "subresources", "additionalPrinterColumns", "selectableFields"] {
+        let Some(shared) = spec.remove(name) else { continue };
+        let name = if name == "validation" { "schema" } else { name };
+        for version in maps(spec.get_mut("versions")) {
+            version.insert(name.to_owned(), shared.clone());
+        }
+    }
+    for version in maps(spec.get_mut("versions")) {
+        for column in maps(version.get_mut("additionalPrinterColumns")) {
+            if let Some(path) = column.remove("JSONPath") {
+                column.insert("jsonPath".to_owned(), path);
+            }
+        }
+    }
+    spec.retain(|name, value| name != "preserveUnknownFields" || *value != false);
+    if let Some(Value::Object(conversion)) = spec.get_mut("conversion") {
+        let versions = conversion.remove("conversionReviewVersions");
+        if let Some(client) = conversion.remove("webhookClientConfig") {
+            let webhook = json!({"clientConfig": client, "conversionReviewVersions": versions});
+            conversion.insert("webhook".to_owned(), webhook);
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! Gives the Kubernetes objects in a vault to `holdfast_kube`, which knows no vault.
+
+pub mod keys;
