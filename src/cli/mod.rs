@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 mod agent;
+mod backup;
 mod browse;
 mod config;
 mod diff;
