@@ -20,6 +20,7 @@ mod facts;
 mod findings;
 mod from_log;
 mod from_server;
+pub mod import;
 mod plan;
 mod recognition;
 mod store;

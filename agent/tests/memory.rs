@@ -43,6 +43,7 @@ impl Drill for FakeDrill {
         let passes = self.0.load(Ordering::Relaxed);
         let failure = Failure { level: Level::L5, reason: "HashKV differs".to_owned() };
         Ok(DrillReport {
+            file: None,
             id: String::new(),
             snapshot: selected.number,
             revision: 0,

@@ -146,6 +146,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
         began: Instant::now(),
         report: empty_report(id, request, vault.access().clock().now_ms(), &version),
     };
+    run.report.file = vault.store().is_temporary().then(|| vault.store().address().to_owned());
     if let Err(failure) = run.test_levels(vault).await? {
         tracing::error!(snapshot = request.selected.number, %failure, "the drill failed");
         run.report.failure = Some(failure);
@@ -154,7 +155,9 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     if let Err(error) = sandbox.remove() {
         report.notes.push(format!("cannot remove the sandbox: {error}"));
     }
-    report.opened_by = vault.access().opened_by();
+    if report.file.is_none() {
+        report.opened_by = vault.access().opened_by();
+    }
     report.finished_ms = vault.access().clock().now_ms();
     if request.record {
         // The newest state needs all that an earlier one on the same snapshot does.
@@ -200,8 +203,12 @@ impl DrillRun<'_> {
 
         self.check(reader, &built).await?;
         let (facts, database) = (reader.reader.facts(), Some(&*built.database));
-        self.report.control_plane =
-            Coverage::find(chain, &facts, database, self.report.started_ms).await;
+        if self.report.file.is_none() {
+            self.report.control_plane =
+                Coverage::find(chain, &facts, database, self.report.started_ms).await;
+        } else if facts.kubernetes {
+            self.note("a recovery also needs the node's certificate authorities and keys");
+        }
         self.log(reader)?;
         let offline = self.hash(&built).await?;
         let boot_began = Instant::now();
@@ -266,6 +273,7 @@ fn empty_report(
     DrillReport {
         id: id.to_string(),
         snapshot: request.selected.number,
+        file: None,
         revision: 0,
         started_ms,
         finished_ms: started_ms,

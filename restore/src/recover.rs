@@ -15,6 +15,7 @@ pub mod contents;
 pub mod decide;
 pub mod distribution;
 pub mod execute;
+mod file;
 pub mod installation;
 pub mod journal;
 mod kubeadm;

@@ -18,6 +18,7 @@ use holdfast_vault::relief::{Relief, reliefs};
 use holdfast_vault::store::{Address, locate};
 use holdfast_vault::{Store, Vault, VaultError};
 use jiff::{Timestamp, tz::TimeZone};
+use std::env;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -122,6 +123,20 @@ impl VaultArguments {
         super::given_flags(flags).into_iter().chain(unsealed).collect()
     }
 
+    /// One of the options that a variable can give too, if the command line has given it.
+    pub(crate) fn typed_flag(&self) -> Option<&'static str> {
+        let KeyArguments { keys, config, credentials, .. } = &self.keys;
+        let text = |path: &Option<PathBuf>| path.clone().map(OsString::from);
+        let all = [
+            ("--from", "HOLDFAST_FROM", self.from.clone()),
+            ("--keys", "HOLDFAST_KEYS", text(keys)),
+            ("--config", "HOLDFAST_CONFIG", text(config)),
+            ("--credentials", "HOLDFAST_CREDENTIALS", text(&credentials.credentials)),
+        ];
+        let mut typed = all.into_iter().filter(|it| it.2.is_some() && it.2 != env::var_os(it.1));
+        typed.next().map(|it| it.0)
+    }
+
     /// Finds the vault and reads its keys.
     pub(crate) fn resolve(&self) -> anyhow::Result<VaultPlace> {
         let mut place = self.keys.resolve(self.from.as_deref())?;
@@ -213,7 +228,7 @@ pub(crate) fn default_config() -> Result<Option<Config>, ConfigError> {
 /// there.
 pub(crate) fn given(url: &OsStr) -> anyhow::Result<Address> {
     let address = locate::from_argument(url);
-    match std::env::var_os("HOLDFAST_FROM").is_some_and(|from| from == url) {
+    match env::var_os("HOLDFAST_FROM").is_some_and(|from| from == url) {
         true => address.context("HOLDFAST_FROM"),
         false => Ok(address?),
     }

@@ -5,15 +5,25 @@
 use super::access::{VaultArguments, VaultPlace};
 use anyhow::bail;
 use clap::Args;
+use holdfast_agent::snapshot::import::{Import, import};
+use holdfast_restore::text;
 use holdfast_vault::Vault;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A vault with its keys, or a snapshot file.
 #[derive(Args)]
 pub(crate) struct BackupArguments {
     #[command(flatten)]
     vault: VaultArguments,
-    /// Read this snapshot of etcd instead of a vault; it may be in gzip, zlib, zstd, zip or tar
+    #[command(flatten)]
+    file: FileArgument,
+}
+
+/// `--file`, for a command that has [`VaultArguments`].
+#[derive(Args)]
+pub(crate) struct FileArgument {
+    /// Read this snapshot of etcd instead of a vault, without keys or a configuration. It may be
+    /// in gzip, zlib, zstd, zip or tar, as k3s, RKE, k0s, kops and OpenShift write it
     #[arg(long, value_name = "FILE", conflicts_with_all = ["as_of", "recovery_key_file", "cluster", "unsealed"])]
     file: Option<PathBuf>,
 }
@@ -29,8 +39,13 @@ pub(crate) struct Backup {
 impl BackupArguments {
     /// Opens the vault, or imports the file.
     pub(crate) async fn open(&self) -> anyhow::Result<Backup> {
-        if let Some(file) = &self.file {
-            bail!("{}: cannot import it", file.display());
+        self.open_in(&std::env::temp_dir()).await
+    }
+
+    /// The same, with the temporary files in `directory`.
+    pub(crate) async fn open_in(&self, directory: &Path) -> anyhow::Result<Backup> {
+        if let Some(Import { vault, .. }) = self.file.import(&self.vault, directory).await? {
+            return Ok(Backup { vault, place: None });
         }
         let place = self.vault.resolve()?;
         Ok(Backup { vault: place.open().await?, place: Some(place) })
@@ -38,9 +53,51 @@ impl BackupArguments {
 
     /// The flags that name the same backup in another command.
     pub(crate) fn flags(&self) -> Vec<String> {
-        match &self.file {
-            Some(file) => vec!["--file".to_owned(), file.display().to_string()],
-            None => self.vault.flags(),
-        }
+        self.file.flags().unwrap_or_else(|| self.vault.flags())
     }
+}
+
+impl FileArgument {
+    /// Imports the file if one is given, and prints what it holds.
+    pub(crate) async fn import(
+        &self,
+        vault: &VaultArguments,
+        directory: &Path,
+    ) -> anyhow::Result<Option<Import>> {
+        let Some(path) = &self.file else { return Ok(None) };
+        if let Some(flag) = vault.typed_flag() {
+            bail!("--file is read without a vault: leave out {flag}");
+        }
+        let imported = import(path, directory).await?;
+        eprintln!("{}", summary(path, &imported));
+        Ok(Some(imported))
+    }
+
+    /// The option as flags again, for any working directory; `None` if it is not given.
+    pub(crate) fn flags(&self) -> Option<Vec<String>> {
+        let path = self.file.as_ref()?;
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        Some(vec!["--file".to_owned(), path.display().to_string()])
+    }
+
+    /// Whether a file is given.
+    pub(crate) fn is_given(&self) -> bool {
+        self.file.is_some()
+    }
+}
+
+fn summary(path: &Path, Import { vault, packing, has_checksum }: &Import) -> String {
+    let entry = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+    let name = packing.name.as_ref().map(|name| format!("{name} in ")).unwrap_or_default();
+    let checksum = match has_checksum {
+        true => "its SHA-256 is right",
+        false => "it has no SHA-256, so a damaged value would not be noticed",
+    };
+    format!(
+        "Read {name}{}: revisions {} to {}; {checksum}. The file was last modified {}.",
+        path.display(),
+        entry.compact_revision.max(1),
+        entry.revision,
+        text::time(entry.taken_ms)
+    )
 }

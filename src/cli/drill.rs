@@ -1,6 +1,7 @@
 //! `holdfast drill`: tests a snapshot by restoring it.
 
-use super::access::{VaultArguments, VaultPlace};
+use super::access::VaultPlace;
+use super::backup::{Backup, BackupArguments};
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
@@ -22,7 +23,7 @@ use std::time::Duration;
 #[derive(Args)]
 pub(crate) struct DrillArguments {
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: BackupArguments,
     #[command(flatten)]
     which: PointArguments,
     /// The etcd binary to start instead of the bundled server; a name without a slash is looked up
@@ -49,10 +50,15 @@ pub(crate) struct DrillArguments {
 
 pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let place = arguments.vault.resolve()?;
-        let agent = place.config.as_ref().map(|config| config.state_directory.clone());
-        let mut vault = place.open().await?;
-        let is_replica = place.is_replica(&vault).await?;
+        let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
+        let Backup { mut vault, place } = arguments.backup.open_in(&parent).await?;
+        let config = place.as_ref().and_then(|place| place.config.as_ref());
+        let agent = config.map(|config| config.state_directory.clone());
+        let is_replica = match &place {
+            Some(place) => place.is_replica(&vault).await?,
+            None => false,
+        };
+        let is_present = place.as_ref().is_some_and(|place| !place.is_past());
         let (selected, is_hiding) = tokio::join!(
             arguments.which.select(vault.chain()),
             VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
@@ -63,14 +69,13 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         let selected = selected?;
         let is_newest = arguments.which.is_default()
             || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(&selected));
-        let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
         let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
         let number = selected.number;
         let request = DrillRequest {
             selected,
             sample: arguments.sample,
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
-            record: !arguments.no_record && !is_replica && !place.is_past() && !is_hiding,
+            record: !arguments.no_record && !is_replica && is_present && !is_hiding,
             is_of_older_state: !is_newest,
             ..DrillRequest::new(number, server, &parent)
         };

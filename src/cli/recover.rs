@@ -1,10 +1,11 @@
 //! `holdfast recover`, and `holdfast undo` of a recovery.
 
 use super::access::VaultPlace;
+use super::backup::FileArgument;
 use super::source::SourceArguments;
 use super::store::Output;
 use super::{describe, now_ms, runtime};
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::machine;
@@ -20,6 +21,7 @@ use holdfast_restore::recover::prepare::Identity;
 use holdfast_restore::recover::services::Services;
 use holdfast_restore::recover::survey::{Node, Request, Survey};
 use holdfast_restore::recover::{journal, undo};
+use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use serde_json::{Value, json};
@@ -37,6 +39,7 @@ const UNFINISHED: u8 = 3;
 #[command(
     after_help = "Exit code 0: the node works. 3: this command has done its part, and says what remains. 1: it has failed or refused."
 )]
+#[command(mut_arg("file", |file| file.conflicts_with_all(["fingerprint", "at_least"])))]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct RecoverArguments {
     /// Join the cluster that this node has recovered: its name, address or client URL
@@ -72,6 +75,8 @@ pub(crate) struct RecoverArguments {
     output: Output,
     #[command(flatten)]
     source: SourceArguments,
+    #[command(flatten)]
+    file: FileArgument,
 }
 
 /// One run, and the JSON document that it prints at its end, however that comes.
@@ -128,14 +133,9 @@ impl Run<'_> {
         }
     }
 
-    fn request(&self, place: &VaultPlace) -> anyhow::Result<Request> {
+    /// `place`: `None` for a file.
+    fn request(&self, place: Option<&VaultPlace>) -> anyhow::Result<Request> {
         let arguments = self.arguments;
-        let keys = place.key_file.as_ref().filter(|path| path.is_file()).map(std::fs::read);
-        let supply = Supply {
-            address: Some(place.place.address.clone()).filter(|_| !place.is_past()),
-            keys: keys.transpose()?.map(secret),
-            credentials: secret(place.place.credentials.environment().as_file().as_bytes()),
-        };
         let (name, address) = (arguments.name.clone(), arguments.address);
         Ok(Request {
             identity: Identity { host: machine::host(), name, address },
@@ -143,7 +143,7 @@ impl Run<'_> {
             has_moment: !arguments.source.which.is_default(),
             keeps_survivor: arguments.survivor,
             accepts_missing_keys: arguments.accept_missing_keys,
-            supply,
+            supply: place.map(supply).transpose()?,
             now_ms: self.began_ms,
         })
     }
@@ -153,15 +153,47 @@ impl Run<'_> {
         if arguments.stop {
             return self.stop().await;
         }
-        let (mut place, mut vault) = arguments.source.open().await?;
-        let request = self.request(&place)?;
-        let node = Node::read(&vault, &request.identity).await?;
+        let (source, directory) = (&arguments.source, std::env::temp_dir());
+        let Some(file) = arguments.file.import(&source.vault, &directory).await? else {
+            let (place, vault) = source.open().await?;
+            return self.recover_from(vault, Some(place)).await;
+        };
+        if file.packing.others > 0 {
+            eprintln!(
+                "The archive also has {}. These are not used: unpack what this node lacks yourself.",
+                file.packing.list_of_others()
+            );
+        }
+        let ended = self.recover_from(file.vault, None).await;
+        ended.map_err(|error| anyhow!(text::for_file(&describe(&error))))
+    }
+
+    /// The state, and the warning of a store with a newer one.
+    async fn select(
+        &self,
+        (vault, place): (&Vault, Option<&mut VaultPlace>),
+        node: &Node,
+    ) -> anyhow::Result<(Selected, Option<(i64, String)>)> {
+        let source = &self.arguments.source;
+        let Some(place) = place else {
+            return Ok((source.which.select(vault.chain()).await?, None));
+        };
         if place.configured.is_none() && !place.is_past() {
             // It names the replicas.
             let parse = |(path, content): (String, _)| Config::parse(content, path.as_ref()).ok();
             place.configured = node.agent_config().and_then(parse).map(|config| config.vault);
         }
-        let (selected, newer) = arguments.source.select(&place, &vault).await?;
+        source.select(place, vault).await
+    }
+
+    async fn recover_from(
+        &mut self,
+        mut vault: Vault,
+        mut place: Option<VaultPlace>,
+    ) -> anyhow::Result<ExitCode> {
+        let (arguments, request) = (self.arguments, self.request(place.as_ref())?);
+        let node = Node::read(&vault, &request.identity).await?;
+        let (selected, newer) = self.select((&vault, place.as_mut()), &node).await?;
         if let Some(program) = node.prepared.layout().distribution {
             let prepared =
                 Preparation::plan(&mut vault, selected, (node, program), &request).await?;
@@ -203,7 +235,9 @@ impl Run<'_> {
                 "nothing was changed: the members have changed meanwhile; run this again"
             );
         }
-        check_silence(&place, &mut vault, &recovery, &decision).await?;
+        if let Some(place) = &place {
+            check_silence(place, &mut vault, &recovery, &decision).await?;
+        }
         self.execute(recovery).await
     }
 
@@ -216,12 +250,12 @@ impl Run<'_> {
             |step: &str, _| eprintln!("{:>9}  {step}", text::seconds(now_ms() - began_ms));
         let outcome = recovery.execute(&progress).await.map_err(|error| {
             let error = describe(&error.into());
-            anyhow::anyhow!(
-                "{error}. Run this again to go on, or `holdfast undo` to put the node back"
-            )
+            anyhow!("{error}. Run this again to go on, or `holdfast undo` to put the node back")
         })?;
         let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
-        let words = words.chain(self.arguments.source.flags()).chain(["--join".to_owned(), own]);
+        let RecoverArguments { source, file, .. } = self.arguments;
+        let flags = file.flags().unwrap_or_else(|| source.flags());
+        let words = words.chain(flags).chain(["--join".to_owned(), own]);
         let next =
             Some(shell_line(&Vec::from_iter(words))).filter(|_| !outcome.remaining.is_empty());
         (self.report["outcome"], self.report["next_command"]) = (json!(outcome), json!(next));
@@ -232,11 +266,18 @@ impl Run<'_> {
                 self.say(format_args!("\nNOT FINISHED, after {took}:\n  - {}", all.join("\n  - ")));
             }
         }
-        lacking.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
+        let warnings = outcome.warnings.iter().chain(&lacking);
+        warnings.for_each(|text| self.say(format_args!("WARNING: {text}")));
         if let Some(next) = next {
             let names = outcome.remaining.join(", ");
-            self.say(format_args!("Next, on {names}, one after the other:\n  {next}"));
-            self.say("For a node that will not return: holdfast files forget NAME; kubectl delete node NAME");
+            let (copy, forget) = match file.is_given() {
+                true => (" with a copy of the file,", ""),
+                false => ("", "holdfast files forget NAME; "),
+            };
+            self.say(format_args!("Next, on {names},{copy} one after the other:\n  {next}"));
+            self.say(format_args!(
+                "For a node that will not return: {forget}kubectl delete node NAME"
+            ));
         }
         Ok(if outcome.pending.is_empty() { ExitCode::SUCCESS } else { UNFINISHED.into() })
     }
@@ -275,6 +316,16 @@ impl Run<'_> {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// What the agent of a recovered node gets from this command.
+fn supply(place: &VaultPlace) -> anyhow::Result<Supply> {
+    let keys = place.key_file.as_ref().filter(|path| path.is_file()).map(std::fs::read);
+    Ok(Supply {
+        address: Some(place.place.address.clone()).filter(|_| !place.is_past()),
+        keys: keys.transpose()?.map(secret),
+        credentials: secret(place.place.credentials.environment().as_file().as_bytes()),
+    })
 }
 
 fn confirm_lost(names: &[String]) -> anyhow::Result<()> {

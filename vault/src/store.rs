@@ -29,6 +29,7 @@ mod past;
 mod rate_limit;
 mod retry_policy;
 mod s3;
+mod temporary;
 mod unfinished;
 mod upload;
 mod versions;
@@ -41,6 +42,7 @@ pub use error::StoreError;
 pub(crate) use error::is_bad_medium;
 pub use lock::{Lock, LockMode};
 pub(crate) use originals::{Usage, distinct};
+pub use temporary::TEMPORARY_RESERVE_BYTES;
 pub(crate) use unfinished::ABANDONED_MS;
 pub use unfinished::UnfinishedUpload;
 pub use upload::{PART_BYTES, Upload};
@@ -122,6 +124,7 @@ pub struct Store {
     past: Option<Arc<past::Past>>,
     prefix: Path,
     directory: Option<PathBuf>,
+    is_temporary: bool,
     address: Arc<str>,
     options: Arc<StoreOptions>,
     parts: Arc<Semaphore>,
@@ -192,6 +195,19 @@ impl Store {
         Store::new(Connector::fixed(inner), address, options)
     }
 
+    /// An empty store in a file without a name in `directory`, called `address` in messages. It
+    /// ends with its last clone, or with the process.
+    pub fn temporary(directory: &std::path::Path, address: &str) -> std::io::Result<Store> {
+        let inner = Arc::new(temporary::Temporary::create(directory)?);
+        let store = Store::with_backend(inner, address, StoreOptions::default());
+        Ok(Store { is_temporary: true, ..store })
+    }
+
+    /// Whether it is from [`Store::temporary`]. Then its vault holds an imported snapshot file.
+    pub fn is_temporary(&self) -> bool {
+        self.is_temporary
+    }
+
     fn new(connector: Connector, address: &str, options: StoreOptions) -> Store {
         let rate_limit = Arc::new(rate_limit::RateLimit::new(options.upload_bytes_per_second));
         Store {
@@ -200,6 +216,7 @@ impl Store {
             past: None,
             prefix: Path::default(),
             directory: None,
+            is_temporary: false,
             address: address.into(),
             retry_policy: Arc::new(retry_policy::RetryPolicy::new(&options)),
             options: Arc::new(options),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_vault::snapshot::SnapshotOptions;
+use holdfast_vault::store::PART_BYTES;
 use holdfast_vault::store::doctor::{Verdict, examine, probe_collision};
 use holdfast_vault::store::faults::{Fault, Faulty};
 use holdfast_vault::vault::Vault;
@@ -35,15 +36,39 @@ fn now_ms() -> i64 {
 }
 
 #[tokio::test]
-async fn a_directory_and_memory_pass_the_doctor() {
+async fn a_directory_a_temporary_file_and_memory_pass_the_doctor() {
     let dir = tempfile::tempdir().unwrap();
     let local = Store::open(&format!("file://{}/new", dir.path().display()), quick()).unwrap();
-    for store in [local, Store::with_backend(Arc::new(InMemory::new()), "memory", quick())] {
+    let memory = Store::with_backend(Arc::new(InMemory::new()), "memory", quick());
+    for store in [local, Store::temporary(dir.path(), "temporary").unwrap(), memory] {
         let report = examine(&store, "t", now_ms()).await;
         assert!(report.is_fit(), "{report:#?}");
         assert!(report.outcomes.len() >= 11);
         assert!(store.list_all("doctor", 10).await.unwrap().is_empty());
     }
+}
+
+#[tokio::test]
+async fn a_temporary_store_reads_across_the_parts_of_interleaved_uploads() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::temporary(dir.path(), "temporary").unwrap();
+    let bytes = Bytes::from((0..251).collect::<Vec<u8>>().repeat(PART_BYTES / 100));
+    let mut uploads = [store.upload("a/one"), store.upload("a/two")];
+    for piece in bytes.chunks(1 << 20) {
+        for upload in &mut uploads {
+            upload.write(piece).await.unwrap();
+        }
+    }
+    for upload in uploads {
+        upload.finish().await.unwrap();
+    }
+    assert!(store.get("a/one", u64::MAX).await.unwrap() == bytes);
+    for range in [PART_BYTES - 5..PART_BYTES + 5, 2 * PART_BYTES..bytes.len()] {
+        let read = store.get_range("a/two", range.start as u64..range.end as u64).await;
+        assert!(read.unwrap() == bytes[range]);
+    }
+    assert_eq!(store.folders("").await.unwrap(), ["a"]);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]

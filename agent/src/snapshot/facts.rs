@@ -45,16 +45,26 @@ impl StreamFacts {
 
 /// Puts the facts together.
 pub(super) fn facts(choice: &Choice, counted: &DatabaseCounts<'_>, stream: &StreamFacts) -> Facts {
-    let (database, answer) = (counted.database, &choice.status);
+    let answer = &choice.status;
+    Facts {
+        etcd_cluster_id: answer.cluster_id,
+        etcd_member_id: answer.member_id,
+        endpoint: choice.endpoint.clone(),
+        server_version: answer.version.clone(),
+        quota_bytes: answer.quota_bytes,
+        ..of_database(counted, stream)
+    }
+}
+
+/// The facts that need no member.
+pub(super) fn of_database(counted: &DatabaseCounts<'_>, stream: &StreamFacts) -> Facts {
+    let database = counted.database;
     let meta = &database.meta;
     let storage_version = match &meta.storage_version {
         Some(version) => version.clone(),
         None => stream.storage_version.clone(),
     };
     Facts {
-        etcd_cluster_id: answer.cluster_id,
-        etcd_member_id: answer.member_id,
-        endpoint: choice.endpoint.clone(),
         revision: database.revision,
         last_record_revision: database.key.last.map_or(0, |last| last.main),
         scheduled_compact_revision: meta.marks.scheduled.unwrap_or(-1),
@@ -65,8 +75,6 @@ pub(super) fn facts(choice: &Choice, counted: &DatabaseCounts<'_>, stream: &Stre
         raft_term: meta.term,
         key_count: counted.key_count,
         source_bytes: counted.source_bytes,
-        server_version: answer.version.clone(),
-        quota_bytes: answer.quota_bytes,
         cluster_version: database.cluster_version.clone().unwrap_or_default(),
         storage_version,
         taken_ms: stream.taken_ms,

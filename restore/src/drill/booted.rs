@@ -88,7 +88,7 @@ impl DrillRun<'_> {
         );
         let revision =
             served::write_and_read(&client).await.map_err(|reason| fail(Level::L6, reason))?;
-        if comparable {
+        if comparable || self.report.file.is_some() {
             self.reached(Level::L6);
         }
         self.step("write", &format!("written at revision {revision}, read and deleted"));

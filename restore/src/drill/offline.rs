@@ -149,6 +149,9 @@ impl DrillRun<'_> {
                 "compare HashKV",
                 &format!("{:08x} at revision {}, equal to the source's", one.hash, one.revision),
             ),
+            None if self.report.file.is_some() => {
+                self.note("L5 does not apply: a file has no HashKV of its cluster to compare with");
+            }
             None => self.note("cannot verify L5, because the source returned no HashKV"),
         }
         Ok(ours)

@@ -37,6 +37,9 @@ pub struct DrillReport {
     pub id: String,
     /// The snapshot.
     pub snapshot: u64,
+    /// The file that it was imported from; `None` for a vault's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
     /// The restored revision; 0 if the drill failed before it was known.
     pub revision: i64,
     /// When it began and ended, milliseconds since 1970.
@@ -165,15 +168,12 @@ impl DrillReport {
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let level = self.level.map_or_else(|| "nothing".to_owned(), |level| level.to_string());
+        let what = self.file.clone().unwrap_or_else(|| format!("snapshot {}", self.snapshot));
         match &self.failure {
-            None => {
-                writeln!(f, "Drill of snapshot {} PASSED: verified up to {level}", self.snapshot)?;
+            None => writeln!(f, "Drill of {what} PASSED: verified up to {level}")?,
+            Some(failure) => {
+                writeln!(f, "Drill of {what} FAILED: {failure}\n  verified up to: {level}")?;
             }
-            Some(failure) => writeln!(
-                f,
-                "Drill of snapshot {} FAILED: {failure}\n  verified up to: {level}",
-                self.snapshot
-            )?,
         }
         for step in &self.steps {
             let (seconds, rest) = (step.milliseconds / 1000, step.milliseconds % 1000);
@@ -202,6 +202,7 @@ impl fmt::Display for DrillReport {
         }
         self.notes.iter().try_for_each(|note| writeln!(f, "  note: {note}"))?;
         match &self.recorded {
+            Recorded::No if self.file.is_some() => write!(f, "  this report is kept nowhere"),
             Recorded::No => write!(f, "  this report was not written into the vault"),
             Recorded::InCommit(number) => {
                 write!(f, "  this report was written into the vault, commit {number}")

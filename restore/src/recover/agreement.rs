@@ -13,20 +13,38 @@ use holdfast_core::hashkv::HashScope;
 use tokio::time::timeout;
 
 use super::RecoverError;
-use super::decide::Data;
+use super::decide::{Data, Other, Situation};
+use super::probe::{PATIENCE, connection};
 use crate::check::{hashkv_of, open_database};
 use crate::fetch::blocking;
 use crate::grow;
 
-/// How long a member may take to answer, and to hash its database.
-const ANSWER: Duration = Duration::from_secs(3);
+/// How long a member may take to hash its database.
 const HASH: Duration = Duration::from_secs(60);
 
 fn client(login: &ClientConfig, url: &str) -> Option<Client> {
-    let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..login.clone() };
-    (config.connect_timeout, config.request_timeout) = (ANSWER, HASH);
-    config.tls.take_if(|_| url.starts_with("http:"));
-    Client::lazy(config).ok()
+    Client::lazy(ClientConfig { request_timeout: HASH, ..connection(login, url) }).ok()
+}
+
+/// The warning that none of these members could be compared with this node.
+pub(super) fn not_compared(names: &[&str]) -> Option<String> {
+    (!names.is_empty()).then(|| {
+        format!(
+            "this node's data was not compared with that of {}: no HashKV came within {} s, or \
+             this login may not ask for it. Compare them with `holdfast ctl endpoint hashkv --cluster`",
+            names.join(", "),
+            HASH.as_secs()
+        )
+    })
+}
+
+/// The same for the members that the survey has found to serve beside this node.
+pub(super) fn lacking(situation: &Situation) -> Option<String> {
+    let id = situation.local.related()?.cluster_id;
+    let is_fellow = |it: &&Other| it.seen.living().is_some_and(|it| it.cluster_id == id);
+    let fellows = Vec::from_iter(situation.others.iter().filter(is_fellow));
+    let names = Vec::from_iter(fellows.iter().map(|it| it.name.as_str()));
+    not_compared(&names).filter(|_| fellows.iter().all(|it| it.agrees.is_none()))
 }
 
 /// Whether two members that run have the same records, as far as both go. `None`: it is unknown.
@@ -74,6 +92,6 @@ pub(super) async fn is_behind(login: &ClientConfig, url: &str, revision: i64) ->
 
 /// The revision of a linearizable read; `None` without a quorum.
 async fn agreed_revision(login: &ClientConfig, url: &str) -> Option<i64> {
-    let header = timeout(ANSWER, client(login, url)?.members()[0].linearizable_header()).await;
+    let header = timeout(PATIENCE, client(login, url)?.members()[0].linearizable_header()).await;
     Some(header.ok()?.ok()?.revision)
 }

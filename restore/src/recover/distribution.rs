@@ -15,10 +15,10 @@ use super::contents::{BOOTSTRAP, Contents};
 use super::execute::write_files;
 use super::installation::Agent;
 use super::journal::{self, Journal, State, destination};
-use super::plan::{PlannedFile, files_from, planned_files, print_files};
+use super::plan::{PlannedFile, files_from, planned_files, print_files, source_title, state_from};
 use super::prepare::Prepared;
 use super::survey::{Node, Request};
-use super::{RecoverError, cannot, failed, lineages};
+use super::{RecoverError, cannot, failed, file, lineages};
 use crate::control_plane::coverage::StoredNodes;
 use crate::control_plane::files::{FileSet, Files};
 use crate::control_plane::layout::{NODE_PASSWORD, server_token, server_unit};
@@ -38,6 +38,8 @@ pub struct DistributionPlan {
     pub files_from: String,
     /// The vault's state.
     pub vault: String,
+    /// Whether that is a snapshot file.
+    pub is_of_file: bool,
     /// Its revision.
     pub revision: i64,
     /// The files that are written.
@@ -180,9 +182,13 @@ impl Preparation {
                 .warnings
                 .push("the configuration is another node's: check names and addresses".into());
         }
-        let agent = Agent::of(prepared, &request.supply)?;
+        let agent = Agent::of(prepared, request.supply.as_ref())?;
 
-        let (revision, mark) = (state.revision(), point::high_water(vault.chain(), selected).await);
+        let (revision, is_of_file) = (state.revision(), request.is_of_file());
+        let mark = match is_of_file {
+            true => file::high_water(&state.reader.facts(), None),
+            false => point::high_water(vault.chain(), selected).await,
+        };
         let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
         let time = text::file_time(request.now_ms);
         let path = format!("/var/lib/rancher/{program}/server/holdfast-{time}.db");
@@ -198,12 +204,8 @@ impl Preparation {
         let plan = DistributionPlan {
             distribution: program,
             files_from: files_from(prepared),
-            vault: format!(
-                "{}, snapshot {}: {}",
-                vault.store().address(),
-                selected.number,
-                selected.reason
-            ),
+            vault: state_from(vault, selected, revision),
+            is_of_file,
             revision,
             files,
             steps,
@@ -250,7 +252,8 @@ impl Preparation {
 
 impl fmt::Display for DistributionPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Files    {}\nVault    {}", self.files_from, self.vault)?;
+        writeln!(f, "Files    {}", self.files_from)?;
+        writeln!(f, "{:<9}{}", source_title(self.is_of_file), self.vault)?;
         write!(
             f,
             "\n{} makes its data directory itself, so this only writes files. No member was asked: \

@@ -50,6 +50,8 @@ pub struct Outcome {
     pub pending: Vec<String>,
     /// The nodes that are no members yet.
     pub remaining: Vec<String>,
+    /// What could not be checked.
+    pub warnings: Vec<String>,
 }
 
 /// Is told when a step has ended, and how long it took; and of events within a step.
@@ -290,6 +292,7 @@ impl Run<'_> {
     async fn compare_data(&mut self, members: &[Member]) -> Result<(), RecoverError> {
         let survey = &self.recovery.survey;
         let (own, mut differing, mut has_equal) = (survey.local_url(), Vec::new(), false);
+        let mut unknown = Vec::new();
         let is_member = |other: &&Other| {
             members.iter().any(|it| !it.is_learner && shares_url(&it.peer_urls, &other.peer_urls))
         };
@@ -297,10 +300,13 @@ impl Run<'_> {
             match agreement::of_running(&survey.login, [&own, &other.url]).await {
                 Some(false) => differing.push(other.name.clone()),
                 Some(true) => has_equal = true,
-                None => {}
+                None => unknown.push(other.name.as_str()),
             }
         }
-        let Some(first) = differing.first() else { return Ok(()) };
+        let Some(first) = differing.first() else {
+            self.outcome.warnings.extend(agreement::not_compared(&unknown).filter(|_| !has_equal));
+            return Ok(());
+        };
         let names = differing.join(", ");
         if has_equal {
             self.outcome.pending.push(has_other_data(&names));

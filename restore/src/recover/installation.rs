@@ -82,9 +82,23 @@ impl Agent {
     }
 
     /// The agent of a recovered node. If there can be none, the node gets a warning.
-    pub(super) fn of(node: &mut Prepared, supply: &Supply) -> Result<Option<Agent>, RecoverError> {
+    pub(super) fn of(
+        node: &mut Prepared,
+        supply: Option<&Supply>,
+    ) -> Result<Option<Agent>, RecoverError> {
         let stored = node.stored.as_ref().filter(|it| !it.agent_config.is_empty());
         let config = config_path(node);
+        let Some(supply) = supply else {
+            let advice = match node.files.has(&config) {
+                true => {
+                    "this node's agent is left as it is, so run `holdfast status` afterwards. Its \
+                    vault may have a newer state than the file"
+                }
+                false => "a file names no vault; run `holdfast setup` afterwards",
+            };
+            node.warnings.push(format!("{NO_BACKUPS}: {advice}"));
+            return Ok(None);
+        };
         let in_pod = stored.is_some_and(|it| it.files.iter().any(|file| file.path == config));
         let omitted = node.stored.iter().flat_map(|it| &it.omitted).filter(|it| it.is_vault_key);
         let mut key_files = Vec::from_iter(omitted.map(|it| it.path.clone()));

@@ -18,12 +18,13 @@ use super::journal::destination;
 use super::prepare::Prepared;
 use super::services::Services;
 use super::survey::Survey;
-use super::{RecoverError, failed, settings, survivor};
+use super::{RecoverError, agreement, failed, file, settings, survivor};
 use crate::control_plane::files::Files;
 use crate::grow::{MemberStart, NewMember};
 use crate::node::EtcdManifest;
 use crate::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
 use crate::point::{self, WARNING};
+use crate::select::Selected;
 use crate::text;
 
 /// What will be done, for people and programs.
@@ -37,6 +38,8 @@ pub struct Plan {
     pub files_from: String,
     /// The vault's state.
     pub vault: String,
+    /// Whether that is a snapshot file.
+    pub is_of_file: bool,
     /// Its revision.
     pub revision: i64,
     /// What was seen of each member, this node's first.
@@ -121,7 +124,11 @@ impl Survey {
         if is_needed && (way != Way::Keep || self.situation.is_placed) {
             self.set_members(&decision)?;
         }
-        let high_water = point::high_water(vault.chain(), &self.selected).await;
+        let is_of_file = self.request.is_of_file();
+        let high_water = match is_of_file {
+            true => file::high_water(&self.state.reader.facts(), Some(&self.situation)),
+            false => point::high_water(vault.chain(), &self.selected).await,
+        };
         let restore = self.restore_plan(vault, high_water, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
@@ -134,7 +141,8 @@ impl Survey {
             node: node.name.clone(),
             peer_urls: self.situation.own.peer_urls.clone(),
             files_from: files_from(node),
-            vault: format!("{}, snapshot {}: {}", restore.vault, restore.snapshot, restore.reason),
+            vault: state_from(vault, &self.selected, restore.revision),
+            is_of_file,
             revision: restore.revision,
             members: members.map(|(name, seen)| (name, seen.to_string())).collect(),
             way,
@@ -153,6 +161,12 @@ impl Survey {
         } else {
             plan.warnings
                 .extend(node.warnings.iter().filter(|it| it.starts_with(NO_BACKUPS)).cloned());
+        }
+        plan.warnings.extend(agreement::lacking(&self.situation).filter(|_| !is_needed));
+        if is_of_file {
+            plan.warnings.extend(file::unused(&self.situation, way));
+            let texts = plan.warnings.iter_mut().chain([&mut plan.reason]);
+            texts.for_each(|it| *it = text::for_file(it));
         }
         Ok(Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd })
     }
@@ -333,6 +347,20 @@ impl Survey {
     }
 }
 
+/// The state that was selected, for people.
+pub(super) fn state_from(vault: &Vault, selected: &Selected, revision: i64) -> String {
+    let address = vault.store().address();
+    match vault.store().is_temporary() {
+        true => format!("{address}, revision {revision}"),
+        false => format!("{address}, snapshot {}: {}", selected.number, selected.reason),
+    }
+}
+
+/// What a plan calls its source: `Vault`, or `Backup` for a file.
+pub(super) fn source_title(is_of_file: bool) -> &'static str {
+    if is_of_file { "Backup" } else { "Vault" }
+}
+
 pub(super) fn files_from(node: &Prepared) -> String {
     let stored = node
         .stored
@@ -362,7 +390,7 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Node     {} at {}", self.node, self.peer_urls.join(", "))?;
         writeln!(f, "Files    {}", self.files_from)?;
-        writeln!(f, "Vault    {}", self.vault)?;
+        writeln!(f, "{:<9}{}", source_title(self.is_of_file), self.vault)?;
         for (at, (name, seen)) in self.members.iter().enumerate() {
             let title = if at == 0 { "Members" } else { "" };
             writeln!(f, "{title:<9}{}: {seen}", name.escape_debug())?;
@@ -372,6 +400,7 @@ impl fmt::Display for Plan {
             Way::Keep => "Start this node on its own data",
             Way::Join => "Join the cluster",
             Way::Survivor => "Continue from this node's data, as a new cluster",
+            Way::Restore if self.is_of_file => "Restore from the file, as a new cluster",
             Way::Restore => "Restore from the vault, as a new cluster",
         };
         write!(f, "\n{way}: {}.", self.reason)?;

@@ -13,7 +13,7 @@ use super::decide::{Data, Other, Seen, shares_url};
 use crate::start::default_client_urls;
 
 /// How long a member may take to accept a connection, and to answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// The most members that are asked.
 const MOST_MEMBERS: usize = 128;
 
@@ -21,6 +21,14 @@ const MOST_MEMBERS: usize = 128;
 pub(super) fn host_and_port(url: &str) -> Option<(String, u16)> {
     let url = url::Url::parse(url).ok()?;
     Some((url.host_str()?.trim_matches(['[', ']']).to_owned(), url.port_or_known_default()?))
+}
+
+/// The settings for asking the one member at `url`.
+pub(super) fn connection(login: &ClientConfig, url: &str) -> ClientConfig {
+    let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..login.clone() };
+    (config.connect_timeout, config.request_timeout) = (PATIENCE, PATIENCE);
+    config.tls.take_if(|_| url.starts_with("http:"));
+    config
 }
 
 /// Asks members and compares them with the vault.
@@ -84,9 +92,7 @@ impl Prober<'_> {
         if let Err(reason) = connect(url).await {
             return Seen::Absent(reason);
         }
-        let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..self.login.clone() };
-        (config.connect_timeout, config.request_timeout) = (PATIENCE, PATIENCE);
-        config.tls.take_if(|_| url.starts_with("http:"));
+        let mut config = connection(self.login, url);
         let mut asked = self.ask(config.clone()).await;
         if let (Err(error), Some(tls)) = (&asked, &mut config.tls)
             && error.needs_other_settings()

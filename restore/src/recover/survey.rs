@@ -18,7 +18,7 @@ use super::journal::{self, Journal, State, Swaps};
 use super::kubeadm::{Kubeadm, config_map};
 use super::prepare::{Identity, Prepared};
 use super::probe::{Prober, host_and_port};
-use super::{RecoverError, agreement, failed, lineages, local};
+use super::{RecoverError, agreement, failed, file, lineages, local};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::StoredNodes;
 use crate::control_plane::files::{Disk, FileSet, Files, resolve};
@@ -50,10 +50,17 @@ pub struct Request {
     pub keeps_survivor: bool,
     /// Whether to restore although some values cannot be decrypted.
     pub accepts_missing_keys: bool,
-    /// What the agent needs.
-    pub supply: Supply,
+    /// What the agent needs; `None`: the backup is a snapshot file, and no agent is set up.
+    pub supply: Option<Supply>,
     /// This machine's clock.
     pub now_ms: i64,
+}
+
+impl Request {
+    /// Whether the vault only stands for a snapshot file.
+    pub fn is_of_file(&self) -> bool {
+        self.supply.is_none()
+    }
 }
 
 /// The node with the vault's files, before any member is asked.
@@ -234,12 +241,14 @@ impl Survey {
         mut node: Node,
         request: Request,
     ) -> Result<Survey, RecoverError> {
-        let (state, contents) =
+        let (state, mut contents) =
             lineages::read_state(vault, &mut selected, request.has_moment).await?;
+        let of_file = request.is_of_file().then(|| state.reader.facts());
+        contents.cluster_id = of_file.as_ref().map_or(contents.cluster_id, file::founded_id);
         if !request.accepts_missing_keys {
             node.match_authority(vault, &request.identity, &contents).await?;
         }
-        let agent = Agent::of(&mut node.prepared, &request.supply)?;
+        let agent = Agent::of(&mut node.prepared, request.supply.as_ref())?;
         let (identity, now_ms) = (&request.identity, request.now_ms);
         let kubeadm = Kubeadm::complete(&mut node.prepared, identity, &contents, now_ms).await?;
         let etcd = node.etcd()?;
@@ -279,6 +288,11 @@ impl Survey {
             known,
         };
         survey.ask_members(vault).await?;
+        let seen_id = of_file.and_then(|facts| file::seen_id(&facts, &survey.situation));
+        if let Some(id) = seen_id.filter(|id| *id != survey.contents.cluster_id) {
+            (survey.contents.cluster_id, survey.situation.cluster_id) = (id, id);
+            survey.ask_members(vault).await?;
+        }
         Ok(survey)
     }
 

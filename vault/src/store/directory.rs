@@ -293,7 +293,7 @@ impl MultipartUpload for Parts {
 }
 
 /// Runs disk operations on a thread where they may block.
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     match tokio::task::spawn_blocking(work).await {
@@ -306,7 +306,7 @@ fn ended() -> io::Error {
     io::Error::other("the upload has ended")
 }
 
-fn failed(error: io::Error) -> object_store::Error {
+pub(super) fn failed(error: io::Error) -> object_store::Error {
     object_store::Error::Generic { store: "directory", source: Box::new(error) }
 }
 

@@ -1,0 +1,154 @@
+//! Imports a snapshot file that another tool wrote into a temporary vault, where every command can
+//! read it.
+//!
+//! ```text
+//! find the database, in archives too → compare its SHA-256 beside the first pass
+//!   → second pass: into the vault
+//! ```
+//!
+//! What is unpacked, and the vault, lie in files without a name, under keys that exist only in
+//! memory. So nothing is left when the process ends, also by SIGKILL. A plain file is read in place.
+//!
+//! A file knows neither its time, nor its cluster's id, nor that cluster's HashKV. The snapshot
+//! gets the file's modification time, the id 0 and no hash.
+
+mod content;
+mod error;
+mod format;
+mod unpack;
+
+pub use error::{ImportError, Problem};
+pub use unpack::Packing;
+
+use super::facts::{self, DatabaseCounts, StreamFacts};
+use super::whole::{Scan, SpoolReader, Spooled};
+use crate::stop::{Stop, StopOnDrop};
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use content::Content;
+use holdfast_bolt::{Db, PageSource};
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::format::{SegmentSettings, SystemEntropy};
+use holdfast_vault::init::VaultOptions;
+use holdfast_vault::keys::{Providers, RecoveryKey};
+use holdfast_vault::snapshot::SnapshotOptions;
+use holdfast_vault::{Store, Vault};
+use std::fs::{File, TryLockError};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+/// A database is a multiple of this. `etcdctl snapshot save` appends its SHA-256.
+const SECTOR_BYTES: u64 = 512;
+/// The bytes that are hashed at once.
+const HASH_BYTES: u64 = 1 << 20;
+
+/// A file that was imported.
+pub struct Import {
+    /// The vault with its one snapshot. Its address is the file's path.
+    pub vault: Vault,
+    /// How the snapshot lay in the file.
+    pub packing: Packing,
+    /// Whether a SHA-256 followed the database. It was right.
+    pub has_checksum: bool,
+}
+
+/// Imports the snapshot in the file at `path`. The temporary files are in `directory`.
+///
+/// # Errors
+/// See [`Problem`].
+#[holdfast_vault::boxed]
+pub async fn import(path: &Path, directory: &Path) -> Result<Import, ImportError> {
+    let imported = fill_vault(path, directory).await;
+    imported.map_err(|problem| ImportError { path: path.to_owned(), problem })
+}
+
+async fn fill_vault(path: &Path, directory: &Path) -> Result<Import, Problem> {
+    let store = holdfast_vault::ownership::create_private_folders(directory)
+        .and_then(|()| Store::temporary(directory, &path.display().to_string()))
+        .map_err(|source| Problem::Directory { directory: directory.to_owned(), source })?;
+    let (stop, paths) = (Stop::default(), (path.to_owned(), directory.to_owned()));
+    let _guard = StopOnDrop(stop.clone());
+    let reading = tokio::task::spawn_blocking(move || read(&paths.0, &paths.1, stop));
+    let (spooled, packing, has_checksum) = reading.await.map_err(Problem::of_vault)??;
+
+    let keys = Providers::from_recovery_key(RecoveryKey::random(&mut SystemEntropy));
+    let mut vault = Vault::init(store, VaultOptions::new(keys)).await.map_err(Problem::of_vault)?;
+    // Somebody waits for this, and nothing is kept.
+    let segment = SegmentSettings { zstd_level: 1, ..SegmentSettings::default() };
+    let options = SnapshotOptions { segment, ..SnapshotOptions::default() };
+    let source = Box::new(SpoolReader::new(Arc::new(spooled)));
+    vault.snapshot(source, &options).await.map_err(Problem::of_vault)?;
+    Ok(Import { vault, packing, has_checksum })
+}
+
+/// Finds and checks the database, and makes the first pass. The last value: it has a checksum.
+fn read(
+    path: &Path,
+    directory: &Path,
+    stop: Stop,
+) -> Result<(Spooled<Content>, Packing, bool), Problem> {
+    let (file, modified_ms) = open(path)?;
+    let (content, packing) = unpack::find_database(file, directory, &stop)?;
+    let db = Db::open(content)?;
+    let (has_checksum, scan) = std::thread::scope(|threads| {
+        let checked = threads.spawn(|| check(&db));
+        let scan = Scan::read(&db, &stop);
+        (checked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), scan)
+    });
+    let (has_checksum, scan) = (has_checksum?, scan?);
+    let counted = DatabaseCounts {
+        database: &scan.facts,
+        compact_revision: scan.compact_revision(),
+        key_count: scan.liveness.alive_keys(),
+        source_bytes: db.source().size_bytes(),
+    };
+    // A snapshot from the future could not be selected.
+    let taken_ms = modified_ms.min(SystemClock.now_ms()).max(1);
+    let facts = facts::of_database(&counted, &StreamFacts { taken_ms, ..StreamFacts::default() });
+    let (sensitive_prefixes, computed) = (Vec::new(), OnceLock::new());
+    let spooled = Spooled { db, scan, facts, asked: None, sensitive_prefixes, stop, computed };
+    Ok((spooled, packing, has_checksum))
+}
+
+/// The file, and when it was last modified.
+fn open(path: &Path) -> Result<(File, i64), Problem> {
+    // Before it is opened, which waits for ever on a pipe without a writer.
+    let metadata = path.metadata().map_err(Problem::Read)?;
+    if metadata.is_dir() {
+        return Err(Problem::IsDirectory);
+    } else if !metadata.is_file() {
+        return Err(Problem::NotRegular);
+    } else if metadata.len() == 0 {
+        return Err(Problem::Empty);
+    }
+    let file = File::open(path).map_err(Problem::Read)?;
+    // etcd locks its database. A file system without locks is no obstacle.
+    if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+        return Err(Problem::InUse);
+    }
+    Ok((file, metadata.mtime().saturating_mul(1000)))
+}
+
+/// Compares the SHA-256 after the database, or without one checks its structure. Returns whether
+/// there is one.
+fn check(db: &Db<Content>) -> Result<bool, Problem> {
+    let content = db.source();
+    let rest = content.size_bytes() % SECTOR_BYTES;
+    let end = content.size_bytes() - rest;
+    if rest == 0 {
+        let fault = holdfast_bolt::check(db)?.faults.into_iter().next();
+        return fault.map_or(Ok(false), |fault| Err(Problem::Structure(fault.to_string())));
+    }
+    if rest != SHA256_OUTPUT_LEN as u64 {
+        return Err(Problem::Rest(rest));
+    }
+    let read = |offset, length: u64| {
+        content.read_at(offset, length.try_into().unwrap_or(0)).map_err(Problem::Read)
+    };
+    let (mut hash, mut offset) = (Context::new(&SHA256), 0);
+    while offset < end {
+        hash.update(&read(offset, HASH_BYTES.min(end - offset))?);
+        offset += HASH_BYTES;
+    }
+    if *read(end, rest)? == *hash.finish().as_ref() { Ok(true) } else { Err(Problem::Checksum) }
+}
