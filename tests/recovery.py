@@ -104,6 +104,28 @@ def data_deleted():
     marks.check()
 
 
+def from_file():
+    """Back to a snapshot of etcdctl, packed as k0s does. Members have joined, so it does not tell the cluster's id."""
+    marks, file = Marks(), "--file /shared/night.tar.gz"
+    on("cp1", """ctl snapshot save etcd-snapshot.db; tar -czf /shared/night.tar.gz etcd-snapshot.db -C /etc/kubernetes pki/ca.crt
+        kubectl create configmap since-the-file""")
+    report = recover("cp1", vault=file)
+    expect(not report["changed"] and not report["plan"]["is_needed"], report)
+    back = re.search(r"--revision \d+", str(report["plan"]["warnings"]))[0]
+    refuses("cp1", "still runs on cp2, cp3", f"{back} --lost cp2,cp3", file)
+    stop("cp2", "cp3")
+    report = recover("cp1", "--lost cp2,cp3 --dry-run", vault=file)
+    expect(report["plan"]["way"] == "survivor", report)
+    first = recover("cp1", f"{back} --lost cp2,cp3", vault=file)
+    expect(first["plan"]["way"] == "restore" and first["outcome"]["remaining"] == ["cp2", "cp3"], first)
+    for node in NODES[1:]:
+        recover(node, vault=first["next_command"].removeprefix("holdfast recover"))
+    on("cp1", "kubectl get configmap since-the-file && exit 1; true")
+    # The agents report that the history has changed, until their next round.
+    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    marks.check()
+
+
 def two_lost():
     """The survivor has a write that the vault lacks."""
     each(lambda node: on(node, "systemctl stop holdfast-agent"), NODES)
@@ -399,8 +421,8 @@ def refusals():
 
 
 SCENARIOS = {it.__name__: it for it in (
-    data_deleted, same_addresses, other_addresses, two_lost, one_lost, back_in_time, expired, expired_in_place,
-    rotated_key, dropped_key, bundled, by_hand, chart, installed_anew, killed, refusals)}
+    data_deleted, same_addresses, other_addresses, from_file, two_lost, one_lost, back_in_time, expired,
+    expired_in_place, rotated_key, dropped_key, bundled, by_hand, chart, installed_anew, killed, refusals)}
 BRIEF = (data_deleted, same_addresses, other_addresses, two_lost, one_lost)
 
 

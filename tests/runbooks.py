@@ -439,6 +439,62 @@ class OlderPassword(Recovery):
         expect(site.first.succeed(f"holdfast recover --yes {moment}"), "in place already", "This node works again")
 
 
+class FromFile(Recovery):
+    """There is no vault. A founder has left, so the cluster's id does not follow from the file's members."""
+
+    page, sections = "total-loss.md", ()
+    FILE = "--file night.gz"
+
+    def protect(self, site):
+        site.stop_etcd("cp3")
+        site.first.succeed(f"""(set -e; {CLIENT}
+            until holdfast ctl member remove $(holdfast ctl member list | awk -F, '/cp3/ {{ print $1 }}'); do sleep 0.3; done
+            holdfast ctl put /one more; holdfast ctl snapshot save night; gzip night)""")
+        self.write_last(site, stored=False)
+        site.nodes["cp2"].succeed(f"echo {site.first.succeed('base64 -w 0 night.gz')} | base64 -d > /root/night.gz")
+
+    def end(self, site):
+        said = site.first.succeed(f"holdfast recover {self.FILE}")
+        expect(said, "Nothing to do", "the file's data is not restored")
+        assert "not compared" not in said, said
+        back = f"{self.FILE} " + re.search(r"--revision \d+", said)[0]
+        self.refuse(site, back, "still runs on cp2")
+        site.first.succeed("""(holdfast server --listen-client-urls http://127.0.0.1:3379 --advertise-client-urls http://127.0.0.1:3379 \\
+                --listen-peer-urls http://127.0.0.1:3380 2> other.log & trap "kill $!; wait" EXIT; export ETCDCTL_ENDPOINTS=127.0.0.1:3379
+            until holdfast ctl put other cluster; do sleep 0.1; done; holdfast ctl snapshot save other.db)""")
+        self.refuse(site, "--file other.db", "another cluster than the one in this file. Check --file")
+        site.first.succeed("systemctl stop etcd")
+        site.stop_etcd("cp2")
+        self.refuse(site, self.FILE, "--lost cp2")
+        expect(site.first.succeed(f"holdfast recover {self.FILE} --lost cp2 --dry-run"), "Continue from this node's data")
+        site.first.succeed("sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
+        self.refuse(site, f"{self.FILE} --lost cp2", "differs from the file's in 1 record")
+        said = site.first.succeed(f"holdfast recover --yes {back} --lost cp2")
+        expect(said, "Restore from the file", "This node works again", "run `holdfast setup` afterwards")
+        following = re.search(r"(?m)^  (holdfast recover --file /root/night.gz --join \S+)", said)[1]
+        expect(site.nodes["cp2"].succeed(f"{following} --yes"), "with equal data", "This node works again")
+        site.first.succeed(f"{VALUE}; {VOTERS % 2}; ({CLIENT}; test -z \"$(holdfast ctl get {LAST})\")")
+        site.first.succeed("test ! -e /etc/systemd/system/holdfast-agent.service")
+
+
+class MembersRefuseTheirHashes(Recovery):
+    """The node's certificate may read every key, but only root gets a HashKV."""
+
+    page, nodes, sections = "lost-node.md", 2, ()
+
+    def end(self, site):
+        site.first.succeed(f"""(set -e; {CLIENT}; holdfast ctl user add root:secret; holdfast ctl user grant-role root root
+            holdfast ctl role add all; holdfast ctl role grant-permission all --from-key readwrite ''
+            holdfast ctl user add healthcheck-client --no-password; holdfast ctl user grant-role healthcheck-client all
+            holdfast ctl auth enable)""")
+        warning = "data was not compared with that of cp2"
+        expect(site.first.succeed("holdfast recover --dry-run"), "Nothing to do", warning)
+        site.first.succeed("systemctl stop etcd; rm /etc/holdfast/agent.yaml")
+        site.bring_keys()
+        vault = "--from s3://backups/prod --keys keys.yaml --credentials agent.env"
+        expect(site.first.succeed(f"holdfast recover --yes {vault}"), "This node works again", warning)
+
+
 class LostNode(Recovery):
     page, bundled, recovered = "lost-node.md", True, ("cp3",)
 

@@ -25,5 +25,6 @@ mod reading;
 mod released;
 mod restores;
 mod s3;
+mod snapshot_files;
 mod units;
 mod verdicts;

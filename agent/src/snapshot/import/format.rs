@@ -20,11 +20,14 @@ pub(super) enum Format {
     Other,
 }
 
+/// The magic number of a database, at byte 16.
+const BOLT: &[u8] = b"\xed\xda\x0c\xed";
+
 /// Each format with the bytes that it has at an offset. tar begins with any name, so it is first.
 const MARKS: [(usize, &[u8], Format); 14] = [
     (257, b"ustar\0", Format::Tar),
     (257, b"ustar  \0", Format::Tar),
-    (16, b"\xed\xda\x0c\xed", Format::Bolt),
+    (16, BOLT, Format::Bolt),
     (0, b"PK\x03\x04", Format::Zip),
     (0, b"PK\x05\x06", Format::Zip),
     (0, b"\x1f\x8b\x08", Format::Gzip),
@@ -51,8 +54,9 @@ impl Format {
     }
 }
 
-/// Its mark has only two bytes, with which a text may begin too.
+/// Its mark has only two bytes, with which a text may begin too. So a database must follow.
 fn is_zlib(head: &[u8]) -> bool {
-    matches!(head, [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..])
-        && Decompress::new(true).decompress(head, &mut [0; 4096], FlushDecompress::None).is_ok()
+    let mut plain = [0; 20];
+    Decompress::new(true).decompress(head, &mut plain, FlushDecompress::None).is_ok()
+        && plain.ends_with(BOLT)
 }

@@ -2,6 +2,8 @@
 //!
 //! Only the database, and a zip archive inside another layer, are written: into a spool. The names
 //! in an archive are never used as paths. Each layer may yield [`limit_bytes`] in all.
+//!
+//! Archives in an archive are opened only if it has no database itself: k0s adds charts and images.
 
 use super::content::Content;
 use super::error::Problem;
@@ -66,13 +68,23 @@ pub(super) fn find_database(
     let size_bytes = file.metadata().map_err(Problem::Read)?.len();
     let content = Content::InPlace { file, size_bytes };
     let head = head_of(&mut content.reader()).map_err(Problem::Read)?;
-    let search = Search::new(directory, limit_bytes(size_bytes), stop);
-    match Format::of(&head) {
-        Format::Bolt => return Ok((content, Packing::default())),
-        Format::Zip => search.zip(&content, 0)?,
-        _ => search.visit(&mut content.reader(), Place::default())?,
+    let format = Format::of(&head);
+    if format == Format::Bolt {
+        return Ok((content, Packing::default()));
     }
-    let Found { database, packing, sqlite, .. } = search.found.into_inner();
+    let search = |opens_inner| {
+        let search =
+            Search { opens_inner, ..Search::new(directory, limit_bytes(size_bytes), stop) };
+        match format {
+            Format::Zip => search.zip(&content, 0)?,
+            _ => _ = search.visit(&mut content.reader(), Place::default())?,
+        }
+        Ok::<_, Problem>(search.found.into_inner())
+    };
+    let Found { database, packing, sqlite, .. } = match search(false)? {
+        Found { database: None, sqlite: None, has_inner: true, .. } => search(true)?,
+        found => found,
+    };
     match (database, sqlite) {
         (Some(database), _) => Ok((database, packing)),
         (None, Some(name)) => Err(Problem::Sqlite(name)),
@@ -142,12 +154,16 @@ struct Found {
     database: Option<Content>,
     packing: Packing,
     sqlite: Option<String>,
+    /// Whether an archive in an archive was passed over.
+    has_inner: bool,
     entries: usize,
 }
 
 struct Search<'a> {
     directory: &'a Path,
     limit_bytes: u64,
+    /// Whether archives in an archive are opened.
+    opens_inner: bool,
     stop: &'a Stop,
     /// By the number of layers around a stream.
     allowances: [Allowance; MOST_LAYERS + 1],
@@ -157,7 +173,14 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(directory: &'a Path, limit_bytes: u64, stop: &'a Stop) -> Search<'a> {
         let allowances = std::array::from_fn(|_| Allowance::of(limit_bytes));
-        Search { directory, limit_bytes, stop, allowances, found: RefCell::default() }
+        Search {
+            directory,
+            limit_bytes,
+            opens_inner: false,
+            stop,
+            allowances,
+            found: RefCell::default(),
+        }
     }
 
     fn too_large(&self) -> Problem {
@@ -172,7 +195,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn visit(&self, stream: &mut dyn Read, place: Place<'_>) -> Result<(), Problem> {
+    /// Returns whether the stream is of any use.
+    fn visit(&self, stream: &mut dyn Read, place: Place<'_>) -> Result<bool, Problem> {
         let too_deep = || Problem::Limit(format!("more than {MOST_LAYERS} layers"));
         let allowance = self.allowances.get(place.depth).ok_or_else(too_deep)?;
         let before = allowance.left.get();
@@ -192,37 +216,37 @@ impl<'a> Search<'a> {
             Some(size) if before - allowance.left.get() < size => {
                 Err(Problem::Archive(format!("it ends within {}", place.name.unwrap_or_default())))
             }
-            _ => Ok(()),
+            _ => Ok(is_used),
         }
     }
 
-    /// Returns whether the stream is of any use.
     fn open(&self, format: Format, stream: &mut dyn Read, at: Place<'_>) -> Result<bool, Problem> {
         let inner = Place { depth: at.depth + 1, size_bytes: None, ..at };
+        let may_open = at.name.is_none() || self.opens_inner;
         match (format, at.name) {
-            (Format::Bolt, _) => self.take_database(stream, at.name)?,
-            (Format::Gzip, _) => self.visit(&mut MultiGzDecoder::new(stream), inner)?,
-            (Format::Zlib, _) => self.visit(&mut ZlibDecoder::new(stream), inner)?,
+            (Format::Bolt, _) => self.take_database(stream, at.name).map(|()| true),
+            (Format::Gzip, _) => self.visit(&mut MultiGzDecoder::new(stream), inner),
+            (Format::Zlib, _) => self.visit(&mut ZlibDecoder::new(stream), inner),
             (Format::Zstd, _) => {
                 let decoder = zstd::Decoder::new(stream);
-                self.visit(&mut decoder.map_err(|error| self.broken(error))?, inner)?;
+                self.visit(&mut decoder.map_err(|error| self.broken(error))?, inner)
             }
-            (Format::Tar, _) => self.tar(stream, at.depth)?,
-            (Format::Zip, _) => self.zip(&self.spool(stream)?, at.depth)?,
-            (Format::Sqlite, None) => return Err(Problem::Sqlite("this".to_owned())),
-            (Format::Foreign(program), None) => return Err(Problem::Foreign(program)),
-            (Format::Other, None) => return Err(Problem::Unknown),
-            (Format::Sqlite | Format::Foreign(_) | Format::Other, Some(name)) => {
-                let Found { packing, sqlite, .. } = &mut *self.found.borrow_mut();
+            (Format::Tar, _) if may_open => self.tar(stream, at.depth).map(|()| true),
+            (Format::Zip, _) if may_open => self.zip(&self.spool(stream)?, at.depth).map(|()| true),
+            (Format::Sqlite, None) => Err(Problem::Sqlite("this".to_owned())),
+            (Format::Foreign(program), None) => Err(Problem::Foreign(program)),
+            (_, None) => Err(Problem::Unknown),
+            (_, Some(name)) => {
+                let Found { packing, sqlite, has_inner, .. } = &mut *self.found.borrow_mut();
                 packing.first_others.extend((packing.others < NAMES).then(|| name.to_owned()));
                 packing.others += 1;
+                *has_inner |= matches!(format, Format::Tar | Format::Zip);
                 if format == Format::Sqlite {
                     *sqlite = Some(name.to_owned());
                 }
-                return Ok(false);
+                Ok(false)
             }
         }
-        Ok(true)
     }
 
     fn take_database(&self, stream: &mut dyn Read, name: Option<&str>) -> Result<(), Problem> {
@@ -312,6 +336,93 @@ impl<'a> Search<'a> {
                 0 => return Ok(Content::Unpacked(spool.finish().map_err(failed)?.into())),
                 count => spool.write(&buffer[..count]).map_err(failed)?,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flate2::Compression;
+    use flate2::read::{GzEncoder, ZlibEncoder};
+    use std::io::{Cursor, Write};
+
+    /// What passes for a database here.
+    fn database(size: usize) -> Vec<u8> {
+        let mut bytes = Vec::from_iter((0..7).cycle().take(size));
+        bytes[16..20].copy_from_slice(b"\xed\xda\x0c\xed");
+        bytes
+    }
+
+    fn all(mut stream: impl Read) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes).map(|_| bytes).unwrap()
+    }
+
+    fn gzip(bytes: &[u8]) -> Vec<u8> {
+        all(GzEncoder::new(bytes, Compression::fast()))
+    }
+
+    fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, bytes) in files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(bytes.len() as u64);
+            builder.append_data(&mut header, name, *bytes).unwrap();
+        }
+        builder.into_inner().unwrap()
+    }
+
+    fn zip(bytes: &[u8]) -> Vec<u8> {
+        let mut writer = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        writer.start_file("db", zip::write::SimpleFileOptions::default()).unwrap();
+        writer.write_all(bytes).unwrap();
+        writer.finish().unwrap().into_inner()
+    }
+
+    fn unpack(mut file: &[u8], limit_bytes: u64) -> Result<Option<Vec<u8>>, Problem> {
+        let (directory, stop) = (std::env::temp_dir(), Stop::default());
+        let search = Search::new(&directory, limit_bytes, &stop);
+        search.visit(&mut file, Place::default())?;
+        Ok(search.found.into_inner().database.map(|it| all(it.reader())))
+    }
+
+    #[test]
+    fn a_cut_or_changed_archive_never_gives_another_database() {
+        let plain = database(2000);
+        let zlib = all(ZlibEncoder::new(&plain[..], Compression::default()));
+        for file in [gzip(&plain), zlib, zip(&plain), gzip(&tar(&[("db", &plain)]))] {
+            assert_eq!(unpack(&file, 1 << 20).unwrap().as_ref(), Some(&plain));
+            for at in 0..file.len() {
+                let mut changed = file.clone();
+                changed[at] ^= 0x10;
+                let found = unpack(&changed, 1 << 20).ok().flatten();
+                assert!(found.is_none_or(|it| it == plain), "byte {at} of {file:?}");
+                assert!(unpack(&file[..at], 1 << 20).is_err(), "{at} bytes of {file:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn sizes_entries_and_headers_have_limits() {
+        let (large, half) = (database(100_001), vec![0; 50_000]);
+        assert!(unpack(&gzip(&large), 100_001).is_ok());
+        let entries = tar(&[("a", b"")])[..512].repeat(MOST_ENTRIES + 1);
+        let mut long_name = tar(&[(&"a".repeat(200), b"")]);
+        let mut header = tar::Header::from_byte_slice(&long_name[..512]).clone();
+        header.set_size(2 * HEADER_BYTES);
+        header.set_cksum();
+        long_name[..512].copy_from_slice(header.as_bytes());
+        long_name.resize(17 << 20, 0);
+        for (file, limit, reason) in [
+            (gzip(&large), 100_000, "when it is unpacked"),
+            (zip(&large), 100_000, "when it is unpacked"),
+            (gzip(&tar(&[("a", &half), ("b", &half)])), 100_000, "when it is unpacked"),
+            (entries, u64::MAX, "100000 entries"),
+            (long_name, u64::MAX, "a header of over 16.0 MiB"),
+        ] {
+            let problem = unpack(&file, limit).unwrap_err().to_string();
+            assert!(problem.contains(reason), "{problem}");
         }
     }
 }
