@@ -122,6 +122,7 @@ installing: packages development-binary
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/installing.sh
 
 fuzz:
+	tests/peers/build.sh k8s-fixtures
 	tests/fuzz/run.sh
 
 bench: peers

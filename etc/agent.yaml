@@ -121,6 +121,7 @@ drill:
 #   interval: 1m                     # default; between two heartbeats, and two calls of alertmanager or healthchecks
 #   timeout: 10s                     # default; time limit for one attempt, 1s to 5m
 #   afterFailures: 1                 # default; rounds that must fail in a row before a notification
+#   deletions: 100                   # also tell when a namespace, a CRD, or this many objects in a minute are deleted; needs revisionLog
 
 spool:
   directory: /var/lib/holdfast/spool   # created if it is missing; default: the state directory; the data is encrypted under a key in memory

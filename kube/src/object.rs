@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::decode::{DecodeError, Extent, Unknown, decode};
 use crate::keyring::{Keyring, Unopened};
+use crate::schema::SCHEMA;
 use crate::served;
 
 /// An object as the API server returns it. It has no `Debug`, since it may be a Secret.
@@ -24,6 +25,15 @@ pub enum ReadError {
     /// Its plain bytes give none.
     #[error(transparent)]
     Decode(#[from] DecodeError),
+    /// The place where a [`crate::State`] keeps it has failed.
+    #[error("cannot read the value from its temporary file: {0}")]
+    Storage(String),
+}
+
+impl From<Value> for Object {
+    fn from(json: Value) -> Object {
+        Object { json, unknown: Vec::new() }
+    }
 }
 
 impl Object {
@@ -110,5 +120,59 @@ impl Object {
     /// Its owner references.
     pub fn owners(&self) -> &[Value] {
         self.list("/metadata/ownerReferences")
+    }
+
+    /// The reference to the owner that manages it.
+    pub fn controller(&self) -> Option<&Value> {
+        self.owners().iter().find(|owner| owner["controller"] == true)
+    }
+
+    /// The value of a label; empty if it has none.
+    pub fn label(&self, name: &str) -> &str {
+        self.json["metadata"]["labels"][name].as_str().unwrap_or_default()
+    }
+
+    /// The value of an annotation; empty if it has none.
+    pub fn annotation(&self, name: &str) -> &str {
+        self.json["metadata"]["annotations"][name].as_str().unwrap_or_default()
+    }
+
+    /// Whether its status has this condition, and it is true.
+    pub fn has_condition(&self, name: &str) -> bool {
+        self.list("/status/conditions")
+            .iter()
+            .any(|it| it["type"] == name && it["status"] == "True")
+    }
+
+    /// Its kind, if its group belongs to Kubernetes itself; otherwise empty.
+    pub fn built_in_kind(&self) -> &str {
+        let is_known = SCHEMA.kinds.contains_key(&(self.api_version(), self.kind()));
+        if is_known { self.kind() } else { "" }
+    }
+
+    /// The field managers whose entries differ from those in an earlier version: they wrote this
+    /// one. A write that only removes fields leaves no trace.
+    pub fn writers(&self, before: Option<&Object>) -> Vec<String> {
+        let earlier = before.map_or(&[][..], |it| it.list("/metadata/managedFields"));
+        let same = |a: &Value, b: &Value| {
+            ["manager", "operation", "subresource", "time"].iter().all(|it| a[it] == b[it])
+        };
+        let all = self.list("/metadata/managedFields").iter();
+        // One that loses fields to the writer changes too, but keeps its time.
+        let mut changed =
+            Vec::from_iter(all.clone().filter(|it| !earlier.iter().any(|old| same(it, old))));
+        if changed.is_empty() {
+            // Times are in seconds, so a second write within one shows only in the fields.
+            changed.extend(all.filter(|it| !earlier.contains(it)));
+        }
+        let newest = changed.iter().map(|it| it["time"].as_str()).max().flatten();
+        let name = |it: &&Value| match (
+            it["manager"].as_str().unwrap_or_default(),
+            it["subresource"].as_str(),
+        ) {
+            (manager, Some(part)) => format!("{manager} ({part})"),
+            (manager, None) => manager.to_owned(),
+        };
+        changed.iter().filter(|it| it["time"].as_str() == newest).map(name).collect()
     }
 }

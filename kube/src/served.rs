@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::Object;
+
 /// Converts the built-in kinds that are not stored as they are served.
 pub(crate) fn convert(object: &mut Value) {
     if object["apiVersion"] == "apiextensions.k8s.io/v1beta1" {
@@ -15,6 +17,38 @@ pub(crate) fn convert(object: &mut Value) {
             claim.insert("apiVersion".to_owned(), "v1".into());
             claim.insert("kind".to_owned(), "PersistentVolumeClaim".into());
         }
+    }
+}
+
+/// Adds the defaults that a custom resource's definition got after the resource was written.
+pub(crate) fn apply_defaults(object: &mut Object, definition: &Object) {
+    let stored = object.api_version().rsplit('/').next().unwrap_or_default();
+    if let Some(version) = definition.list("/spec/versions").iter().find(|it| it["name"] == stored)
+    {
+        // A default may contain further places for defaults, so the schema limits the depth.
+        add_defaults(&mut object.json, &version["schema"]["openAPIV3Schema"]);
+    }
+}
+
+fn add_defaults(value: &mut Value, schema: &Value) {
+    match value {
+        _ if !schema.is_object() => {}
+        Value::Array(items) => items.iter_mut().for_each(|it| add_defaults(it, &schema["items"])),
+        Value::Object(fields) => {
+            for (name, property) in schema["properties"].as_object().into_iter().flatten() {
+                let is_unset = |it: &Value| it.is_null() && property["nullable"] != true;
+                if let Some(default) = property.get("default")
+                    && fields.get(name).is_none_or(is_unset)
+                {
+                    fields.insert(name.clone(), default.clone());
+                }
+            }
+            for (name, field) in fields {
+                let own = schema["properties"].get(name);
+                add_defaults(field, own.unwrap_or(&schema["additionalProperties"]));
+            }
+        }
+        _ => {}
     }
 }
 

@@ -82,6 +82,9 @@ pub enum BrowseError {
         /// The system's error.
         reason: String,
     },
+    /// More is selected than a command may hold in memory.
+    #[error("more than {0}; select fewer")]
+    TooMany(&'static str),
     /// The output failed.
     #[error(transparent)]
     Output(#[from] std::io::Error),
@@ -118,7 +121,7 @@ impl From<SpoolError> for BrowseError {
     }
 }
 
-fn decode(revision: i64, value: &[u8]) -> Result<KeyValue<'_>, BrowseError> {
+pub(crate) fn decode(revision: i64, value: &[u8]) -> Result<KeyValue<'_>, BrowseError> {
     KeyValue::decode(value)
         .map_err(|error| BrowseError::Record { revision, reason: error.to_string() })
 }

@@ -45,21 +45,26 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
         if arguments.output == Output::Json {
             written(writeln!(stdout(), "{}]", if previous.is_some() { "\n" } else { "[" }))?;
         }
-        for obstacle in history.obstacles() {
-            eprintln!("WARNING: changes may be missing: {obstacle}");
-        }
-        if let Some(last) = history.unknown().first().map(|range| range.last) {
-            eprintln!(
-                "Changes up to revision {last} may be missing: the vault has only snapshots \
-                 of that time."
-            );
-        }
+        print_gaps(&history);
         if previous.is_some() {
             return Ok(ExitCode::SUCCESS);
         }
         eprintln!("holdfast: the vault holds no change of {}", printable(key));
         Ok(ExitCode::FAILURE)
     })
+}
+
+/// Says where changes may be missing.
+pub(super) fn print_gaps(history: &KeyHistory<'_>) {
+    for obstacle in history.obstacles() {
+        eprintln!("WARNING: changes may be missing: {obstacle}");
+    }
+    if let Some(last) = history.unknown().first().map(|range| range.last) {
+        eprintln!(
+            "Changes up to revision {last} may be missing: the vault has only snapshots \
+             of that time."
+        );
+    }
 }
 
 fn print(change: &KeyChange, previous: Option<&KeyChange>, output: Output) -> std::io::Result<()> {

@@ -18,6 +18,7 @@ mod get;
 mod grow;
 mod intervals;
 mod join;
+mod kube;
 mod log;
 pub(crate) mod logging;
 mod ls;
@@ -73,6 +74,9 @@ pub(crate) enum Command {
     Diff(diff::DiffArguments),
     /// List the changes of a key, with revision and time
     Log(log::KeyLogArguments),
+    /// Read the Kubernetes objects in a backup, and bring deleted ones back
+    #[command(subcommand)]
+    Kube(Box<kube::KubeCommand>),
     /// List and extract the stored files of control-plane nodes
     #[command(subcommand)]
     Files(files::FilesCommand),
@@ -118,6 +122,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     match command {
         Command::Setup(arguments) => setup::run(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
+        Command::Kube(command) => kube::run(&command),
         Command::Files(command) => files::run(command),
         Command::Agent(arguments) => agent::run(&arguments, &log),
         Command::Snapshots(arguments) => snapshots::run(&arguments),

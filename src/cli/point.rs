@@ -15,7 +15,7 @@ use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 
 /// The options that choose a snapshot, or a revision after one.
-#[derive(Args)]
+#[derive(Args, Clone, Default)]
 pub(crate) struct PointArguments {
     /// The snapshot's number, or `latest` [default: the latest, and the revision log after it]
     #[arg(long, value_name = "N")]
@@ -44,6 +44,18 @@ pub(crate) struct PointArguments {
 }
 
 impl PointArguments {
+    /// A point in one word: `now`, a snapshot as in `--snapshot`, `@REVISION`, or a time.
+    pub(crate) fn parse(word: &str) -> anyhow::Result<PointArguments> {
+        let mut point = PointArguments::default();
+        match word.strip_prefix('@') {
+            Some(revision) => point.revision = Some(revision.parse()?),
+            None if word == "now" => {}
+            None if word.parse::<Selector>().is_ok() => point.snapshot = Some(word.to_owned()),
+            None => point.time = Some(parse_past_time(word)?),
+        }
+        Ok(point)
+    }
+
     /// What to select; `None`: the newest state. Prints how `--time` was interpreted.
     fn selector(&self) -> anyhow::Result<Option<Selector>> {
         Ok(match (self.revision, &self.time) {

@@ -110,7 +110,7 @@ fn ask(question: &str) -> anyhow::Result<String> {
     Ok(line.trim().to_owned())
 }
 
-fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
+pub(super) fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
     let agrees = yes || ["y", "yes"].contains(&&*ask(&format!("{question} [y/N]"))?.to_lowercase());
     ensure!(agrees, "nothing was changed");
     Ok(())

@@ -9,7 +9,8 @@
 # versitygw, minio, azurite (from npm), kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
 # raft tests). Built only when named: etcd-suites (a folder: upstream's own test programs and their
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
-# make robustness), benchmark (upstream's load client), cargo-deny, helm, kube-apiserver, kubectl (these two take many
+# make robustness), benchmark (upstream's load client), cargo-deny, helm, k8s-fixtures (a folder: the test data of
+# k8s.io/api for each supported release), kube-apiserver, kube-controller-manager, kubectl (these three take many
 # minutes). Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
@@ -27,6 +28,7 @@ declare -A version=(
   [etcd-3.5]=v3.5.35 [etcd-3.6]=v3.6.16 [etcd-3.7]=v3.7.3
   [bbolt]=v1.4.3 [versitygw]=v1.8.0 [kms-plugin-ref]=1 [raft-testdata]=v3.6.0 [raft-scripts]=1
   [bolt-peer]=1 [etcd-suites]=v3.6.16 [etcd-robustness]=v3.6.16
+  [k8s-fixtures]=$(xargs <"$here/../../kube/schema/releases.txt") [kube-controller-manager]=v1.34.4
   [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2 [azurite]=3.35.0 [cargo-deny]=0.19.0
   # The proxy does not have every version of etcd's root module.
   [benchmark]=v3.6.14
@@ -37,6 +39,7 @@ declare -A version=(
 declare -A conda_package=(
   [minio]=minio-server=2025.01.20.14.49.07 [helm]=kubernetes-helm=4.2.0 [cargo-deny]=cargo-deny=0.19.0
   [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
+  [kube-controller-manager]=kubernetes-server=1.34.3
 )
 order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts minio azurite)
 
@@ -180,6 +183,18 @@ fetch_raft_testdata() { # version
   put_in_place files raft-testdata
 }
 
+# Copies each object as protobuf and as JSON, into a folder per release.
+fetch_k8s_fixtures() { # versions
+  local release
+  mkdir files
+  for release in $1; do
+    retry go mod download "k8s.io/api@$release"
+    mkdir "files/$release"
+    cp "$(go env GOMODCACHE)/k8s.io/api@$release/testdata/HEAD/"*.{pb,json} "files/$release"
+  done
+  put_in_place files k8s-fixtures
+}
+
 fetch_azurite() { # version
   mkdir -p "$peers/.npm"
   retry npm install --prefix "$peers/.npm" --ignore-scripts --no-audit --no-fund "azurite@$1"
@@ -227,7 +242,8 @@ build() {
     helm)           build_installed "helm.sh/helm/v3/cmd/helm@$wanted" ;;
     minio)          build_installed "github.com/minio/minio@$wanted" ;;
     kms-plugin-ref | raft-scripts | bolt-peer) build_own "$own" "$name" ;;
-    kube-apiserver | kubectl) in_a_module build_kube "$name" "$wanted" ;;
+    kube*)          in_a_module build_kube "$name" "$wanted" ;;
+    k8s-fixtures)   in_a_module fetch_k8s_fixtures "$wanted" ;;
     raft-testdata)  in_a_module fetch_raft_testdata "$wanted" ;;
   esac
   printf '%s\n' "$wanted" >"$stamp"

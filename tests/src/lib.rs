@@ -10,6 +10,7 @@ pub mod google;
 pub mod history;
 pub mod holdfast;
 pub mod kms;
+pub mod kubernetes;
 pub mod objects;
 pub mod pki;
 pub mod recorder;

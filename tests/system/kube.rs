@@ -5,23 +5,21 @@
 //! Run it with `make check-kube`; it is not part of CI. It takes minutes, and the first build of
 //! upstream's programs takes longer.
 
-use holdfast_peers::peer;
 use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options, free_ports};
+use holdfast_tests::kubernetes::ApiServer;
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::{Login, Site};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tempfile::TempDir;
 
 /// The number of pods, and the number that each kubectl creates.
 const PODS: usize = 5_000;
 const PODS_EACH: usize = 1_250;
-/// The time for the API server to become ready on a busy machine.
-const READY: Duration = Duration::from_secs(180);
 /// Kinds that change all the time, such as heartbeats and events.
 const CHANGING_KINDS: [&str; 4] =
     ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "componentstatuses"];
@@ -29,134 +27,42 @@ const CHANGING_KINDS: [&str; 4] =
 const OWN_OBJECTS: [&str; 2] =
     ["endpoints default/kubernetes", "endpointslices.discovery.k8s.io default/kubernetes"];
 
-/// A kube-apiserver. Killed when dropped.
-struct ApiServer {
-    process: Child,
-    folder: TempDir,
+fn start(endpoints: &str, pki: &Pki, port: u16) -> ApiServer {
+    ApiServer::start(endpoints, pki, port, &["--disable-admission-plugins=ServiceAccount"])
 }
 
-impl ApiServer {
-    fn start(endpoints: &str, pki: &Pki, port: u16) -> ApiServer {
-        let folder = TempDir::new().unwrap();
-        let (server, client, ca) = (pki.server(), pki.client("root"), pki.ca());
-        let kubeconfig = json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": "test",
-            "clusters": [{"name": "test", "cluster": {
-                "server": format!("https://127.0.0.1:{port}"), "certificate-authority": ca}}],
-            "users": [{"name": "test", "user": {
-                "client-certificate": client.cert, "client-key": client.key}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-        });
-        std::fs::write(folder.path().join("kubeconfig"), kubeconfig.to_string()).unwrap();
-        let log = std::fs::File::create(folder.path().join("log")).unwrap();
-        let mut command = Command::new(peer("kube-apiserver"));
-        let mut flag = |name: &str, value: &dyn AsRef<std::ffi::OsStr>| {
-            command.arg(format!("--{name}")).arg(value);
-        };
-        flag("etcd-servers", &endpoints);
-        for (name, path) in [("cafile", &ca), ("certfile", &client.cert), ("keyfile", &client.key)]
-        {
-            flag(&format!("etcd-{name}"), path);
-        }
-        flag("secure-port", &port.to_string());
-        flag("bind-address", &"127.0.0.1");
-        // It is written into the endpoints of the service `kubernetes`; nothing connects to it.
-        flag("advertise-address", &"192.0.2.1");
-        flag("cert-dir", &folder.path().join("certificates"));
-        flag("tls-cert-file", &server.cert);
-        flag("tls-private-key-file", &server.key);
-        flag("client-ca-file", &ca);
-        flag("service-account-issuer", &"https://kubernetes.default.svc");
-        flag("service-account-key-file", &server.cert);
-        flag("service-account-signing-key-file", &server.key);
-        flag("service-cluster-ip-range", &"10.0.0.0/16");
-        // With RBAC, it creates hundreds of objects at its start.
-        flag("authorization-mode", &"AlwaysAllow,RBAC");
-        flag("disable-admission-plugins", &"ServiceAccount");
-        let process = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
-        ApiServer { process: process.unwrap(), folder }.ready()
+fn create_pods(api: &ApiServer) {
+    let folder = TempDir::new().unwrap();
+    let mut creating = Vec::new();
+    for first in (0..PODS).step_by(PODS_EACH) {
+        let items: Vec<Value> = (first..first + PODS_EACH).map(pod).collect();
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+        let file = folder.path().join(format!("pods-{first}.json"));
+        std::fs::write(&file, list.to_string()).unwrap();
+        let mut create = api.kubectl(&["create", "-o", "name", "-f"]);
+        creating.push(create.arg(&file).stdout(Stdio::null()).spawn().unwrap());
     }
-
-    fn ready(mut self) -> ApiServer {
-        let deadline = Instant::now() + READY;
-        loop {
-            let asked = self.kubectl(&["get", "--raw", "/readyz"]).output().unwrap();
-            if asked.stdout == b"ok" {
-                return self;
-            }
-            let ended = self.process.try_wait().unwrap();
-            let waits = ended.is_none() && Instant::now() < deadline;
-            assert!(waits, "kube-apiserver is not ready ({ended:?}):\n{}", self.errors("", 40));
-            std::thread::sleep(Duration::from_millis(200));
-        }
-    }
-
-    fn kubectl(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(peer("kubectl"));
-        command.arg("--kubeconfig").arg(self.folder.path().join("kubeconfig"));
-        // A separate cache and home, without the caller's configuration.
-        command.env("HOME", self.folder.path()).args(args).stdin(Stdio::null());
-        command
-    }
-
-    /// Errors in its log that contain `word`.
-    fn errors(&self, word: &str, most: usize) -> String {
-        let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-        let is_error = |line: &&str| {
-            let mut letters = line.chars();
-            matches!(letters.next(), Some('E' | 'F'))
-                && letters.next().is_some_and(char::is_numeric)
-        };
-        let holds = |line: &&str| line.to_lowercase().contains(word);
-        let lines: Vec<&str> = log.lines().filter(is_error).filter(holds).take(most).collect();
-        lines.join("\n")
-    }
-
-    /// Sends SIGTERM and waits until it ends, so that it can remove its own entry in etcd.
-    fn stop(mut self) {
-        holdfast_peers::signal("TERM", self.process.id());
-        self.process.wait().unwrap();
-    }
-
-    fn create_pods(&self) {
-        let mut creating = Vec::new();
-        for first in (0..PODS).step_by(PODS_EACH) {
-            let items: Vec<Value> = (first..first + PODS_EACH).map(pod).collect();
-            let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-            let file = self.folder.path().join(format!("pods-{first}.json"));
-            std::fs::write(&file, list.to_string()).unwrap();
-            let mut create = self.kubectl(&["create", "-o", "name", "-f"]);
-            creating.push(create.arg(&file).stdout(Stdio::null()).spawn().unwrap());
-        }
-        for mut kubectl in creating {
-            assert!(kubectl.wait().unwrap().success(), "{}", self.errors("", 10));
-        }
-    }
-
-    /// All objects of all kinds, by kind, namespace and name.
-    fn objects(&self) -> BTreeMap<String, Value> {
-        let stdout = |args: &[&str]| holdfast_tests::etcd::run(&mut self.kubectl(args));
-        let kinds = stdout(&["api-resources", "--verbs=list", "-o", "name"]);
-        let mut objects = BTreeMap::new();
-        for kind in kinds.lines().filter(|kind| !CHANGING_KINDS.contains(kind)) {
-            let list: Value =
-                serde_json::from_str(&stdout(&["get", kind, "-A", "-o", "json"])).unwrap();
-            for object in list["items"].as_array().unwrap() {
-                let part = |name: &str| object["metadata"][name].as_str().unwrap_or_default();
-                let name = format!("{kind} {}/{}", part("namespace"), part("name"));
-                objects.insert(name, object.clone());
-            }
-        }
-        objects.retain(|name, _| !OWN_OBJECTS.contains(&&**name));
-        objects
+    for mut kubectl in creating {
+        assert!(kubectl.wait().unwrap().success(), "{}", api.errors("", 10));
     }
 }
 
-impl Drop for ApiServer {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+/// All objects of all kinds, by kind, namespace and name.
+fn objects(api: &ApiServer) -> BTreeMap<String, Value> {
+    let stdout = |args: &[&str]| holdfast_tests::etcd::run(&mut api.kubectl(args));
+    let kinds = stdout(&["api-resources", "--verbs=list", "-o", "name"]);
+    let mut objects = BTreeMap::new();
+    for kind in kinds.lines().filter(|kind| !CHANGING_KINDS.contains(kind)) {
+        let list: Value =
+            serde_json::from_str(&stdout(&["get", kind, "-A", "-o", "json"])).unwrap();
+        for object in list["items"].as_array().unwrap() {
+            let part = |name: &str| object["metadata"][name].as_str().unwrap_or_default();
+            let name = format!("{kind} {}/{}", part("namespace"), part("name"));
+            objects.insert(name, object.clone());
+        }
     }
+    objects.retain(|name, _| !OWN_OBJECTS.contains(&&**name));
+    objects
 }
 
 fn pod(number: usize) -> Value {
@@ -199,20 +105,20 @@ async fn kubernetes_api_server_finds_all_objects_after_a_restore() {
     let pki = Arc::new(Pki::new());
     let etcd = serve(&pki, None).await;
     let began = Instant::now();
-    let api = ApiServer::start(&etcd.endpoint(), &pki, port);
+    let api = start(&etcd.endpoint(), &pki, port);
     eprintln!("ready after {:.1} s", began.elapsed().as_secs_f64());
     let began = Instant::now();
-    api.create_pods();
+    create_pods(&api);
     eprintln!("{PODS} pods after {:.1} s", began.elapsed().as_secs_f64());
-    let before = api.objects();
+    let before = objects(&api);
     assert!(before.len() > PODS + 150, "{}", before.len());
     assert_eq!(api.errors("etcd", 10), "", "errors about etcd");
     api.stop();
     let (_site, data_dir) = backed_up_and_restored(&etcd, &pki).await;
     drop(etcd);
     let etcd = serve(&pki, Some(&data_dir)).await;
-    let api = ApiServer::start(&etcd.endpoint(), &pki, port);
-    let after = api.objects();
+    let api = start(&etcd.endpoint(), &pki, port);
+    let after = objects(&api);
     let differing: Vec<&String> = before
         .iter()
         .filter(|(name, object)| after.get(*name) != Some(object))
@@ -233,20 +139,20 @@ async fn objects_outlast_a_killed_leader_and_a_replaced_member() {
         Cluster::start(Options { extra: Vec::new(), ..Options::new(BUNDLED) }.with_tls(&pki), 3)
             .await;
     let endpoints: Vec<String> = cluster.members.iter().map(Etcd::endpoint).collect();
-    let api = ApiServer::start(&endpoints.join(","), &pki, port);
-    api.create_pods();
-    let before = api.objects();
+    let api = start(&endpoints.join(","), &pki, port);
+    create_pods(&api);
+    let before = objects(&api);
     assert!(before.len() > PODS + 150, "{}", before.len());
     let leader = cluster.leader().await;
     let id = cluster.members[leader].id().await;
     cluster.members[leader].kill().await;
-    assert!(api.objects() == before, "after the leader was killed");
+    assert!(objects(&api) == before, "after the leader was killed");
     cluster.replace(leader, id, BUNDLED).await;
     holdfast_tests::etcd::run(&mut api.kubectl(&["create", "configmap", "afterwards"]));
     api.stop();
     // Without the old server's caches, and from the new member alone.
-    let api = ApiServer::start(&endpoints[leader], &pki, port);
-    let mut after = api.objects();
+    let api = start(&endpoints[leader], &pki, port);
+    let mut after = objects(&api);
     assert!(after.remove("configmaps default/afterwards").is_some());
     assert!(after == before, "after the member was replaced");
     eprintln!("{} objects are the same on the new member", after.len());

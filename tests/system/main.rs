@@ -20,6 +20,7 @@ mod kube;
 mod lifetimes;
 mod logs;
 mod matrix;
+mod objects;
 mod operator;
 mod reading;
 mod released;

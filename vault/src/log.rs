@@ -18,7 +18,7 @@ mod tail;
 mod times;
 mod writer;
 
-pub use backward::KeyFilter;
+pub use backward::{KeyFilter, Writes};
 pub use cursor::LogCursor;
 pub use listing::Run;
 pub use objects::{Log, LogEnd, LogSummary};

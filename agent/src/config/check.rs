@@ -54,6 +54,13 @@ impl Config {
             return wrong("vault.uploadLimit", "at least 64KiB per second");
         }
         self.hooks.as_ref().map_or(Ok(()), HooksConfig::check)?;
+        match self.hooks.as_ref().and_then(|hooks| hooks.deletions) {
+            Some(_) if self.revision_log.is_none() => {
+                return wrong("hooks.deletions", "it needs the section revisionLog");
+            }
+            Some(0 | 1_000_001..) => return wrong("hooks.deletions", "1 to 1000000"),
+            _ => {}
+        }
         self.check_times()
     }
 

@@ -155,6 +155,7 @@ const HOOKS: &[Field] = &[
     texts("command", "[/usr/local/bin/page, --team, ops]"),
     value("timeout", time, "10s"),
     number("afterFailures", "1"),
+    number("deletions", "100"),
     Field {
         name: "receivers",
         form: Form::Sections(RECEIVER),

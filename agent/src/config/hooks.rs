@@ -42,6 +42,9 @@ pub struct HooksConfig {
     /// How many rounds must fail in a row before a notification.
     #[serde(default = "after_failures")]
     pub after_failures: u32,
+    /// Set: hooks are told when a namespace, a definition, or this many objects are deleted.
+    #[serde(default)]
+    pub deletions: Option<u32>,
     /// Further webhooks.
     #[serde(default, deserialize_with = "super::values::or_default")]
     pub receivers: Vec<Receiver>,

@@ -5,6 +5,7 @@ use super::{Incident, Log, Sealed};
 use crate::etcd::continuity::{HistoryEnd, RECORDS};
 use crate::etcd::leases::KnownLeases;
 use crate::report::metrics::gauge;
+use holdfast_kube::deletions::Watch;
 use holdfast_kube::key_ids::is_sensitive;
 
 use holdfast_vault::chain::ChainError;
@@ -42,6 +43,7 @@ pub(super) struct Recorder<'a> {
     /// A list that waits until the watch has reached its revision.
     lease_list: Option<LeaseList>,
     sensitive_prefixes: Vec<Vec<u8>>,
+    deletions: Option<Watch>,
 }
 
 /// An empty object with what each one takes over from the one before.
@@ -68,6 +70,7 @@ impl<'a> Recorder<'a> {
         end: HistoryEnd,
     ) -> Recorder<'a> {
         writer.continue_clock(start);
+        let many = log.context.config.hooks.as_ref().and_then(|hooks| hooks.deletions);
         Recorder {
             log,
             writer,
@@ -84,6 +87,7 @@ impl<'a> Recorder<'a> {
 
             lease_list: None,
             sensitive_prefixes: log.context.config.vault.sensitive_prefixes(),
+            deletions: many.map(|many| Watch::new(many as usize)),
         }
     }
 
@@ -116,6 +120,13 @@ impl<'a> Recorder<'a> {
                 content.key,
                 is_sensitive(content.key, content.value, &self.sensitive_prefixes),
             );
+            let written = (!event.is_delete()).then_some(content.value);
+            if let Some(text) =
+                self.deletions.as_mut().and_then(|it| it.observe(content.key, written, now_ms))
+            {
+                tracing::info!(revision = revision.main, text, "Objects were deleted.");
+                drop(self.log.context.shared.deletions.0.send(text));
+            }
             left -= 1;
             if left < usize::from(RECORDS) {
                 self.end.add(&record);

@@ -6,6 +6,7 @@
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
 //! - Receivers that forget, or that wait for a sign of life, get the state again and again, but
 //!   only while the main loop keeps it up to date.
+//! - Deletions are no state: each is told once, and not after a restart.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
 
@@ -26,6 +27,7 @@ use message::event;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use webhook::Webhook;
@@ -38,6 +40,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 /// A status that the main loop has not confirmed for this long is not repeated.
 const STALE: Duration = Duration::from_secs(120);
+
+/// Deletions within this time go into one message, which names so many of them.
+const DELETIONS_TOGETHER: (Duration, usize) = (Duration::from_secs(2), 10);
 
 /// Follows a kind of problem that a hook may or may not have received.
 const UNCONFIRMED: char = '?';
@@ -104,7 +109,11 @@ impl HookNotifier {
                 tokio::spawn(report_changes(hook, config, shared, updates))
             }
         };
-        let tasks = Hook::all(hooks).into_iter().map(start).collect();
+        let mut tasks: Vec<_> = Hook::all(hooks).into_iter().map(start).collect();
+        for hook in Hook::all(hooks).into_iter().filter(|_| hooks.deletions.is_some()) {
+            let deletions = shared.deletions.0.subscribe();
+            tasks.push(tokio::spawn(report_deletions(hook, deletions, updates.clone())));
+        }
         Some(HookNotifier { status, tasks })
     }
 
@@ -150,6 +159,41 @@ async fn report_changes(
                     "The hook failed too often; it is called again when the status changes."
                 );
             }
+            tokio::time::sleep(pause(failed)).await;
+        }
+    }
+}
+
+/// Tells one hook of deletions.
+async fn report_deletions(
+    hook: Hook,
+    mut deletions: broadcast::Receiver<String>,
+    updates: watch::Receiver<Update>,
+) {
+    let (together, named) = DELETIONS_TOGETHER;
+    loop {
+        let (mut texts, mut more, mut end) = (Vec::new(), 0, None);
+        loop {
+            let received = match end {
+                None => Ok(deletions.recv().await),
+                Some(end) => tokio::time::timeout_at(end, deletions.recv()).await,
+            };
+            match received {
+                Ok(Ok(text)) if texts.len() < named => texts.push(text),
+                Ok(Ok(_)) => more += 1,
+                Ok(Err(RecvError::Lagged(missed))) => more += missed,
+                Ok(Err(RecvError::Closed)) => return,
+                Err(_) => break,
+            }
+            end.get_or_insert_with(|| tokio::time::Instant::now() + together);
+        }
+        texts.extend((more > 0).then(|| format!("and {more} more")));
+        let status =
+            updates.borrow().as_ref().map(|(status, _)| status.clone()).unwrap_or_default();
+        let message = Message::of_deletions(&texts.join("; "), &status, jiff::Timestamp::now());
+        for failed in 1..=MOST_ATTEMPTS {
+            let Err(error) = hook.send(&message, &[]).await else { break };
+            tracing::warn!(hook = hook.name(), event = ?message.event, error, "Calling the hook failed.");
             tokio::time::sleep(pause(failed)).await;
         }
     }

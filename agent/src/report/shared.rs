@@ -9,11 +9,23 @@ use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::broadcast;
 
 /// The agent's state behind a lock.
 #[derive(Debug, Default)]
 pub struct Shared {
     current: Mutex<CurrentState>,
+    pub(crate) deletions: Deletions,
+}
+
+/// Carries what the log has to say of large deletions to the hooks.
+#[derive(Debug)]
+pub(crate) struct Deletions(pub(crate) broadcast::Sender<String>);
+
+impl Default for Deletions {
+    fn default() -> Deletions {
+        Deletions(broadcast::Sender::new(64))
+    }
 }
 
 /// The state of the running process.
@@ -84,7 +96,7 @@ impl Shared {
     pub fn new(state: AgentState, started: Timestamp) -> Shared {
         let damaged = damage::unrepaired_messages(&state.damaged);
         let current = CurrentState { state, started, damaged, ..CurrentState::default() };
-        Shared { current: Mutex::new(current) }
+        Shared { current: Mutex::new(current), deletions: Deletions::default() }
     }
 
     /// Locks the state.

@@ -11,28 +11,30 @@ use futures::stream::BoxStream;
 use holdfast_core::record::KeyValue;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::format::{OpenedLog, OwnedRecord, Record};
+use holdfast_vault::log::{KeyFilter, Writes};
 use holdfast_vault::proto::{CatalogueEntry, LogLease};
 use holdfast_vault::restorable::{RecoveryPoint, Restorable, Span};
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 
-use super::list::START_BYTES;
-use super::{BrowseError, KeyEntry, Lifecycle};
+use super::{BrowseError, KeyEntry, Lifecycle, Values};
 use crate::fetch::blocking;
 
 /// Whose changes are wanted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub enum Keys {
     /// All changes of this key.
     Exact(Vec<u8>),
     /// Those of the keys with this prefix. Snapshots give only deletions and terminating objects.
     Prefix(Vec<u8>),
+    /// The writes that a filter chooses.
+    Chosen(KeyFilter),
 }
 
 /// One change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyChange {
-    /// The key after it, with the first bytes of the value.
+    /// The key after it, with the first bytes of the value or all of it.
     pub entry: KeyEntry,
     /// Whether it deleted the key.
     pub deleted: bool,
@@ -63,7 +65,7 @@ pub struct Unknown {
 pub struct KeyHistory<'a> {
     chain: &'a Chain,
     restorable: &'a Restorable,
-    keys: Keys,
+    wanted: Wanted,
     /// What is still to be read, oldest first.
     parts: Vec<Part<'a>>,
     /// What was read and not returned yet, oldest first.
@@ -81,22 +83,37 @@ enum Part<'a> {
     Log(&'a Span, i64, Option<Objects>),
 }
 
+#[derive(Clone)]
+struct Wanted {
+    keys: Keys,
+    values: Values,
+}
+
 impl Keys {
-    fn matches(&self, key: &[u8]) -> bool {
+    fn writes(&self, key: &[u8]) -> Writes {
         match self {
-            Keys::Exact(wanted) => key == wanted,
-            Keys::Prefix(prefix) => key.starts_with(prefix),
+            Keys::Exact(wanted) if key == wanted => Writes::All,
+            Keys::Prefix(prefix) if key.starts_with(prefix) => Writes::All,
+            Keys::Chosen(filter) => filter(key),
+            _ => Writes::None,
         }
     }
+}
 
+impl Wanted {
     fn change(
         &self,
         record: &Record<'_>,
         lineage: &[u8],
         served_ms: (i64, i64),
     ) -> Option<KeyChange> {
-        let content = KeyValue::decode(record.value).ok().filter(|one| self.matches(one.key))?;
-        let start = &content.value[..content.value.len().min(START_BYTES)];
+        let content =
+            KeyValue::decode(record.value).ok().filter(|one| match self.keys.writes(one.key) {
+                Writes::None => false,
+                Writes::Deletions => record.tombstone,
+                Writes::All => true,
+            })?;
+        let start = self.values.of(content.value);
         let entry = KeyEntry {
             mod_revision: record.main,
             value_bytes: content.value.len() as u64,
@@ -140,12 +157,19 @@ impl<'a> KeyHistory<'a> {
         KeyHistory {
             chain,
             restorable,
-            keys,
+            wanted: Wanted { keys, values: Values::Start },
             parts,
             changes: Vec::new(),
             unknown: Vec::new(),
             obstacles,
         }
+    }
+
+    /// Makes the changes carry whole values.
+    #[must_use]
+    pub fn with_values(mut self) -> KeyHistory<'a> {
+        self.wanted.values = Values::Whole;
+        self
     }
 
     /// The ranges so far, newest first.
@@ -166,6 +190,16 @@ impl<'a> KeyHistory<'a> {
         });
     }
 
+    /// Leaves out the other histories, and the parts of this one that end below a revision.
+    pub fn skip_below(&mut self, lineage: &[u8], revision: i64) {
+        self.parts.retain(|part| match part {
+            Part::Snapshot(entry, _) => entry.lineage_id == lineage && entry.revision >= revision,
+            Part::Log(span, ..) => {
+                span.base.lineage_id == lineage && span.route.through >= revision
+            }
+        });
+    }
+
     /// The change before the last one.
     ///
     /// # Errors
@@ -178,10 +212,10 @@ impl<'a> KeyHistory<'a> {
                 Part::Snapshot(entry, after) => self.read_snapshot(entry, after).await?,
                 Part::Log(span, through, objects) => {
                     let mut objects = objects.unwrap_or_else(|| {
-                        let keys = self.keys.clone();
+                        let keys = self.wanted.keys.clone();
                         self.restorable
                             .log
-                            .backward(&span.route, Arc::new(move |key| keys.matches(key)))
+                            .backward(&span.route, Arc::new(move |key| keys.writes(key)))
                     });
                     match objects.next().await {
                         None => continue,
@@ -206,7 +240,7 @@ impl<'a> KeyHistory<'a> {
             let time_ms = times.peek().map_or(0, |(_, time_ms)| *time_ms);
             let is_late = record.revision.0 <= log.late_through();
             let served_ms = (if is_late { log.message.late_since_ms } else { time_ms }, time_ms);
-            let change = self.keys.change(&record.as_record(), &span.base.lineage_id, served_ms);
+            let change = self.wanted.change(&record.as_record(), &span.base.lineage_id, served_ms);
             let Some(change) = change else { continue };
             let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
             self.changes.push(KeyChange {
@@ -227,8 +261,9 @@ impl<'a> KeyHistory<'a> {
             let (first, last) = (after + 1, entry.compact_revision - 1);
             self.unknown.push(Unknown { first, last, lineage: entry.lineage_id.to_vec() });
         }
-        let (keys, lineage, mut found) = (self.keys.clone(), entry.lineage_id.clone(), Vec::new());
-        if let Keys::Exact(key) = &self.keys {
+        let (keys, lineage, mut found) =
+            (self.wanted.clone(), entry.lineage_id.clone(), Vec::new());
+        if let Keys::Exact(key) = &self.wanted.keys {
             let is_known = |record: &Record<'_>| {
                 found.extend(
                     keys.change(record, &lineage, served_ms).filter(|_| record.main > after),
@@ -247,7 +282,8 @@ impl<'a> KeyHistory<'a> {
             while let Some(record) = stream.next()? {
                 let change =
                     keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
-                found.extend(change.filter(KeyChange::is_of_deletion));
+                let is_chosen = matches!(keys.keys, Keys::Chosen(_));
+                found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));
             }
             Ok::<_, BrowseError>(found)
         })

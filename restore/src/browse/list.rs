@@ -14,7 +14,7 @@ use crate::fetch::blocking;
 /// Limit for keys and values in memory, in bytes.
 const MEMORY_BYTES: usize = 96 << 20;
 /// Bytes of a value that are kept to guess its type.
-pub(super) const START_BYTES: usize = 100;
+const START_BYTES: usize = 100;
 
 /// What is listed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +34,15 @@ pub enum Values {
     Start,
     /// All of it.
     Whole,
+}
+
+impl Values {
+    pub(super) fn of(self, value: &[u8]) -> &[u8] {
+        match self {
+            Values::Start => &value[..value.len().min(START_BYTES)],
+            Values::Whole => value,
+        }
+    }
 }
 
 /// Calls `each` for every key of `listing` in etcd's order, then once with `None`. Returns the
@@ -79,13 +88,10 @@ pub async fn list(
 
 /// Encodes: value length u64 | KeyValue without its key, with the requested part of the value.
 fn keep(content: &KeyValue<'_>, values: Values) -> Vec<u8> {
-    let length = match values {
-        Values::Start => content.value.len().min(START_BYTES),
-        Values::Whole => content.value.len(),
-    };
-    let mut out = Vec::with_capacity(length + 48);
+    let value = values.of(content.value);
+    let mut out = Vec::with_capacity(value.len() + 48);
     out.extend_from_slice(&(content.value.len() as u64).to_le_bytes());
-    KeyValue { key: b"", value: &content.value[..length], ..*content }.encode(&mut out);
+    KeyValue { key: b"", value, ..*content }.encode(&mut out);
     out
 }
 

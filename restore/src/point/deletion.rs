@@ -51,7 +51,7 @@ impl Points<'_> {
         let missing = history.unknown().iter().filter(is_later).map(lacks);
         let hidden = history.obstacles().iter().cloned().chain(missing).next();
         let (Beginning { first, warnings }, what) = match keys {
-            Keys::Exact(_) => {
+            Keys::Exact(_) | Keys::Chosen(_) => {
                 let what = if last.deleted { "was deleted" } else { "was still terminating" };
                 (beginning(history, last).await?, format!("the key {what} in revision {revision}"))
             }

@@ -6,6 +6,7 @@
 
 pub mod bolt;
 pub mod member;
+pub mod objects;
 pub mod pieces;
 pub mod seeds;
 pub mod texts;
@@ -22,7 +23,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 17] = [
     Target { name: "bolt", run: bolt::run, seeds: seeds::bolt },
     Target { name: "envelope", run: vault::envelope, seeds: seeds::envelope },
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },
@@ -37,6 +38,7 @@ pub const TARGETS: [Target; 16] = [
     Target { name: "wal", run: member::wal, seeds: seeds::wal },
     Target { name: "snap", run: member::snap, seeds: seeds::snap },
     Target { name: "peer_stream", run: member::peer_stream, seeds: seeds::peer_stream },
+    Target { name: "object", run: objects::run, seeds: objects::seeds },
     Target { name: "keys_yaml", run: texts::keys, seeds: seeds::keys },
     Target { name: "agent_yaml", run: texts::agent, seeds: seeds::agent },
     Target { name: "crontab", run: texts::crontab, seeds: seeds::crontab },

@@ -12,8 +12,19 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Whether a key is looked for.
-pub type KeyFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+/// Which writes of a key are looked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writes {
+    /// None.
+    None,
+    /// Its deletions.
+    Deletions,
+    /// All.
+    All,
+}
+
+/// Says that for each key.
+pub type KeyFilter = Arc<dyn Fn(&[u8]) -> Writes + Send + Sync>;
 
 /// The most blocks whose key indexes are read in one step.
 const BLOCKS_AHEAD: usize = 128;
@@ -94,15 +105,21 @@ impl Log {
         };
         self.access.ensure_seed(seed).await?;
         let index = last.key_index(&self.access.keyring()).map_err(AccessError::from)?;
-        let keys = index.keys.iter().filter(|entry| wanted(&entry.key));
-        Ok(keys.fold(0, |changed, entry| changed | entry.changed))
+        let objects = index.keys.iter().map(|entry| match wanted(&entry.key) {
+            Writes::None => 0,
+            Writes::Deletions => entry.deleted,
+            Writes::All => entry.changed,
+        });
+        Ok(objects.fold(0, |all, more| all | more))
     }
 
     /// Opens everything in an object: its records and its key index.
     pub(crate) async fn open_all(&self, object: &OpenedLog) -> Result<(), ChainError> {
         let place = (object.position.epoch, object.position.number);
         self.note(place, self.access.log_records(object).await)?;
-        self.changed_in_block(object, &(Arc::new(|_: &[u8]| false) as KeyFilter)).await.map(drop)
+        self.changed_in_block(object, &(Arc::new(|_: &[u8]| Writes::None) as KeyFilter))
+            .await
+            .map(drop)
     }
 
     /// The end of a lineage's log with at most `most` records; `None`: it has no object, or a later

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 /// How long Alertmanager keeps an alert that is not repeated. An agent that dies must not end it.
 const ALERT_LASTS: SignedDuration = SignedDuration::from_hours(7 * 24);
 const TEST_LASTS: SignedDuration = SignedDuration::from_mins(5);
+const DELETION_LASTS: SignedDuration = SignedDuration::from_hours(1);
 /// The end of an alert is dated back by this. If it lay in Alertmanager's future, because the
 /// clocks differ, Alertmanager would keep the later end that it has.
 const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_mins(5);
@@ -71,7 +72,7 @@ impl Format {
                 let part = match message.event {
                     Event::Failure => Some("fail"),
                     Event::Recovery => None,
-                    Event::Test => Some("log"),
+                    Event::Test | Event::Deletion => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
@@ -102,28 +103,37 @@ struct Alert<'m> {
 
 /// The current alerts, then those that have ended.
 fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Item = Alert<'m>> {
-    let test = (message.event == Event::Test)
-        .then(|| Alert { kind: "test", text: Some(message.text.clone()) });
+    let single = match message.event {
+        Event::Test => Some("test"),
+        Event::Deletion => Some("deletion"),
+        Event::Failure | Event::Recovery => None,
+    };
+    let single = single.map(|kind| Alert { kind, text: Some(message.text.clone()) });
     let current =
         message.by_kind.iter().map(|(kind, text)| Alert { kind, text: Some(message.about(text)) });
     let ended = notified.iter().filter(|kind| !message.by_kind.contains_key(*kind));
-    test.into_iter().chain(current).chain(ended.map(|kind| Alert { kind, text: None }))
+    single.into_iter().chain(current).chain(ended.map(|kind| Alert { kind, text: None }))
 }
 
 fn severity(message: &Message) -> &'static str {
-    if message.event == Event::Test { "info" } else { "critical" }
+    match message.event {
+        Event::Test => "info",
+        Event::Deletion => "warning",
+        Event::Failure | Event::Recovery => "critical",
+    }
 }
 
 /// The cluster is no label, because its id is unknown before the first round.
 fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
     let (name, lasts) = match (message.event, &alert.text) {
         (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
+        (Event::Deletion, _) => ("HoldfastObjectsDeleted", DELETION_LASTS),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
         (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
     let ends = now.checked_add(lasts).unwrap_or(now);
     let summary = alert.text.clone().unwrap_or_else(|| message.about("this problem has ended"));
-    json!({
+    let mut body = json!({
         "labels": {
             "alertname": name,
             "kind": alert.kind,
@@ -134,13 +144,19 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
         "annotations": {"summary": cut(&summary, 10_000), "cluster": message.cluster},
         "startsAt": format!("{:.3}", now.min(ends)),
         "endsAt": format!("{ends:.3}"),
-    })
+    });
+    if message.event == Event::Deletion {
+        // Otherwise a second deletion would count as the first one again.
+        body["labels"]["time"] = message.time.clone().into();
+    }
+    body
 }
 
 /// Without the routing key.
 fn for_pagerduty(message: &Message, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
-    let key = format!("holdfast-{}-{}", hex(&agent[..8]), alert.kind);
+    let time = if message.event == Event::Deletion { &message.time } else { "" };
+    let key = format!("holdfast-{}-{}{time}", hex(&agent[..8]), alert.kind);
     let Some(text) = &alert.text else {
         return json!({"event_action": "resolve", "dedup_key": key});
     };

@@ -33,6 +33,8 @@ pub enum Event {
     Recovery,
     /// A test message.
     Test,
+    /// A namespace, a definition or many objects were deleted.
+    Deletion,
 }
 
 /// The body of a webhook, and a command's standard input.
@@ -142,6 +144,7 @@ impl Message {
             Event::Failure => status.problems.join("; "),
             Event::Recovery => "all is well again".to_owned(),
             Event::Test => "this is a test".to_owned(),
+            Event::Deletion => "objects were deleted".to_owned(),
         };
         let message = Message {
             event,
@@ -157,6 +160,12 @@ impl Message {
             commit: status.commit.clone(),
         };
         Message { text: message.about(&text), ..message }
+    }
+
+    /// A message about deletions. The status has no part in its text.
+    pub(super) fn of_deletions(text: &str, status: &HookStatus, now: Timestamp) -> Message {
+        let message = Message::new(Event::Deletion, status, now);
+        Message { text: message.about(text), by_kind: BTreeMap::new(), ..message }
     }
 
     /// `text`, after the names of the machine and the cluster.

@@ -1,0 +1,363 @@
+//! Finds out what was deleted together, and when each deletion began.
+//!
+//! Kubernetes deletes in steps: an object gets a `deletionTimestamp`, controllers remove what
+//! belongs to it, and its key goes last. A [`Trace`] follows one object back through these writes.
+//! [`group`] puts each object with the namespace, definition, owner or Helm release that took it.
+
+mod watch;
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde_json::{Value, json};
+
+pub use watch::Watch;
+
+use crate::Object;
+use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::undelete::is_unfinished;
+
+/// Deletions in one namespace are one event if they are at most this far apart.
+const SERIES_MS: i64 = 2_000;
+/// How long a collector may need to notice that an owner is gone.
+const COLLECTED_MS: i64 = 60_000;
+/// Folders whose objects come and go by themselves.
+const SHORT_LIVED: [&str; 6] = [
+    "events",
+    "leases",
+    "leasecandidates",
+    "ipaddresses",
+    "certificatesigningrequests",
+    "volumeattachments",
+];
+
+/// Whether the objects in a folder come and go by themselves.
+pub fn is_short_lived(folder: &str) -> bool {
+    SHORT_LIVED.contains(&folder)
+}
+
+/// Whether the objects in a folder take others with them, and may be terminating for long.
+pub fn is_container(folder: &str) -> bool {
+    [NAMESPACES, DEFINITIONS].contains(&folder)
+}
+
+/// The Helm release that an object belongs to or records, as its namespace and name.
+pub(crate) fn release_of(object: &Object) -> Option<(String, String)> {
+    let names = match is_release_record(object) {
+        true => (object.namespace(), object.label("name")),
+        // Controllers copy annotations to what they make.
+        false if object.controller().is_some() => return None,
+        false => (
+            object.annotation("meta.helm.sh/release-namespace"),
+            object.annotation("meta.helm.sh/release-name"),
+        ),
+    };
+    (!names.1.is_empty()).then(|| (names.0.to_owned(), names.1.to_owned()))
+}
+
+/// Whether it is a Secret or ConfigMap in which Helm keeps one version of a release.
+pub(crate) fn is_release_record(object: &Object) -> bool {
+    object.label("owner") == "helm" && object.name().starts_with("sh.helm.release.")
+}
+
+/// Whether a key is that of a version of this Helm release.
+pub fn is_record_of(release: &str, [folder, _, name]: [&str; 3]) -> bool {
+    let version =
+        || name.strip_prefix("sh.helm.release.v1.")?.strip_prefix(release)?.strip_prefix(".v");
+    ["secrets", "configmaps"].contains(&folder)
+        && version().is_some_and(|it| it.parse::<u64>().is_ok())
+}
+
+/// Whether its deletion has begun. Helm notes that in a release's record before it deletes.
+pub fn is_going(object: &Object) -> bool {
+    object.is_terminating() || is_uninstalled(object)
+}
+
+fn is_uninstalled(object: &Object) -> bool {
+    is_release_record(object) && object.label("status").starts_with("uninstall")
+}
+
+/// A write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark {
+    /// Its revision.
+    pub revision: i64,
+    /// Milliseconds since 1970; `None` if only a snapshot tells of it.
+    pub time_ms: Option<i64>,
+}
+
+/// The deletion of one object, as far as its writes have been read.
+#[derive(Debug, Clone)]
+pub struct Trace {
+    /// The object.
+    pub place: Place,
+    /// The first write that is known to belong to the deletion.
+    pub began: Mark,
+    /// The last one.
+    pub ended: Mark,
+    /// Whether its key is gone. Otherwise it is still terminating.
+    pub is_gone: bool,
+    /// Whether the write before the deletion was found.
+    pub is_complete: bool,
+    /// The revision of that write, if it could be read.
+    pub last_active: Option<i64>,
+    /// `None`: no value of it could be read.
+    pub relations: Option<Relations>,
+    /// Whether an `undelete` had created it and not finished.
+    pub was_unfinished: bool,
+    /// Whether an object of its name was created later.
+    pub is_back: bool,
+}
+
+/// What ties an object to others.
+#[derive(Debug, Clone, Default)]
+pub struct Relations {
+    uid: String,
+    owners: Vec<String>,
+    /// The kind of the owner that manages it.
+    controller: Option<String>,
+    release: Option<(String, String)>,
+    is_record: bool,
+    is_uninstalled: bool,
+    /// Its labels.
+    pub labels: Value,
+}
+
+impl Trace {
+    /// Begins with the last write of a deletion.
+    pub fn new(place: Place, ended: Mark, is_gone: bool) -> Trace {
+        let (last_active, relations) = (None, None);
+        let [is_complete, was_unfinished, is_back] = [false; 3];
+        Trace {
+            place,
+            began: ended,
+            ended,
+            is_gone,
+            is_complete,
+            last_active,
+            relations,
+            was_unfinished,
+            is_back,
+        }
+    }
+
+    /// Takes the write before those that it has; `None` if it cannot be read. `is_first` says that
+    /// it created the object.
+    pub fn go_back(&mut self, mark: Mark, object: Option<&Object>, is_first: bool) {
+        let is_going = object.is_some_and(is_going);
+        if is_going {
+            self.began = mark;
+        }
+        self.is_complete = !is_going || is_first;
+        self.last_active = (!is_going && object.is_some()).then_some(mark.revision);
+        let Some(object) = object else { return };
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        self.was_unfinished = is_unfinished(object);
+        self.relations = Some(Relations {
+            uid: object.uid().to_owned(),
+            owners: object.owners().iter().map(|it| text(&it["uid"])).collect(),
+            controller: object.controller().map(|it| text(&it["kind"])),
+            release: release_of(object),
+            is_record: is_release_record(object),
+            is_uninstalled: is_uninstalled(object)
+                || self.relations.as_ref().is_some_and(|it| it.is_uninstalled),
+            labels: json!(object.json["metadata"]["labels"]),
+        });
+    }
+
+    /// Whether it is the record in which Helm noted that it uninstalls a release.
+    pub fn is_uninstall(&self) -> bool {
+        self.relations.as_ref().is_some_and(|it| it.is_uninstalled)
+    }
+
+    /// Whether its controller, or Helm, removes such objects in the normal course of things.
+    fn is_routine(&self) -> bool {
+        let is_derived = ["services/endpoints", "endpointslices"].contains(&&*self.place.folder);
+        let is_managed =
+            |it: &Relations| it.controller.is_some() || it.is_record && !it.is_uninstalled;
+        is_derived || self.relations.as_ref().is_some_and(is_managed)
+    }
+}
+
+/// Objects that were deleted together.
+#[derive(Debug, Clone)]
+pub struct Deletion {
+    /// Its first write. That revision identifies it.
+    pub began: Mark,
+    /// The objects that someone deleted, oldest first.
+    pub roots: Vec<Trace>,
+    /// The objects that went with them.
+    pub others: Vec<Place>,
+    /// Set if it is one `helm uninstall`: the release's namespace and name.
+    pub release: Option<(String, String)>,
+    /// Whether a controller removed one of its own objects.
+    pub is_routine: bool,
+}
+
+/// Whether `later` is at most `limit_ms` after `earlier`, as far as that can be told.
+pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
+    match (earlier.time_ms, later.time_ms) {
+        (Some(earlier), Some(later)) => later - earlier <= limit_ms,
+        _ => later.revision - earlier.revision <= limit_ms / 100,
+    }
+}
+
+/// For each trace, the one that caused it.
+fn causes(traces: &[Trace]) -> Vec<Option<usize>> {
+    let (mut by_place, mut by_uid, mut uninstalls) =
+        (HashMap::new(), HashMap::new(), HashMap::new());
+    for (at, trace) in traces.iter().enumerate() {
+        by_place.entry(&trace.place).or_insert_with(Vec::new).push(at);
+        let Some(relations) = &trace.relations else { continue };
+        by_uid.insert(&relations.uid, at);
+        if relations.is_uninstalled {
+            uninstalls.entry(&relations.release).or_insert_with(Vec::new).push(at);
+        }
+    }
+    let cause = |(own, trace): (usize, &Trace)| {
+        let Place { folder, namespace, name } = &trace.place;
+        let is_during = |slack_ms| {
+            move |at: &&usize| {
+                let Trace { began, ended, is_gone, .. } = &traces[**at];
+                let is_before_end = trace.ended <= *ended || is_near(*ended, trace.began, slack_ms);
+                **at != own && *began <= trace.began && (!is_gone || is_before_end)
+            }
+        };
+        let during =
+            |all: Option<&Vec<usize>>, slack_ms| all?.iter().find(is_during(slack_ms)).copied();
+        let definition = folder.split_once('/').map(|(group, plural)| format!("{plural}.{group}"));
+        let relations = trace.relations.as_ref();
+        let mut owners =
+            relations.into_iter().flat_map(|it| &it.owners).filter_map(|it| by_uid.get(it));
+        let service =
+            (folder == "services/endpoints").then(|| Place::new("services/specs", namespace, name));
+        during(by_place.get(&Place::new(NAMESPACES, "", namespace)), -1)
+            .or_else(|| during(by_place.get(&Place::new(DEFINITIONS, "", &definition?)), -1))
+            .or_else(|| owners.find(|at| **at != own && traces[**at].began <= trace.began).copied())
+            .or_else(|| during(by_place.get(&service?), COLLECTED_MS))
+            .or_else(|| during(uninstalls.get(&relations?.release), SERIES_MS))
+    };
+    traces.iter().enumerate().map(cause).collect()
+}
+
+/// The deletions that these traces belong to, oldest first.
+pub fn group(mut traces: Vec<Trace>) -> Vec<Deletion> {
+    traces.sort_by_key(|trace| trace.began);
+    let causes = causes(&traces);
+    // A cause comes first, so references in a circle end here too.
+    let mut roots: Vec<usize> = Vec::with_capacity(traces.len());
+    for (at, cause) in causes.into_iter().enumerate() {
+        roots.push(cause.filter(|cause| *cause < at).map_or(at, |cause| roots[cause]));
+    }
+    let (mut deletions, mut placed) = (Vec::<Deletion>::new(), Vec::with_capacity(traces.len()));
+    let mut open = BTreeMap::<String, usize>::new();
+    for (at, trace) in traces.into_iter().enumerate() {
+        if roots[at] != at {
+            let home: usize = placed[roots[at]];
+            deletions[home].others.push(trace.place);
+            placed.push(home);
+            continue;
+        }
+        let uninstalled = trace.relations.as_ref().filter(|it| it.is_uninstalled);
+        let (release, is_routine) =
+            (uninstalled.and_then(|it| it.release.clone()), trace.is_routine());
+        let can_join = release.is_none() && !is_routine && !is_container(&trace.place.folder);
+        let continues = |home: &usize| {
+            let last = deletions[*home].roots.last();
+            can_join && last.is_some_and(|last| is_near(last.began, trace.began, SERIES_MS))
+        };
+        let home =
+            open.get(&trace.place.namespace).copied().filter(continues).unwrap_or(deletions.len());
+        if home == deletions.len() {
+            let (roots, others) = (Vec::new(), Vec::new());
+            deletions.push(Deletion { began: trace.began, roots, others, release, is_routine });
+        }
+        if can_join {
+            open.insert(trace.place.namespace.clone(), home);
+        }
+        deletions[home].roots.push(trace);
+        placed.push(home);
+    }
+    deletions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One revision a second.
+    fn trace(path: &str, (began, ended): (i64, i64), metadata: Value) -> Trace {
+        let mark = |revision| Mark { revision, time_ms: Some(revision * 1000) };
+        let place =
+            crate::layout::Layout::default().place(format!("/registry/{path}").as_bytes()).unwrap();
+        let mut object = Object::from(json!({"metadata": metadata}));
+        object.json["metadata"]["name"] = place.name.clone().into();
+        object.json["metadata"]["namespace"] = place.namespace.clone().into();
+        let mut trace = Trace::new(place, mark(ended), true);
+        trace.go_back(mark(began), Some(&object), false);
+        Trace { began: mark(began), ..trace }
+    }
+
+    fn summary(traces: Vec<Trace>) -> Vec<String> {
+        let line = |it: Deletion| {
+            let roots = Vec::from_iter(it.roots.iter().map(|it| &*it.place.name)).join(",");
+            format!(
+                "{} {roots} +{}{}",
+                it.began.revision,
+                it.others.len(),
+                if it.is_routine { " routine" } else { "" }
+            )
+        };
+        group(traces).into_iter().map(line).collect()
+    }
+
+    fn owned_by(uid: &str, own: &str) -> Value {
+        json!({"uid": own, "ownerReferences": [{"uid": uid, "kind": "Any", "controller": true}]})
+    }
+
+    #[test]
+    fn a_namespace_takes_only_what_went_while_it_was_terminating() {
+        let traces = vec![
+            trace("namespaces/shop", (10, 20), json!({"uid": "n"})),
+            trace("configmaps/shop/before", (9, 9), json!({"uid": "a"})),
+            trace("configmaps/shop/with", (12, 12), json!({"uid": "b"})),
+            trace("configmaps/other/meanwhile", (13, 13), json!({"uid": "c"})),
+            trace("configmaps/shop/later", (21, 21), json!({"uid": "d"})),
+        ];
+        assert_eq!(
+            summary(traces),
+            ["9 before +0", "10 shop +1", "13 meanwhile +0", "21 later +0"]
+        );
+    }
+
+    #[test]
+    fn dependents_go_with_their_owner_and_a_series_is_one_deletion() {
+        let traces = vec![
+            trace("pods/shop/replaced", (1, 40), owned_by("r", "p0")),
+            trace("deployments/shop/web", (10, 10), json!({"uid": "d"})),
+            trace("services/specs/shop/web", (11, 11), json!({"uid": "s"})),
+            trace("services/endpoints/shop/web", (12, 12), json!({"uid": "e"})),
+            trace("replicasets/shop/web-1", (13, 13), owned_by("d", "r")),
+            trace("pods/shop/web-1-a", (14, 44), owned_by("r", "p1")),
+            trace("secrets/shop/later", (15, 15), json!({"uid": "x"})),
+            trace("secrets/shop/a", (50, 50), owned_by("b", "a")),
+            trace("secrets/shop/b", (50, 50), owned_by("a", "b")),
+        ];
+        let expected = ["1 replaced +0 routine", "10 web,web +3", "15 later +0", "50 a +1 routine"];
+        assert_eq!(summary(traces), expected);
+    }
+
+    #[test]
+    fn an_uninstall_takes_the_release_and_a_pruned_history_is_routine() {
+        let record = |status| json!({"labels": {"owner": "helm", "name": "a", "status": status}});
+        let member = json!({"annotations": {
+            "meta.helm.sh/release-name": "a", "meta.helm.sh/release-namespace": "shop"}});
+        let traces = vec![
+            trace("secrets/shop/sh.helm.release.v1.a.v1", (1, 1), record("superseded")),
+            trace("secrets/shop/sh.helm.release.v1.a.v3", (10, 20), record("uninstalling")),
+            trace("clusterroles/a", (12, 12), member),
+            trace("secrets/shop/sh.helm.release.v1.a.v2", (21, 21), record("superseded")),
+        ];
+        let expected = ["1 sh.helm.release.v1.a.v1 +0 routine", "10 sh.helm.release.v1.a.v3 +2"];
+        assert_eq!(summary(traces), expected);
+    }
+}

@@ -1,0 +1,66 @@
+//! Creates deleted objects again through an API server.
+//!
+//! ```text
+//! scope     what went with the named objects
+//!  └ plan      looks at the cluster, and decides for each object      rules, volumes
+//!    └ execute    creates in stages, then gives the objects their owners
+//!      └ verify     reads everything again, then gives back the field managers
+//! ```
+//!
+//! Objects get new UIDs, and the garbage collector deletes whatever names an old one. So owners are
+//! set last. Until an object is complete, [`MANAGER`] is among its field managers. That is all the
+//! state there is: a retry and a second run both look at the cluster and go on from what they find.
+
+mod cluster;
+mod execute;
+mod plan;
+mod report;
+mod rules;
+mod scope;
+mod verify;
+mod volumes;
+
+use std::time::Duration;
+
+pub use cluster::{Identity, identity};
+pub use plan::{Action, Plan, Step};
+pub use report::{Outcome, Report};
+pub use rules::portable;
+
+use crate::Object;
+
+/// The field manager of the objects that are not complete.
+pub const MANAGER: &str = "holdfast-undelete";
+/// The number of requests at a time.
+const AT_ONCE: usize = 8;
+
+/// What becomes of a claim whose PersistentVolume is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LostVolumes {
+    /// The volume's object is created again, for a disk that still exists.
+    Recreate,
+    /// The claim asks for a new volume.
+    Empty,
+}
+
+/// What the operator has allowed.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// Objects that exist get their old content.
+    pub overwrite: bool,
+    /// `None`: such a claim is not created.
+    pub lost_volumes: Option<LostVolumes>,
+    /// Objects are created even if fields are lost.
+    pub drop_unknown_fields: bool,
+    /// Workloads are created even if other objects of their namespace are missing.
+    pub keep_going: bool,
+    /// How long to keep trying, and then how long to wait until objects are ready.
+    pub wait: Duration,
+    /// The time in milliseconds since 1970.
+    pub now_ms: i64,
+}
+
+/// Whether an undelete has begun with this object and not finished.
+pub fn is_unfinished(object: &Object) -> bool {
+    object.list("/metadata/managedFields").iter().any(|it| it["manager"] == MANAGER)
+}

@@ -1,0 +1,100 @@
+//! The running cluster: where its objects are, which cluster it is, and what its user may do.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use crate::client::{ApiError, Client, Method};
+use crate::layout::{NAMESPACES, Place};
+use crate::resources::Resource;
+use crate::{Object, State};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
+
+/// The path of the objects of a resource in a namespace.
+pub(super) fn collection(resource: &Resource, api_version: &str, namespace: &str) -> String {
+    let root = if api_version.contains('/') { "apis" } else { "api" };
+    let scope = ["namespaces", namespace].into_iter().filter(|_| !namespace.is_empty());
+    let parts =
+        [root].into_iter().chain(api_version.split('/')).chain(scope).chain([&*resource.plural]);
+    parts.map(|part| member("", part)).collect()
+}
+
+/// The path of an object in a collection.
+pub(super) fn member(collection: &str, name: &str) -> String {
+    format!("{collection}/{}", utf8_percent_encode(name, ESCAPED))
+}
+
+pub(super) async fn get(client: &Client, path: &str) -> Result<Option<Object>, ApiError> {
+    Ok(client.get(path).await?.map(Object::from))
+}
+
+/// An object of a built-in resource, in the preferred version.
+pub(super) async fn get_at(
+    client: &Client,
+    state: &State,
+    place: &Place,
+) -> Result<Option<Object>, ApiError> {
+    let resource = state.resource(&place.folder);
+    let api_version = resource.api_version(resource.versions.first().map_or("v1", String::as_str));
+    get(client, &member(&collection(&resource, &api_version, &place.namespace), &place.name)).await
+}
+
+/// Whether the cluster is the one that a state comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Identity {
+    /// An object has the same UID in both.
+    Same,
+    /// Its namespace kube-system has another UID.
+    Other,
+    /// The user can read nothing that would tell.
+    Unknown,
+}
+
+/// Compares the UIDs of objects that are as old as the cluster, or as the namespaces of `roots`.
+///
+/// # Errors
+/// The API server does not answer, or does not know the user.
+pub async fn identity(
+    client: &Client,
+    state: &State,
+    roots: &[Place],
+) -> Result<Identity, ApiError> {
+    let mut witnesses =
+        Vec::from(["kube-system", "default"].map(|it| Place::new(NAMESPACES, "", it)));
+    for root in roots.iter().take(8) {
+        witnesses.push(Place::new(NAMESPACES, "", &root.namespace));
+        witnesses.push(Place::new("serviceaccounts", &root.namespace, "default"));
+    }
+    for place in witnesses {
+        let Some(old) = state.object(&place) else { continue };
+        match get_at(client, state, &place).await {
+            Ok(Some(live)) if live.uid() == old.uid() => return Ok(Identity::Same),
+            Ok(_) if place.name == "kube-system" && place.folder == NAMESPACES => {
+                return Ok(Identity::Other);
+            }
+            Err(error) if error.code != 403 => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(Identity::Unknown)
+}
+
+/// The first of the verbs that the user is known to lack.
+pub(super) async fn missing_verb(
+    client: &Client,
+    resource: &Resource,
+    namespace: &str,
+    verbs: [&'static str; 2],
+) -> Option<&'static str> {
+    for verb in verbs {
+        let attributes = json!({"verb": verb, "group": resource.group, "resource": resource.plural, "namespace": namespace});
+        let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": attributes}});
+        let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+        let answer = client.call(Method::POST, path, Some(&review)).await;
+        if answer.is_ok_and(|it: Value| it["status"]["allowed"] == false) {
+            return Some(verb);
+        }
+    }
+    None
+}

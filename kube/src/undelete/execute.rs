@@ -1,0 +1,423 @@
+//! Carries a plan out. Each attempt reads the object first and does only what is still missing, so
+//! it can be repeated. Passes over all stages go on while something may still succeed.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use futures::StreamExt;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::cluster::{collection, get, get_at, member};
+use super::plan::{Action, Plan, Step};
+use super::report::{Outcome, Report};
+use super::rules::{self, Stage};
+use super::volumes::{self, Binding};
+use super::{AT_ONCE, MANAGER};
+use crate::Object;
+use crate::client::{ApiError, Method};
+use crate::layout::Place;
+use crate::print::title;
+
+/// Why an object is not done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Setback {
+    /// Another attempt may succeed.
+    Passing(String),
+    Final(String),
+}
+
+impl From<ApiError> for Setback {
+    fn from(ApiError { code, message }: ApiError) -> Setback {
+        let waits_for_controller =
+            ["being terminated", "serviceaccount \"", "status unknown for quota"];
+        match code {
+            _ if message.contains("failed calling webhook") => Setback::Passing(format!(
+                "{message}. Bring that webhook back; Holdfast does not switch it off"
+            )),
+            // A definition is served a moment after it is established.
+            0 | 404 | 409 | 429 | 500.. => Setback::Passing(message),
+            403 if waits_for_controller.iter().any(|it| message.contains(it)) => {
+                Setback::Passing(message)
+            }
+            _ => Setback::Final(message),
+        }
+    }
+}
+
+impl From<String> for Setback {
+    fn from(reason: String) -> Setback {
+        Setback::Final(reason)
+    }
+}
+
+impl Setback {
+    pub(super) fn reason(&self) -> &str {
+        let (Setback::Passing(reason) | Setback::Final(reason)) = self;
+        reason
+    }
+}
+
+/// How far a step has come.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Progress {
+    /// The UID of the object in the cluster, once it is there with all it needs except owners.
+    pub(super) uid: Option<String>,
+    /// Whether this run or an earlier one has written it.
+    pub(super) is_ours: bool,
+    /// The fields in which an object that is not ours differs.
+    pub(super) differences: Vec<String>,
+    pub(super) setback: Option<Setback>,
+    pub(super) notes: Vec<String>,
+}
+
+/// What is still missing, by what it holds back.
+#[derive(Default)]
+struct Missing<'p> {
+    places: HashSet<&'p Place>,
+    /// For each namespace, the first object without which its workloads would start wrongly.
+    needed: HashMap<&'p str, &'p Place>,
+    claims: HashMap<&'p str, &'p Place>,
+}
+
+impl Plan<'_> {
+    /// Carries it out, and reads the result again. `tell` gets a line whenever it begins to wait.
+    pub async fn execute(&self, tell: &dyn Fn(&str)) -> Report {
+        let start = |step: &Step| Progress {
+            notes: step.notes.clone(),
+            setback: if let Action::Blocked(why) = &step.action {
+                Some(why.clone().into())
+            } else {
+                None
+            },
+            ..Progress::default()
+        };
+        let mut progress = Vec::from_iter(self.steps.iter().map(start));
+        let (mut deadline, mut pause, mut told) =
+            (Instant::now() + self.options.wait, 50, HashSet::new());
+        loop {
+            let done =
+                |progress: &[Progress]| progress.iter().filter(|it| it.uid.is_some()).count();
+            let before = done(&progress);
+            let waiting = self.pass(&mut progress).await;
+            if done(&progress) > before {
+                (deadline, pause) =
+                    (Instant::now() + self.options.wait.max(Duration::from_secs(5)), 50);
+            }
+            let Some(line) = waiting.filter(|_| Instant::now() < deadline) else { break };
+            if pause >= 1_000 && told.len() < 20 && told.insert(line.clone()) {
+                tell(&format!("Waiting for {line}"));
+            }
+            tokio::time::sleep(Duration::from_millis(pause)).await;
+            pause = (pause * 2).min(2_000);
+        }
+        self.set_owners(&mut progress).await;
+        let outcomes = self.verify(&mut progress, tell).await;
+        let line = |((step, progress), outcome): ((&Step, Progress), Outcome)| {
+            (step.place.clone(), outcome, progress.notes)
+        };
+        Report { objects: self.steps.iter().zip(progress).zip(outcomes).map(line).collect() }
+    }
+
+    /// Tries all that is not done. Returns the first object that may succeed later.
+    async fn pass(&self, progress: &mut [Progress]) -> Option<String> {
+        let (mut missing, mut waiting, mut first) = (Missing::default(), None, 0);
+        for stage in self.steps.chunk_by(|a, b| a.stage == b.stage) {
+            let own = &mut progress[first..first + stage.len()];
+            first += stage.len();
+            let mut due = Vec::new();
+            for (step, progress) in stage.iter().zip(own.iter_mut()) {
+                let is_over =
+                    progress.uid.is_some() || matches!(progress.setback, Some(Setback::Final(_)));
+                match self.held_back(step, &missing) {
+                    _ if is_over || matches!(step.action, Action::Skip(_)) => {}
+                    Some(reason) => progress.setback = Some(Setback::Passing(reason)),
+                    None => due.push((step, progress)),
+                }
+            }
+            let attempts = due.into_iter().map(async |(step, progress)| {
+                progress.setback = self.attempt(step, progress).await.err();
+                let Some(Setback::Passing(reason)) = &progress.setback else { return None };
+                Some(format!("{}: {reason}", title(&step.place)))
+            });
+            let lines: Vec<_> = futures::stream::iter(attempts).buffered(AT_ONCE).collect().await;
+            waiting = waiting.or(lines.into_iter().flatten().next());
+            for (Step { place, stage, .. }, _) in
+                stage.iter().zip(own).filter(|it| it.1.setback.is_some())
+            {
+                missing.places.insert(place);
+                if *stage <= Stage::ReplicaSet {
+                    missing.needed.entry(&place.namespace).or_insert(place);
+                }
+                if place.folder == "persistentvolumeclaims" {
+                    missing.claims.entry(&place.namespace).or_insert(place);
+                }
+            }
+        }
+        waiting
+    }
+
+    /// Why a step must wait for another. Without its Secret an operator makes a new one, without
+    /// its NetworkPolicy a pod is exposed, and without its claim a StatefulSet starts empty.
+    fn held_back(&self, step: &Step, missing: &Missing<'_>) -> Option<String> {
+        let namespace = step.place.namespace.as_str();
+        let volume = step.binding.as_ref().filter(|it| **it == Binding::Recreated);
+        let volume = volume.and_then(|_| volumes::volume_of(&self.old(step).ok()?));
+        let claim = missing.claims.get(namespace).filter(|_| step.place.folder == "statefulsets");
+        let needed = step.containers().chain(volume).find(|it| missing.places.contains(it));
+        if let Some(place) = needed.as_ref().or(claim.copied()) {
+            return Some(format!("it needs {}", title(place)));
+        }
+        let starts_something = (Stage::ReplicaSet..=Stage::Custom).contains(&step.stage);
+        let place =
+            missing.needed.get(namespace).filter(|_| starts_something && !self.options.keep_going);
+        let place = place.filter(|_| step.action.writes())?;
+        Some(format!(
+            "it is held back while {} is missing; --keep-going creates it anyway",
+            title(place)
+        ))
+    }
+
+    async fn attempt(&self, step: &Step, progress: &mut Progress) -> Result<(), Setback> {
+        let live = get(self.client, &step.path()).await?;
+        let old = match (self.old(step), &live) {
+            (Err(_), Some(live)) => {
+                progress.uid = Some(live.uid().to_owned());
+                return Ok(());
+            }
+            (old, _) => old?,
+        };
+        let action = self.decide(step, &old, live.as_ref());
+        let is_agreed = step.action.writes() || !action.writes();
+        let live = match (action, live) {
+            // The operator has seen no such plan.
+            _ if !is_agreed => {
+                return Err("it has changed since the plan was made; run the command again"
+                    .to_owned()
+                    .into());
+            }
+            (Action::CreateAfter(reason), _) => return Err(Setback::Passing(reason)),
+            (Action::Keep(fields), Some(live)) => {
+                (progress.uid, progress.differences) = (Some(live.uid().to_owned()), fields);
+                progress.notes.retain(|_| !step.action.writes());
+                return Ok(());
+            }
+            (Action::Overwrite, Some(live)) => {
+                self.write(Method::PUT, &step.path(), &rules::for_replacement(&old, &live)).await?
+            }
+            (_, Some(live)) => live,
+            (_, None) => self.create(step, &old, &mut progress.notes).await?,
+        };
+        progress.is_ours = true;
+        self.complete(step, &old, &live).await?;
+        progress.uid = Some(live.uid().to_owned());
+        Ok(())
+    }
+
+    /// A field that the cluster does not know fails the request, unless it may be lost.
+    pub(super) async fn write(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<Object, ApiError> {
+        let validation = if self.options.drop_unknown_fields { "Ignore" } else { "Strict" };
+        let path = format!("{path}?fieldManager={MANAGER}&fieldValidation={validation}");
+        Ok(self.client.call(method, &path, Some(body)).await?.into())
+    }
+
+    async fn create(
+        &self,
+        step: &Step,
+        old: &Object,
+        notes: &mut Vec<String>,
+    ) -> Result<Object, Setback> {
+        let mut new = rules::for_creation(old);
+        if step.binding == Some(Binding::Empty) {
+            volumes::detach(&mut new);
+        }
+        let mut changes = Vec::new();
+        loop {
+            let error = match self.write(Method::POST, &step.collection(), &new).await {
+                Ok(created) => {
+                    notes.extend(changes);
+                    return Ok(created);
+                }
+                Err(error) => error,
+            };
+            let is_about_address = error.code == 422 && old.built_in_kind() == "Service";
+            match is_about_address
+                .then(|| rules::give_up_address(&mut new, &error.message))
+                .flatten()
+            {
+                // The address is also taken if someone has just created this very Service.
+                Some(_) if get(self.client, &step.path()).await?.is_some() => {
+                    return Err(Setback::Passing(error.message));
+                }
+                Some(change) => changes.push(change.to_owned()),
+                None if error.code == 404 && !step.resource.is_custom => {
+                    return Err(format!(
+                        "the cluster does not take {} {}: {error}",
+                        step.api_version,
+                        old.kind()
+                    )
+                    .into());
+                }
+                None if error.message.contains("strict decoding error") => {
+                    return Err(format!("{error}; --drop-unknown-fields creates it without").into());
+                }
+                None => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Does what a creation cannot.
+    async fn complete(&self, step: &Step, old: &Object, live: &Object) -> Result<(), Setback> {
+        let (path, status) = (step.path(), json!({"status": old.json["status"]}));
+        let is_status = |it: &Value| it["manager"] == MANAGER && it["subresource"] == "status";
+        let lacks_status =
+            live.uid() != old.uid() && !live.list("/metadata/managedFields").iter().any(is_status);
+        match old.built_in_kind() {
+            "CustomResourceDefinition" if !live.has_condition("Established") => {
+                return Err(Setback::Passing("it is not established yet".to_owned()));
+            }
+            "" if lacks_status
+                && step.action != Action::Overwrite
+                && old.json["status"].is_object() =>
+            {
+                match self.write(Method::PATCH, &format!("{path}/status"), &status).await {
+                    Err(error) if error.code != 404 => return Err(error.into()),
+                    _ => {}
+                }
+            }
+            "Job" if rules::is_finished(old) => {
+                let job = match rules::is_finished(live) {
+                    true => live.clone(),
+                    false => self.write(Method::PATCH, &format!("{path}/status"), &status).await?,
+                };
+                if !rules::is_finished(&job) {
+                    return Err("it does not keep its status, so it stays suspended"
+                        .to_owned()
+                        .into());
+                }
+                let version = job.text("/metadata/resourceVersion");
+                let resume = json!({"metadata": {"resourceVersion": version}, "spec": {"suspend": old.json["spec"]["suspend"]}});
+                self.write(Method::PATCH, &path, &resume).await?;
+            }
+            "PersistentVolumeClaim" => {
+                let Some(place) = volumes::volume_of(live) else { return Ok(()) };
+                let volume = get_at(self.client, self.state, &place).await?;
+                self.rebind(volume.as_ref(), Some(live), old.uid()).await?;
+            }
+            "PersistentVolume" if !live.text("/spec/claimRef/name").is_empty() => {
+                let part = |name: &str| live.text(&format!("/spec/claimRef/{name}"));
+                let place = Place::new("persistentvolumeclaims", part("namespace"), part("name"));
+                self.rebind(
+                    Some(live),
+                    get_at(self.client, self.state, &place).await?.as_ref(),
+                    "",
+                )
+                .await?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn rebind(
+        &self,
+        volume: Option<&Object>,
+        claim: Option<&Object>,
+        old_uid: &str,
+    ) -> Result<(), ApiError> {
+        let Some((volume, claim)) = volume.zip(claim) else { return Ok(()) };
+        let Some(patch) = volumes::rebinding(volume, claim, old_uid) else { return Ok(()) };
+        // Under another manager, since the volume is not ours to finish.
+        let path = member("/api/v1/persistentvolumes", volume.name()) + "?fieldManager=holdfast";
+        self.client.call(Method::PATCH, &path, Some(&patch)).await.map(drop)
+    }
+
+    /// The new UID for each old one; `None` for an object that is not back.
+    pub(super) fn new_uids(&self, progress: &[Progress]) -> BTreeMap<String, Option<String>> {
+        let pairs =
+            self.steps.iter().zip(progress).filter(|it| !matches!(it.0.action, Action::Skip(_)));
+        pairs.map(|(step, progress)| (step.old_uid.clone(), progress.uid.clone())).collect()
+    }
+
+    async fn set_owners(&self, progress: &mut [Progress]) {
+        let uids = self.new_uids(progress);
+        let ours = self.steps.iter().zip(progress).filter(|it| it.1.is_ours && it.1.uid.is_some());
+        let each =
+            ours.filter(|it| it.0.action != Action::Overwrite).map(async |(step, progress)| {
+                match repeated(async || self.link(step, &uids).await).await {
+                    Ok(notes) => progress.notes.extend(notes),
+                    Err(setback) => progress.setback = Some(setback),
+                }
+            });
+        futures::stream::iter(each).buffer_unordered(AT_ONCE).collect::<()>().await;
+    }
+
+    /// Adds the owners that exist, and names those that do not.
+    async fn link(
+        &self,
+        step: &Step,
+        uids: &BTreeMap<String, Option<String>>,
+    ) -> Result<Vec<String>, Setback> {
+        let (old, mut notes, mut found) = (self.old(step)?, Vec::new(), Vec::new());
+        for reference in old.owners() {
+            let text = |name: &str| reference[name].as_str().unwrap_or_default();
+            let owner = format!("its owner {} {}", text("kind"), text("name"));
+            let wanted = uids.get(text("uid")).cloned().unwrap_or(Some(text("uid").to_owned()));
+            let Some(wanted) = wanted else {
+                if self.options.keep_going {
+                    notes.push(format!("{owner} is not back"));
+                    continue;
+                }
+                return Err(format!("it exists, but {owner} is not back").into());
+            };
+            let mut live = None;
+            if let Some(resource) = self.state.resources.of_kind(text("apiVersion"), text("kind")) {
+                let namespace = if resource.is_namespaced { old.namespace() } else { "" };
+                live = get(
+                    self.client,
+                    &member(&collection(resource, text("apiVersion"), namespace), text("name")),
+                )
+                .await?;
+            }
+            match live.filter(|it| it.uid() == wanted && !it.is_terminating()) {
+                Some(_) => found.push((reference.clone(), wanted)),
+                None => notes.push(format!("{owner} is gone, so it has none")),
+            }
+        }
+        if found.is_empty() {
+            return Ok(notes);
+        }
+        let live =
+            get(self.client, &step.path()).await?.ok_or("it was deleted again".to_owned())?;
+        // A controller may have adopted it meanwhile.
+        let mut owners = live.owners().to_vec();
+        for (mut reference, uid) in found {
+            let is_rival = reference["controller"] == true && live.controller().is_some();
+            reference["uid"] = uid.into();
+            if !is_rival && owners.iter().all(|it| it["uid"] != reference["uid"]) {
+                owners.push(reference);
+            }
+        }
+        if owners != live.owners() {
+            let metadata = json!({"resourceVersion": live.text("/metadata/resourceVersion"), "ownerReferences": owners});
+            self.write(Method::PATCH, &step.path(), &json!({"metadata": metadata})).await?;
+        }
+        Ok(notes)
+    }
+}
+
+/// Tries again a few times, for a write that may collide with a controller's.
+pub(super) async fn repeated<T>(work: impl AsyncFn() -> Result<T, Setback>) -> Result<T, Setback> {
+    for pause in [20, 100, 300, 1_000, 2_000] {
+        match work().await {
+            Err(Setback::Passing(_)) => tokio::time::sleep(Duration::from_millis(pause)).await,
+            other => return other,
+        }
+    }
+    work().await
+}

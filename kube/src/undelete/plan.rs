@@ -1,0 +1,446 @@
+//! Looks at the cluster and decides what happens to each object. Nothing is changed here. The API
+//! server's own dry run is of no use, since it fails in a namespace that is still missing.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt};
+
+use super::cluster::{self, collection, get, get_at, member};
+use super::rules::{self, Stage};
+use super::volumes::{self, Binding};
+use super::{AT_ONCE, Options, is_unfinished, scope};
+use crate::client::{ApiError, Client};
+use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::print::title;
+use crate::resources::Resource;
+use crate::{Object, State, Unknown};
+
+/// What happens to an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// It is created.
+    Create,
+    /// It is created once the old one is gone, which this describes.
+    CreateAfter(String),
+    /// An earlier run has begun with it.
+    Finish,
+    /// It exists, and gets its old content.
+    Overwrite,
+    /// It exists and stays. It differs in these fields.
+    Keep(Vec<String>),
+    /// It is not needed, for this reason.
+    Skip(&'static str),
+    /// It cannot be created, for this reason.
+    Blocked(String),
+}
+
+/// One object of a plan.
+#[derive(Debug, Clone)]
+pub struct Step {
+    /// The object.
+    pub place: Place,
+    /// What happens to it.
+    pub action: Action,
+    /// What the operator should know.
+    pub notes: Vec<String>,
+    pub(super) resource: Arc<Resource>,
+    pub(super) api_version: String,
+    pub(super) stage: Stage,
+    /// It is completed last, so that a second run finds the deletion again.
+    pub(super) is_root: bool,
+    pub(super) old_uid: String,
+    /// The UID and the owners' UIDs of the object that has its name now.
+    pub(super) live: Option<(String, Vec<String>)>,
+    pub(super) binding: Option<Binding>,
+}
+
+/// What an undelete will do.
+pub struct Plan<'a> {
+    /// In the order in which they are taken.
+    pub steps: Vec<Step>,
+    /// What the plan may lack.
+    pub warnings: Vec<String>,
+    pub(super) state: &'a State,
+    pub(super) client: &'a Client,
+    pub(super) options: Options,
+    /// The old UIDs of the objects that are gone or going.
+    lost: HashSet<String>,
+    /// The namespaces that this run or an earlier one creates.
+    new_namespaces: BTreeSet<String>,
+}
+
+impl Action {
+    /// Whether it writes to the cluster.
+    pub fn writes(&self) -> bool {
+        matches!(self, Action::Create | Action::CreateAfter(_) | Action::Finish | Action::Overwrite)
+    }
+}
+
+impl Step {
+    pub(super) fn collection(&self) -> String {
+        collection(&self.resource, &self.api_version, &self.place.namespace)
+    }
+
+    pub(super) fn path(&self) -> String {
+        member(&self.collection(), &self.place.name)
+    }
+
+    /// The namespace and the definition without which it cannot exist.
+    pub(super) fn containers(&self) -> impl Iterator<Item = Place> + use<> {
+        let (resource, namespace) = (&self.resource, &self.place.namespace);
+        let definition = Place::new(DEFINITIONS, "", &resource.qualified(&resource.plural));
+        let namespace = (!namespace.is_empty()).then(|| Place::new(NAMESPACES, "", namespace));
+        namespace.into_iter().chain(resource.is_custom.then_some(definition))
+    }
+}
+
+/// What keeps a terminating object.
+fn what_holds(live: &Object) -> String {
+    let conditions = live.list("/status/conditions").iter().filter(|it| it["status"] == "True");
+    let is_namespace = live.built_in_kind() == "Namespace";
+    let messages = conditions.filter(|_| is_namespace).filter_map(|it| it["message"].as_str());
+    let finalizers = live.list("/metadata/finalizers").iter().filter_map(|it| it.as_str());
+    let reasons = Vec::from_iter(
+        messages.map(str::to_owned).chain(finalizers.map(|it| format!("finalizer {it}"))),
+    );
+    let reasons =
+        if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join("; ")) };
+    format!("the old one is still terminating{reasons}")
+}
+
+impl<'a> Plan<'a> {
+    /// Plans the return of `roots`, and of all that went with them, as they are in `state`.
+    ///
+    /// # Errors
+    /// The API server does not answer.
+    pub async fn make(
+        state: &'a State,
+        roots: &[Place],
+        client: &'a Client,
+        options: Options,
+    ) -> Result<Plan<'a>, ApiError> {
+        let scope = scope::scope(state, roots);
+        let (lost, new_namespaces) = (HashSet::new(), BTreeSet::new());
+        let mut plan = Plan {
+            steps: Vec::new(),
+            warnings: Vec::new(),
+            state,
+            client,
+            options,
+            lost,
+            new_namespaces,
+        };
+        plan.warnings.extend(scope.unreadable.first().map(|first| {
+            let count = scope.unreadable.len();
+            format!(
+                "objects that cannot be read may have been deleted too: {count}, such as {}",
+                title(first)
+            )
+        }));
+        let roots = HashSet::<&Place>::from_iter(roots);
+        let steps = scope.places.into_iter().map(|place| plan.step(roots.contains(&place), place));
+        let mut steps = Vec::from_iter(steps);
+        plan.choose_versions(&mut steps).await;
+        plan.steps = plan.look_at(steps).await?;
+        plan.follow_deletions();
+        plan.check_containers().await;
+        plan.bind_claims().await?;
+        plan.check_rights().await;
+        plan.steps.sort_by_key(|step| step.stage);
+        Ok(plan)
+    }
+
+    /// The object as it was.
+    pub(super) fn old(&self, step: &Step) -> Result<Object, String> {
+        let entry = self.state.get(&step.place).ok_or("the backup does not have it")?;
+        let mut old = entry.object().map_err(|error| error.to_string())?;
+        if step.resource.is_custom && !step.api_version.is_empty() {
+            old.json["apiVersion"] = step.api_version.clone().into();
+        }
+        Ok(old)
+    }
+
+    /// A step as far as the backup decides it.
+    fn step(&self, is_root: bool, place: Place) -> Step {
+        let resource = self.state.resource(&place.folder);
+        let mut step = Step {
+            api_version: String::new(),
+            stage: Stage::Data,
+            is_root: is_root || place.folder == NAMESPACES,
+            place,
+            action: Action::Create,
+            notes: Vec::new(),
+            resource,
+            old_uid: String::new(),
+            live: None,
+            binding: None,
+        };
+        let old = match self.old(&step) {
+            Ok(old) => old,
+            Err(reason) => {
+                let version =
+                    step.resource.versions.first().map(|it| step.resource.api_version(it));
+                return Step {
+                    action: Action::Blocked(reason),
+                    api_version: version.unwrap_or_default(),
+                    ..step
+                };
+            }
+        };
+        (step.stage, step.old_uid) = (rules::stage(&old), old.uid().to_owned());
+        old.api_version().clone_into(&mut step.api_version);
+        step.notes.extend(rules::note(&old));
+        match (rules::reason_to_skip(&old, self.state, &self.options), old.unknown.first()) {
+            (Some(reason), _) => (step.action, step.notes) = (Action::Skip(reason), Vec::new()),
+            (_, Some(field @ Unknown::Field { .. })) if self.options.drop_unknown_fields => {
+                step.notes.push(field.to_string())
+            }
+            (_, Some(field @ Unknown::Field { .. })) => {
+                step.action = Action::Blocked(format!(
+                    "{field}; use a newer Holdfast, or --drop-unknown-fields"
+                ));
+            }
+            (_, Some(kind)) => step.action = Action::Blocked(kind.to_string()),
+            (None, None) => {}
+        }
+        step
+    }
+
+    /// A definition may no longer serve the version in which an object was stored. Without a
+    /// webhook, all its versions have the same fields.
+    async fn choose_versions(&self, steps: &mut [Step]) {
+        for same in steps.chunk_by_mut(|a, b| a.place.folder == b.place.folder) {
+            let Some(place) = same[0].containers().find(|it| it.folder == DEFINITIONS) else {
+                continue;
+            };
+            let live = get_at(self.client, self.state, &place).await.ok().flatten();
+            let definition =
+                live.filter(|it| !it.is_terminating()).or_else(|| self.state.object(&place));
+            let Some(definition) =
+                definition.filter(|it| it.text("/spec/conversion/strategy") != "Webhook")
+            else {
+                continue;
+            };
+            let resource = Resource::of_definition(&definition);
+            let served =
+                Vec::from_iter(resource.versions.iter().map(|it| resource.api_version(it)));
+            for step in same.iter_mut().filter(|it| !served.contains(&it.api_version)) {
+                step.api_version = served.first().unwrap_or(&step.api_version).clone();
+            }
+        }
+    }
+
+    /// What happens to an object that nothing in the backup keeps from being created.
+    pub(super) fn decide(&self, step: &Step, old: &Object, live: Option<&Object>) -> Action {
+        let Some(live) = live else { return Action::Create };
+        let owners = Vec::from_iter(live.owners().iter().filter_map(|it| it["uid"].as_str()));
+        if live.is_terminating() {
+            return Action::CreateAfter(what_holds(live));
+        }
+        if self.is_orphaned(owners) {
+            return Action::CreateAfter(ORPHANED.to_owned());
+        }
+        if is_unfinished(live) {
+            return Action::Finish;
+        }
+        // A controller makes this account before we can.
+        let is_default_account = (&*step.place.folder, &*step.place.name)
+            == ("serviceaccounts", "default")
+            && self.new_namespaces.contains(&step.place.namespace);
+        let may_overwrite =
+            self.options.overwrite && rules::reason_not_to_overwrite(old, live).is_none();
+        match rules::differences(old, live) {
+            fields if !fields.is_empty() && (is_default_account || may_overwrite) => {
+                Action::Overwrite
+            }
+            fields => Action::Keep(fields),
+        }
+    }
+
+    fn is_orphaned(&self, owners: Vec<&str>) -> bool {
+        !owners.is_empty() && owners.into_iter().all(|it| self.lost.contains(it))
+    }
+
+    /// Reads what has the names now. Namespaces come first, since others depend on them.
+    async fn look_at(&mut self, steps: Vec<Step>) -> Result<Vec<Step>, ApiError> {
+        let (namespaces, others): (Vec<_>, Vec<_>) =
+            steps.into_iter().partition(|it| it.place.folder == NAMESPACES);
+        let mut done = Vec::new();
+        for part in [namespaces, others] {
+            let looks = futures::stream::iter(part).map(|step| self.look(step)).buffered(AT_ONCE);
+            done.extend(looks.try_collect::<Vec<_>>().await?);
+            let is_new = |it: &&Step| {
+                it.place.folder == NAMESPACES
+                    && it.action.writes()
+                    && it.action != Action::Overwrite
+            };
+            self.new_namespaces =
+                done.iter().filter(is_new).map(|it| it.place.name.clone()).collect();
+        }
+        Ok(done)
+    }
+
+    async fn look(&self, mut step: Step) -> Result<Step, ApiError> {
+        if matches!(step.action, Action::Skip(_)) || step.api_version.is_empty() {
+            return Ok(step);
+        }
+        let live = match get(self.client, &step.path()).await {
+            Err(error) if [0, 401].contains(&error.code) => return Err(error),
+            Err(error) if error.code == 403 => {
+                return Ok(Step { action: Action::Blocked(error.message), ..step });
+            }
+            // It is read again before anything is written.
+            other => other.unwrap_or_default(),
+        };
+        let uids = |it: &Object| {
+            Vec::from_iter(it.owners().iter().filter_map(|it| Some(it["uid"].as_str()?.to_owned())))
+        };
+        step.live = live.as_ref().map(|it| (it.uid().to_owned(), uids(it)));
+        match (&step.action, self.old(&step), &live) {
+            (Action::Blocked(reason), _, Some(live)) if !live.is_terminating() => {
+                (step.notes, step.action) =
+                    (vec![format!("not compared: {reason}")], Action::Keep(Vec::new()));
+            }
+            (Action::Create, Ok(old), live) => {
+                step.action = self.decide(&step, &old, live.as_ref());
+                if let (Action::Keep(fields), Some(live)) = (&step.action, live) {
+                    let reason = rules::reason_not_to_overwrite(&old, live);
+                    let reason = reason.filter(|_| self.options.overwrite && !fields.is_empty());
+                    step.notes = Vec::from_iter(reason.map(str::to_owned));
+                }
+            }
+            _ => {}
+        }
+        Ok(step)
+    }
+
+    /// A deletion that is under way will take objects that still exist.
+    fn follow_deletions(&mut self) {
+        loop {
+            let is_going = |it: &&Step| matches!(it.action, Action::CreateAfter(_));
+            let going = HashSet::<Place>::from_iter(
+                self.steps.iter().filter(is_going).map(|it| it.place.clone()),
+            );
+            let is_lost = |it: &&Step| {
+                !matches!(it.action, Action::Skip(_) | Action::Blocked(_))
+                    && (is_going(it) || it.live.as_ref().is_none_or(|(uid, _)| *uid != it.old_uid))
+            };
+            self.lost = self.steps.iter().filter(is_lost).map(|it| it.old_uid.clone()).collect();
+            let fate = |step: &Step| {
+                let (_, owners) = step.live.as_ref().filter(|_| {
+                    matches!(step.action, Action::Keep(_) | Action::Overwrite | Action::Finish)
+                })?;
+                let container = step.containers().find(|it| going.contains(it));
+                let reason = container.map(|it| format!("the old one goes with {}", title(&it)));
+                reason.or_else(|| {
+                    self.is_orphaned(owners.iter().map(String::as_str).collect())
+                        .then(|| ORPHANED.to_owned())
+                })
+            };
+            let fates = Vec::from_iter(self.steps.iter().map(fate));
+            if fates.iter().all(Option::is_none) {
+                return;
+            }
+            for (at, reason) in fates.into_iter().enumerate() {
+                let Some(reason) = reason else { continue };
+                // What the backup alone says of it holds again.
+                let fresh = self.step(false, self.steps[at].place.clone());
+                let action = if fresh.action == Action::Create {
+                    Action::CreateAfter(reason)
+                } else {
+                    fresh.action
+                };
+                (self.steps[at].action, self.steps[at].notes) = (action, fresh.notes);
+            }
+        }
+    }
+
+    /// Blocks the objects whose namespace or definition is gone and not in the plan.
+    async fn check_containers(&mut self) {
+        let own = HashSet::<Place>::from_iter(
+            self.steps
+                .iter()
+                .filter(|it| !matches!(it.action, Action::Skip(_)))
+                .map(|it| it.place.clone()),
+        );
+        let needed = BTreeSet::from_iter(
+            self.steps.iter().flat_map(Step::containers).filter(|it| !own.contains(it)),
+        );
+        for place in needed {
+            if !get_at(self.client, self.state, &place)
+                .await
+                .is_ok_and(|it| it.is_none_or(|it| it.is_terminating()))
+            {
+                continue;
+            }
+            let is_inside = |it: &&mut Step| {
+                !matches!(it.action, Action::Skip(_)) && it.containers().any(|it| it == place)
+            };
+            for step in self.steps.iter_mut().filter(is_inside) {
+                step.action =
+                    Action::Blocked(format!("{} is deleted too; undelete that", title(&place)));
+            }
+        }
+    }
+
+    async fn bind_claims(&mut self) -> Result<(), ApiError> {
+        for at in 0..self.steps.len() {
+            let step = &self.steps[at];
+            let is_created = matches!(step.action, Action::Create | Action::CreateAfter(_));
+            let old = (is_created && step.place.folder == "persistentvolumeclaims")
+                .then(|| self.old(step).ok());
+            let Some((place, old)) =
+                old.flatten().and_then(|old| Some((volumes::volume_of(&old)?, old)))
+            else {
+                continue;
+            };
+            let is_planned = self.steps.iter().any(|it| it.place == place && it.action.writes());
+            let binding = match get_at(self.client, self.state, &place).await {
+                _ if is_planned => Binding::Recreated,
+                Ok(volume) => volumes::binding(&old, volume.as_ref(), self.options.lost_volumes),
+                Err(error) => Binding::Undecided(format!("its volume cannot be read: {error}")),
+            };
+            match &binding {
+                Binding::Undecided(reason) => {
+                    self.steps[at].action = Action::Blocked(reason.clone())
+                }
+                Binding::Empty => {
+                    self.steps[at].notes.push("it gets a new, EMPTY volume".to_owned())
+                }
+                Binding::Recreated if !is_planned => {
+                    let step = self.look(self.step(false, place)).await?;
+                    self.steps.push(step);
+                }
+                Binding::Old | Binding::Recreated => {}
+            }
+            self.steps[at].binding = Some(binding);
+        }
+        Ok(())
+    }
+
+    async fn check_rights(&mut self) {
+        let mut known = BTreeMap::new();
+        for step in self.steps.iter_mut().filter(|it| it.action.writes()) {
+            let verb = if step.action == Action::Overwrite { "update" } else { "create" };
+            let question = (step.place.folder.clone(), step.place.namespace.clone(), verb);
+            if !known.contains_key(&question) {
+                let missing = cluster::missing_verb(
+                    self.client,
+                    &step.resource,
+                    &question.1,
+                    [verb, "patch"],
+                )
+                .await;
+                known.insert(question.clone(), missing);
+            }
+            if let Some(verb) = known[&question] {
+                let resource = step.resource.qualified(&step.resource.plural);
+                step.action =
+                    Action::Blocked(format!("the kubeconfig's user may not {verb} {resource}"));
+            }
+        }
+    }
+}
+
+const ORPHANED: &str = "the garbage collector is about to delete the old one";

@@ -1,0 +1,332 @@
+//! What each kind needs so that it comes back and stays: its turn, its form, or to be left to a
+//! controller. Each rule answers something that the API server or a controller does otherwise.
+
+use serde_json::{Map, Value, json};
+
+use super::Options;
+use crate::layout::Place;
+use crate::{Object, State};
+
+/// Gives [`super::MANAGER`] a field in an object that has none.
+pub(super) const PLACEHOLDER: &str = "holdfast.io/undeleting";
+/// A finished Job with less time to live is not created.
+const SHORTEST_LIFE_MS: i64 = 300_000;
+
+/// The order of creation. What a controller would make anew comes before that controller's object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Definition,
+    Namespace,
+    /// Before any pod that a policy is to protect, and any token of an account.
+    Policy,
+    /// Before bindings, which only one who has a role's rights may make without it.
+    Role,
+    Volume,
+    Data,
+    History,
+    ReplicaSet,
+    Workload,
+    /// An operator finds all that it had made.
+    Custom,
+    /// A quota refuses everything until its controller has counted.
+    Limit,
+    /// These call services, which must be there.
+    Extension,
+}
+
+pub(super) fn stage(old: &Object) -> Stage {
+    match old.built_in_kind() {
+        "CustomResourceDefinition" => Stage::Definition,
+        "Namespace" => Stage::Namespace,
+        "NetworkPolicy" | "ServiceAccount" => Stage::Policy,
+        "Role" | "ClusterRole" => Stage::Role,
+        "PersistentVolume" => Stage::Volume,
+        "ControllerRevision" => Stage::History,
+        "ReplicaSet" | "ReplicationController" => Stage::ReplicaSet,
+        "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => Stage::Workload,
+        "" => Stage::Custom,
+        "HorizontalPodAutoscaler" | "ResourceQuota" => Stage::Limit,
+        "APIService" => Stage::Extension,
+        kind if kind.ends_with("WebhookConfiguration") || kind.ends_with("PolicyBinding") => {
+            Stage::Extension
+        }
+        _ => Stage::Data,
+    }
+}
+
+pub(super) fn is_finished(job: &Object) -> bool {
+    job.has_condition("Complete") || job.has_condition("Failed")
+}
+
+fn has_expired(job: &Object, now_ms: i64) -> bool {
+    let times =
+        job.list("/status/conditions").iter().filter_map(|it| it["lastTransitionTime"].as_str());
+    let ended = times.filter_map(|it| it.parse::<jiff::Timestamp>().ok()).max();
+    let life = job.json["spec"]["ttlSecondsAfterFinished"].as_i64();
+    ended.zip(life).is_some_and(|(ended, life)| {
+        ended.as_millisecond().saturating_add(life.saturating_mul(1000)) < now_ms + SHORTEST_LIFE_MS
+    })
+}
+
+/// Why an object is not created.
+pub(super) fn reason_to_skip(
+    old: &Object,
+    state: &State,
+    options: &Options,
+) -> Option<&'static str> {
+    let controller = old.controller().and_then(|it| it["kind"].as_str());
+    let has_selector = || {
+        let service = state.object(&Place::new("services/specs", old.namespace(), old.name()));
+        service.is_some_and(|it| it.json["spec"]["selector"].is_object())
+    };
+    const MADE: &str = "a controller makes it";
+    Some(match old.built_in_kind() {
+        _ if old.is_terminating() => "it was being deleted already",
+        "Event"
+        | "Lease"
+        | "LeaseCandidate"
+        | "CertificateSigningRequest"
+        | "PodCertificateRequest" => "it is short-lived",
+        "Pod" if ["Succeeded", "Failed"].contains(&old.text("/status/phase")) => "it had finished",
+        "Pod" | "EndpointSlice" if controller.is_some() => MADE,
+        "VolumeAttachment" | "IPAddress" | "CSIStorageCapacity" | "CSINode" | "ResourceSlice" => {
+            MADE
+        }
+        "ConfigMap" if old.name() == "kube-root-ca.crt" => MADE,
+        "Endpoints" if has_selector() => MADE,
+        _ if old.owners().iter().any(|it| it["kind"] == "Pod" && it["apiVersion"] == "v1")
+            && is_of_lost_pod(old, state) =>
+        {
+            MADE
+        }
+        "Job" if is_finished(old) && has_expired(old, options.now_ms) => "its time to live is over",
+        "Job" if !is_finished(old) && controller == Some("CronJob") => {
+            "its CronJob starts the next one"
+        }
+        _ => return None,
+    })
+}
+
+/// Whether it is made for a pod: such claims and addresses are made again with the pod.
+fn is_of_lost_pod(old: &Object, state: &State) -> bool {
+    let pod =
+        |owner: &Value| state.object(&Place::new("pods", old.namespace(), owner["name"].as_str()?));
+    let is_made = old.controller().is_some() || old.built_in_kind().is_empty();
+    is_made || old.owners().iter().filter_map(pod).any(|pod| pod.controller().is_some())
+}
+
+pub(super) fn remove(object: &mut Value, pointer: &str, names: &[&str]) -> bool {
+    let Some(Value::Object(fields)) = object.pointer_mut(pointer) else { return false };
+    names.iter().filter(|name| fields.remove(**name).is_some()).count() > 0
+}
+
+/// Whether someone had written `spec.nodeName`. The scheduler's choice has no field manager.
+fn is_pinned(pod: &Object) -> bool {
+    pod.list("/metadata/managedFields")
+        .iter()
+        .any(|it| it["fieldsV1"]["f:spec"].get("f:nodeName").is_some())
+}
+
+pub(super) fn is_token(secret: &Object) -> bool {
+    secret.built_in_kind() == "Secret"
+        && secret.text("/type") == "kubernetes.io/service-account-token"
+}
+
+/// An object without what its cluster gave it, so that it can be created or applied.
+pub fn portable(old: &Object) -> Value {
+    let mut new = old.json.clone();
+    let given = ["uid", "resourceVersion", "generation", "creationTimestamp", "selfLink"];
+    remove(&mut new, "/metadata", &given);
+    remove(&mut new, "/metadata", &["deletionTimestamp", "deletionGracePeriodSeconds"]);
+    remove(&mut new, "/metadata", &["ownerReferences", "managedFields"]);
+    remove(&mut new, "", &["status"]);
+    let annotations = "/metadata/annotations";
+    remove(&mut new, annotations, &[PLACEHOLDER]);
+    match old.built_in_kind() {
+        "Pod" => {
+            remove(&mut new, "/spec", &["ephemeralContainers", "priority"]);
+            remove(&mut new, "/spec", if is_pinned(old) { &[] } else { &["nodeName"] });
+        }
+        // With these the claim counts as one that has lost its volume.
+        "PersistentVolumeClaim" => {
+            remove(
+                &mut new,
+                annotations,
+                &["pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller"],
+            );
+        }
+        // A volume that names a claim which is gone is released, and its driver may destroy it.
+        "PersistentVolume" if new["spec"].is_object() => {
+            remove(&mut new, "/spec/claimRef", &["uid", "resourceVersion"]);
+            new["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
+        }
+        "Secret" if is_token(old) => {
+            remove(&mut new, annotations, &["kubernetes.io/service-account.uid"]);
+            remove(&mut new, "/data", &["token", "ca.crt"]);
+        }
+        "Job" if old.json["spec"]["manualSelector"] != true => {
+            remove(&mut new, "/spec", &["selector"]);
+            for labels in ["/metadata/labels", "/spec/template/metadata/labels"] {
+                remove(&mut new, labels, &["controller-uid", "batch.kubernetes.io/controller-uid"]);
+            }
+        }
+        _ => {}
+    }
+    new
+}
+
+/// What is sent to create an object.
+pub(super) fn for_creation(old: &Object) -> Value {
+    let mut new = portable(old);
+    match (old.built_in_kind(), old.json.get("status")) {
+        // It must not run before it has its status.
+        ("Job", _) if new["spec"].is_object() => new["spec"]["suspend"] = true.into(),
+        // Without a status subresource, the status is a field like any other.
+        ("", Some(status)) => new["status"] = status.clone(),
+        _ => {}
+    }
+    let has_content = |(name, value): (&String, &Value)| {
+        !["apiVersion", "kind", "metadata", "status"].contains(&&**name) && !is_empty(value)
+    };
+    if !new.as_object().into_iter().flatten().any(has_content) {
+        let mut annotations =
+            new["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
+        annotations.insert(PLACEHOLDER.to_owned(), json!("true"));
+        new["metadata"]["annotations"] = annotations.into();
+    }
+    new
+}
+
+/// Takes from a Service the addresses that the API server's message calls taken, and says which.
+pub(super) fn give_up_address(service: &mut Value, message: &str) -> Option<&'static str> {
+    let names = |field: &str| message.contains(&format!("spec.{field}"));
+    if names("clusterIP") && remove(service, "/spec", &["clusterIP", "clusterIPs"]) {
+        return Some("its cluster IP is not free, so it has a new one");
+    }
+    if names("healthCheckNodePort") && remove(service, "/spec", &["healthCheckNodePort"]) {
+        return Some("its health check port is not free, so it has a new one");
+    }
+    let count = service["spec"]["ports"].as_array().map_or(0, Vec::len);
+    let taken = (0..count).find(|at| names(&format!("ports[{at}].nodePort")))?;
+    remove(service, &format!("/spec/ports/{taken}"), &["nodePort"])
+        .then_some("a node port is not free, so it has a new one")
+}
+
+fn is_empty(value: &Value) -> bool {
+    value.is_null()
+        || value.as_object().is_some_and(Map::is_empty)
+        || value.as_array().is_some_and(Vec::is_empty)
+}
+
+/// The paths of the first few fields in which the content of two objects differs.
+pub(super) fn differences(old: &Object, live: &Object) -> Vec<String> {
+    fn compare(old: &Value, live: &Value, path: &str, found: &mut Vec<String>) {
+        match (old, live) {
+            _ if old == live || is_empty(old) && is_empty(live) || found.len() >= 3 => {}
+            (Value::Object(a), Value::Object(b)) => {
+                for name in a.keys().chain(b.keys().filter(|it| !a.contains_key(*it))) {
+                    compare(&old[name], &live[name], &format!("{path}.{name}"), found);
+                }
+            }
+            (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
+                for (at, (a, b)) in a.iter().zip(b).enumerate() {
+                    compare(a, b, &format!("{path}[{at}]"), found);
+                }
+            }
+            _ => found.push(path.trim_start_matches('.').to_owned()),
+        }
+    }
+    let content = |object: &Object| {
+        let mut content = portable(object);
+        remove(&mut content, "", &["apiVersion"]);
+        remove(&mut content, "/metadata", &["finalizers"]);
+        content
+    };
+    let mut found = Vec::new();
+    compare(&content(old), &content(live), "", &mut found);
+    found
+}
+
+/// Why an object that exists keeps its content even with `--overwrite`.
+pub(super) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<&'static str> {
+    let policy = old.text("/spec/persistentVolumeClaimRetentionPolicy/whenScaled");
+    let replicas =
+        |it: &Object| (it.json["spec"]["replicas"].as_i64(), it.json["spec"]["ordinals"].clone());
+    match old.built_in_kind() {
+        "PersistentVolume" | "PersistentVolumeClaim" => {
+            Some("volumes and claims are never overwritten")
+        }
+        "StatefulSet" if policy == "Delete" && replicas(old) != replicas(live) => {
+            Some("its old number of replicas could have claims deleted")
+        }
+        "Pod" | "Job" => Some("pods and Jobs cannot be changed"),
+        "Secret" if is_token(old) => Some("its token belongs to the present account"),
+        _ => None,
+    }
+}
+
+/// What is sent to replace the content of `live`. It keeps its identity, owners and addresses.
+pub(super) fn for_replacement(old: &Object, live: &Object) -> Value {
+    let mut new = portable(old);
+    for name in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
+        new["metadata"][name] = live.json["metadata"][name].clone();
+    }
+    if let Some(status) = live.json.get("status") {
+        new["status"] = status.clone();
+    }
+    if old.built_in_kind() == "Service" {
+        remove(&mut new, "/spec", &["clusterIP", "clusterIPs"]);
+    }
+    new
+}
+
+/// What the operator should know of an object that is created.
+pub(super) fn note(old: &Object) -> Option<String> {
+    Some(match old.built_in_kind() {
+        "Job" if !is_finished(old) && old.json["spec"]["suspend"] != true => format!(
+            "it had not finished, and stays suspended; to run it from its start: kubectl -n {} \
+             patch job {} -p '{{\"spec\":{{\"suspend\":false}}}}'",
+            old.namespace(),
+            old.name()
+        ),
+        "Secret" if is_token(old) => "it gets a new token; the old one is refused".to_owned(),
+        "Service" if old.text("/spec/type") == "LoadBalancer" => {
+            "its load balancer may get a new address".to_owned()
+        }
+        "PersistentVolume" if old.text("/spec/persistentVolumeReclaimPolicy") != "Retain" => {
+            "its reclaim policy becomes Retain".to_owned()
+        }
+        _ => return None,
+    })
+}
+
+/// What `live` still lacks of the readiness that `old` had.
+pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
+    let number =
+        |it: &Object, pointer| it.json.pointer(pointer).and_then(Value::as_i64).unwrap_or(0);
+    let (ready, wanted) = match old.built_in_kind() {
+        "Deployment" | "StatefulSet" | "ReplicaSet" | "ReplicationController" => {
+            ("/status/readyReplicas", number(live, "/spec/replicas"))
+        }
+        "DaemonSet" => {
+            ("/status/numberReady", number(live, "/status/desiredNumberScheduled").max(1))
+        }
+        "Pod" if old.has_condition("Ready") && !live.has_condition("Ready") => {
+            return Some(format!("it is {} and not ready", live.text("/status/phase")));
+        }
+        "PersistentVolumeClaim" | "PersistentVolume" if old.text("/status/phase") == "Bound" => {
+            // A claim for a new volume may wait for its first pod.
+            let is_bound = live.text("/status/phase") == "Bound";
+            let is_new = old.built_in_kind() != "PersistentVolume"
+                && live.text("/spec/volumeName").is_empty();
+            return (!is_bound && !is_new)
+                .then(|| format!("it is {}, not Bound", live.text("/status/phase")));
+        }
+        "APIService" if old.has_condition("Available") && !live.has_condition("Available") => {
+            return Some("it is not available".to_owned());
+        }
+        _ => return None,
+    };
+    let (has, had) = (number(live, ready), number(old, ready).min(wanted));
+    (has < had).then(|| format!("{has} of {had} pods are ready"))
+}

@@ -1,0 +1,62 @@
+//! Finds what goes when some objects are deleted: the contents of a namespace, the objects of a
+//! definition, the dependents of an owner, and the objects of a Helm release.
+
+use std::collections::{BTreeSet, HashMap};
+
+use crate::State;
+use crate::deletions::{is_release_record, release_of};
+use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::resources::Resource;
+
+pub(super) struct Scope {
+    pub(super) places: BTreeSet<Place>,
+    /// The objects outside of it that cannot be read, so that their owners are unknown.
+    pub(super) unreadable: Vec<Place>,
+}
+
+pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
+    let (mut dependents, mut released) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
+    let mut unreadable = Vec::new();
+    for entry in state.all() {
+        let Ok(object) = entry.metadata() else {
+            unreadable.push(entry.place());
+            continue;
+        };
+        for owner in object.owners().iter().filter_map(|it| it["uid"].as_str()) {
+            dependents.entry(owner.to_owned()).or_default().push(entry);
+        }
+        if let Some(release) = release_of(&object) {
+            released.entry(release).or_default().push(entry);
+        }
+    }
+    let named = BTreeSet::from_iter(roots);
+    let (mut places, mut open) =
+        (BTreeSet::new(), Vec::from_iter(roots.iter().filter_map(|it| state.get(it))));
+    while let Some(entry) = open.pop() {
+        if !places.insert(entry.place()) {
+            continue;
+        }
+        if entry.folder == NAMESPACES {
+            open.extend(state.all().filter(|it| it.namespace == entry.name));
+        }
+        if let Some(definition) =
+            (entry.folder == DEFINITIONS).then(|| entry.object().ok()).flatten()
+        {
+            open.extend(state.entries(&Resource::of_definition(&definition).folder, None));
+        }
+        let Ok(object) = entry.metadata() else { continue };
+        open.extend(dependents.remove(object.uid()).unwrap_or_default());
+        // A namespace takes Helm's records with it, but not what the release has elsewhere.
+        if is_release_record(&object) && named.contains(&entry.place()) {
+            open.extend(
+                release_of(&object).and_then(|it| released.remove(&it)).unwrap_or_default(),
+            );
+        }
+    }
+    // Only an owner without a namespace has dependents in other namespaces than its own.
+    let owners = places.iter().filter(|it| it.folder != NAMESPACES);
+    let namespaces = BTreeSet::from_iter(owners.map(|it| it.namespace.clone()));
+    let may_depend = |it: &Place| namespaces.contains("") || namespaces.contains(&it.namespace);
+    unreadable.retain(|it| !places.contains(it) && may_depend(it));
+    Scope { places, unreadable }
+}

@@ -1,0 +1,111 @@
+//! How a claim gets its volume back.
+//!
+//! Nothing here can have a volume deleted. A volume that exists is only pointed at the claim that
+//! replaces its old one, and one that is created has the reclaim policy Retain.
+
+use serde_json::{Value, json};
+
+use super::LostVolumes;
+use super::rules::remove;
+use crate::Object;
+use crate::layout::Place;
+
+/// What happens to a claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Binding {
+    /// Its volume is there, and free for it.
+    Old,
+    /// Its volume is created first.
+    Recreated,
+    /// It asks for a new one.
+    Empty,
+    /// The operator must decide, for this reason.
+    Undecided(String),
+}
+
+/// The volume of a claim; `None` if it is no claim, or had none.
+pub(super) fn volume_of(old: &Object) -> Option<Place> {
+    let name = old.text("/spec/volumeName");
+    (old.built_in_kind() == "PersistentVolumeClaim" && !name.is_empty())
+        .then(|| Place::new("persistentvolumes", "", name))
+}
+
+fn is_reserved_for(volume: &Object, claim: &Object) -> bool {
+    let field = |name: &str| volume.text(&format!("/spec/claimRef/{name}"));
+    (field("namespace"), field("name")) == (claim.namespace(), claim.name())
+}
+
+pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVolumes>) -> Binding {
+    let name = old.text("/spec/volumeName");
+    let is_free = |it: &Object| {
+        it.json["spec"]["claimRef"].is_null()
+            || is_reserved_for(it, old) && ["", old.uid()].contains(&it.text("/spec/claimRef/uid"))
+    };
+    const EMPTY: &str = "--lost-volumes empty asks for a new, empty one";
+    match (volume, lost) {
+        (Some(volume), _) if is_free(volume) && !volume.is_terminating() => Binding::Old,
+        (_, Some(LostVolumes::Empty)) => Binding::Empty,
+        (None, Some(LostVolumes::Recreate)) => Binding::Recreated,
+        (None, None) => Binding::Undecided(format!(
+            "its volume {name} was deleted too. If the disk still exists, give --lost-volumes recreate; {EMPTY}"
+        )),
+        (Some(volume), _) if volume.is_terminating() => {
+            Binding::Undecided(format!("its volume {name} is being deleted; {EMPTY}"))
+        }
+        (Some(_), _) => {
+            Binding::Undecided(format!("its volume {name} has gone to another claim; {EMPTY}"))
+        }
+    }
+}
+
+/// Makes a claim ask for a new volume.
+pub(super) fn detach(claim: &mut Value) {
+    remove(claim, "/spec", &["volumeName"]);
+    let left_by_provisioning = [
+        "volume.kubernetes.io/selected-node",
+        "volume.kubernetes.io/storage-provisioner",
+        "volume.beta.kubernetes.io/storage-provisioner",
+    ];
+    remove(claim, "/metadata/annotations", &left_by_provisioning);
+}
+
+/// The patch that points a volume at `claim`, if it names that claim without a UID or with
+/// `old_uid`. It fails if the volume has changed since it was read.
+pub(super) fn rebinding(volume: &Object, claim: &Object, old_uid: &str) -> Option<Value> {
+    let is_due = is_reserved_for(volume, claim)
+        && claim.text("/spec/volumeName") == volume.name()
+        && !claim.is_terminating()
+        && ["", old_uid].contains(&volume.text("/spec/claimRef/uid"))
+        && claim.uid() != volume.text("/spec/claimRef/uid");
+    is_due.then(|| {
+        json!({"metadata": {"resourceVersion": volume.text("/metadata/resourceVersion")},
+            "spec": {"claimRef": {"uid": claim.uid(), "resourceVersion": null}}})
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(uid: &str) -> Object {
+        json!({"metadata": {"namespace": "shop", "name": "data", "uid": uid}, "spec": {"volumeName": "v"}}).into()
+    }
+
+    fn volume(name: &str, uid: &str) -> Object {
+        json!({"metadata": {"name": "v"}, "spec": {"claimRef": {"namespace": "shop", "name": name, "uid": uid}}}).into()
+    }
+
+    #[test]
+    fn a_volume_is_never_taken_from_another_claim() {
+        for taken in [volume("other", ""), volume("other", "old"), volume("data", "later")] {
+            let decided = binding(&claim("old"), Some(&taken), Some(LostVolumes::Recreate));
+            assert!(matches!(decided, Binding::Undecided(_)));
+            assert_eq!(rebinding(&taken, &claim("new"), "old"), None);
+        }
+        assert_eq!(
+            binding(&claim("old"), Some(&volume("data", "old")), Some(LostVolumes::Empty)),
+            Binding::Old
+        );
+        assert!(rebinding(&volume("data", "old"), &claim("new"), "old").is_some());
+    }
+}

@@ -1,0 +1,166 @@
+//! Reads the objects of a selected state in one pass. Their values go into memory, and what does
+//! not fit there into an encrypted temporary file.
+
+use holdfast_bolt::PageSource;
+use holdfast_kube::State;
+use holdfast_kube::layout::Place;
+use holdfast_kube::resources::Resources;
+use holdfast_kube::selection::{Selection, Target};
+use holdfast_kube::state::{Index, Reader, Slot, Values};
+use holdfast_vault::chain::Chain;
+use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
+use zeroize::Zeroizing;
+
+use crate::browse::{BrowseError, KeyEntry, decode, get};
+use crate::fetch::blocking;
+use crate::select::Selected;
+use crate::spool::{Spool, SpoolWriter};
+
+const MEMORY_BYTES: usize = 16 << 20;
+const MOST_KEYS: usize = 4_000_000;
+/// Up to so many named objects are looked up by the indexes.
+const MOST_LOOKED_UP: usize = 4;
+
+/// A test of folder, namespace and name.
+pub type KeyTest = Box<dyn Fn([&str; 3]) -> bool + Send>;
+
+/// A state that can still be changed.
+#[derive(Default)]
+pub struct Draft {
+    index: Index,
+    memory: Zeroizing<Vec<u8>>,
+    spool: Option<SpoolWriter>,
+}
+
+struct Kept {
+    memory: Zeroizing<Vec<u8>>,
+    spool: Option<Spool>,
+}
+
+impl Values for Kept {
+    fn read(&self, slot: Slot) -> std::io::Result<Vec<u8>> {
+        match (slot.offset.checked_sub(self.memory.len() as u64), &self.spool) {
+            (Some(offset), Some(spool)) => Ok(spool.read_at(offset, slot.length)?.into_owned()),
+            _ => self.memory.read(slot),
+        }
+    }
+}
+
+impl Draft {
+    /// Reads the keys whose folder, namespace and name pass a test.
+    ///
+    /// # Errors
+    /// See [`BrowseError`].
+    #[holdfast_vault::boxed]
+    pub async fn read(
+        chain: &Chain,
+        selected: &Selected,
+        reader: &Reader,
+        is_wanted: KeyTest,
+    ) -> Result<Draft, BrowseError> {
+        let snapshot = SnapshotReader::open(&mut chain.clone(), selected.number).await?;
+        let options = ReadOptions { verify_digest: false, ..ReadOptions::default() };
+        let mut stream = snapshot.with_tail(selected.log.clone()).records(options);
+        let (layout, up_to) = (reader.layout.clone(), selected.trim_to.unwrap_or(i64::MAX));
+        blocking(move || {
+            let mut draft = Draft::default();
+            while let Some(record) = stream.next()?.filter(|record| record.main <= up_to) {
+                let content = decode(record.main, record.value)?;
+                if record.tombstone {
+                    draft.index.remove(content.key);
+                } else if layout.parts(content.key).is_some_and(&is_wanted) {
+                    draft.put(content.key, record.main, content.value)?;
+                }
+            }
+            Ok(draft)
+        })
+        .await
+    }
+
+    /// Adds a key, or replaces its value.
+    ///
+    /// # Errors
+    /// The temporary file fails, or there are too many keys.
+    pub fn put(&mut self, key: &[u8], revision: i64, value: &[u8]) -> Result<(), BrowseError> {
+        let offset =
+            self.memory.len() as u64 + self.spool.as_ref().map_or(0, SpoolWriter::size_bytes);
+        if self.spool.is_none() && self.memory.len() + value.len() > MEMORY_BYTES {
+            self.spool = Some(SpoolWriter::create(&std::env::temp_dir(), u64::MAX)?);
+        }
+        match &mut self.spool {
+            Some(spool) => spool.write(value)?,
+            None => self.memory.extend_from_slice(value),
+        }
+        self.index.insert(key.into(), Slot { revision, offset, length: value.len() });
+        (self.index.len() <= MOST_KEYS)
+            .then_some(())
+            .ok_or(BrowseError::TooMany("4,000,000 objects"))
+    }
+
+    /// The state, with the revision and the time of `selected`.
+    ///
+    /// # Errors
+    /// The temporary file fails.
+    pub fn finish(
+        self,
+        chain: &Chain,
+        selected: &Selected,
+        reader: &Reader,
+    ) -> Result<State, BrowseError> {
+        let entry = chain.catalogue().get(selected.number);
+        let (revision, time_ms) = entry.map_or((0, 0), |it| (it.revision, it.moment_ms()));
+        let time_ms = selected.log.as_ref().map_or(time_ms, |tail| tail.time_ms);
+        let values =
+            Kept { memory: self.memory, spool: self.spool.map(SpoolWriter::finish).transpose()? };
+        Ok(State::new(
+            (selected.revision(revision), time_ms),
+            reader.clone(),
+            self.index,
+            Box::new(values),
+        ))
+    }
+}
+
+/// The key of an object in a state.
+///
+/// # Errors
+/// See [`BrowseError`].
+pub async fn find(
+    chain: &Chain,
+    selected: &Selected,
+    reader: &Reader,
+    place: &Place,
+) -> Result<Option<KeyEntry>, BrowseError> {
+    for key in reader.layout.keys(place) {
+        if let Some(entry) = get(&mut chain.clone(), selected, &key).await? {
+            return Ok(Some(entry));
+        }
+    }
+    Ok(None)
+}
+
+/// A state with at least what a selection needs.
+///
+/// # Errors
+/// See [`BrowseError`].
+pub async fn read(
+    chain: &Chain,
+    selected: &Selected,
+    reader: &Reader,
+    selection: &Selection,
+) -> Result<State, BrowseError> {
+    let targets = selection.targets(Resources::built_in()).ok().filter(|_| selection.is_built_in());
+    let places = targets.and_then(|all| all.iter().map(Target::place).collect::<Option<Vec<_>>>());
+    let mut draft = Draft::default();
+    match places.filter(|all| all.len() <= MOST_LOOKED_UP) {
+        Some(places) => {
+            for place in places {
+                if let Some(entry) = find(chain, selected, reader, &place).await? {
+                    draft.put(&entry.key, entry.mod_revision, &entry.value)?;
+                }
+            }
+        }
+        None => draft = Draft::read(chain, selected, reader, Box::new(selection.needs())).await?,
+    }
+    draft.finish(chain, selected, reader)
+}

@@ -1,0 +1,229 @@
+//! `holdfast kube`: the Kubernetes objects in a backup. This file has what its commands share.
+
+mod deleted;
+mod diff;
+mod get;
+mod log;
+mod serve;
+mod undelete;
+
+use super::access::connect;
+use super::backup::BackupArguments;
+use super::progress::Progress;
+use super::{describe, given_flags, runtime};
+use clap::{Args, Subcommand};
+use holdfast_kube::keyring::Reason;
+use holdfast_kube::layout::{DEFINITIONS, Layout, Place};
+use holdfast_kube::print::title;
+use holdfast_kube::resources::Resources;
+use holdfast_kube::selection::{Selection, Target};
+use holdfast_kube::selector::Selector;
+use holdfast_kube::state::Reader;
+use holdfast_kube::{Object, ReadError, State};
+use holdfast_policies::moment::MomentError;
+use holdfast_restore::objects::keys;
+use holdfast_restore::objects::state::{self, Draft};
+use holdfast_restore::point;
+use holdfast_restore::select::Selected;
+use holdfast_vault::Vault;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// The most problems of one sort that are printed.
+const MOST_PRINTED: usize = 10;
+
+/// The commands.
+#[derive(Subcommand)]
+pub(crate) enum KubeCommand {
+    /// Print objects as they were at some moment, as `kubectl get` does
+    Get(get::GetArguments),
+    /// List the changes of an object, with their times and field managers
+    Log(log::LogArguments),
+    /// Show how objects differ between two moments
+    Diff(diff::DiffArguments),
+    /// List what was deleted, with the commands that bring it back
+    Deleted(deleted::DeletedArguments),
+    /// Create deleted objects again in the running cluster, with all that went with them
+    Undelete(undelete::UndeleteArguments),
+    /// Let kubectl and helm read some moment, through a read-only API server on this machine
+    Serve(serve::ServeArguments),
+}
+
+pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
+    let runtime = runtime()?;
+    let result = runtime.block_on(async {
+        match command {
+            KubeCommand::Get(arguments) => Box::pin(get::run(arguments)).await,
+            KubeCommand::Log(arguments) => Box::pin(log::run(arguments)).await,
+            KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments)).await.or_else(|error| {
+                eprintln!("holdfast: {}", describe(&error));
+                Ok(ExitCode::from(2))
+            }),
+            KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments)).await,
+            KubeCommand::Undelete(arguments) => Box::pin(undelete::run(arguments)).await,
+            KubeCommand::Serve(arguments) => Box::pin(serve::run(arguments)).await,
+        }
+    });
+    // A thread may still be writing to a client that has stopped reading.
+    runtime.shutdown_background();
+    result
+}
+
+/// The backup, and what its objects need.
+#[derive(Args)]
+struct SourceArguments {
+    /// The API server's EncryptionConfiguration, for encrypted values [default: the copies that the
+    /// vault has]
+    #[arg(long, value_name = "FILE")]
+    encryption_config: Option<PathBuf>,
+    /// The API server's --etcd-prefix [default: /registry, and those of OpenShift]
+    #[arg(long, value_name = "PREFIX")]
+    etcd_prefix: Option<String>,
+    #[command(flatten)]
+    backup: BackupArguments,
+}
+
+/// An open backup.
+struct Source {
+    vault: Vault,
+    reader: Reader,
+}
+
+impl SourceArguments {
+    async fn open(&self) -> anyhow::Result<Source> {
+        let given = self.encryption_config.as_deref().map(|path| keys::from_file(path, &connect()));
+        let (given, vault) = (given.transpose()?, self.backup.open().await?.vault);
+        let keyring = given.unwrap_or_else(|| keys::from_vault(vault.chain(), &connect())).into();
+        let layout = self.etcd_prefix.as_deref().map(Layout::with_prefix).unwrap_or_default();
+        Ok(Source { vault, reader: Reader { layout, keyring } })
+    }
+
+    /// The flags that name the same in another command.
+    fn flags(&self) -> Vec<String> {
+        let file = self.encryption_config.as_ref().map(|it| it.display().to_string());
+        let own = [("--encryption-config", file), ("--etcd-prefix", self.etcd_prefix.clone())];
+        [self.backup.flags(), given_flags(own)].concat()
+    }
+}
+
+impl Source {
+    fn progress(&self) -> Progress {
+        Progress::reading("Reading", self.vault.store(), 0)
+    }
+
+    /// The objects that a selection needs.
+    async fn state(&self, selected: &Selected, selection: &Selection) -> anyhow::Result<State> {
+        let _progress = self.progress();
+        Ok(state::read(self.vault.chain(), selected, &self.reader, selection).await?)
+    }
+
+    /// What a selection means with the newest definitions.
+    async fn targets(&self, selection: &Selection) -> anyhow::Result<Vec<Target>> {
+        if selection.is_built_in() || !selection.has_types() {
+            return Ok(selection.targets(Resources::built_in())?);
+        }
+        let (chain, _progress) = (self.vault.chain(), self.progress());
+        let selected = point::select(chain, None).await?;
+        let draft =
+            Draft::read(chain, &selected, &self.reader, Box::new(|it| it[0] == DEFINITIONS));
+        let state = draft.await?.finish(chain, &selected, &self.reader)?;
+        Ok(selection.targets(&state.resources)?)
+    }
+
+    /// Fails if a state has no namespace, so that "nothing" is not said of another kind of data.
+    async fn check_is_kubernetes(&self, selected: &Selected) -> anyhow::Result<()> {
+        let (chain, reader) = (self.vault.chain(), &self.reader);
+        let default = Place::new("namespaces", "", "default");
+        if state::find(chain, selected, reader, &default).await?.is_some() {
+            return Ok(());
+        }
+        let draft = Draft::read(chain, selected, reader, Box::new(|_| true)).await?;
+        anyhow::ensure!(
+            draft.finish(chain, selected, reader)?.all().next().is_some(),
+            "this state has no Kubernetes objects below {}; `holdfast ls` lists its keys, and \
+             --etcd-prefix names another place",
+            reader.layout.prefixes()[0]
+        );
+        Ok(())
+    }
+}
+
+/// The options that narrow a selection.
+#[derive(Args)]
+struct ScopeArguments {
+    /// The namespace
+    #[arg(short, long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// All namespaces
+    #[arg(short = 'A', long, conflicts_with = "namespace")]
+    all_namespaces: bool,
+    /// Only objects with these labels, such as app=web,tier!=db or "env in (a,b)"
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    selector: Option<Selector>,
+}
+
+impl ScopeArguments {
+    /// `usual` is the namespace if no option names one; `None`: all.
+    fn selection(&self, words: &[String], usual: Option<&str>) -> anyhow::Result<Selection> {
+        let namespace = self.namespace.as_deref().or(usual).filter(|_| !self.all_namespaces);
+        let mut selection = Selection::parse(words, namespace.map(str::to_owned))?;
+        selection.labels = self.selector.clone().unwrap_or_default();
+        anyhow::ensure!(
+            !selection.has_names() || self.selector.is_none(),
+            "give names or --selector, not both"
+        );
+        Ok(selection)
+    }
+}
+
+/// Prints what cannot be read, and what is left out of objects.
+#[derive(Default)]
+struct Problems {
+    unreadable: usize,
+    lacks_key: bool,
+    unknown: BTreeSet<String>,
+}
+
+impl Problems {
+    fn check(&mut self, place: &Place, read: Result<Object, ReadError>) -> Option<Object> {
+        match &read {
+            Ok(object) => {
+                for unknown in object.unknown.iter().map(ToString::to_string) {
+                    if self.unknown.len() < MOST_PRINTED && self.unknown.insert(unknown.clone()) {
+                        eprintln!("WARNING: {}: {unknown}", title(place));
+                    }
+                }
+            }
+            Err(error) => {
+                self.unreadable += 1;
+                self.lacks_key |=
+                    matches!(error, ReadError::Unopened(it) if it.reason == Reason::Missing);
+                if self.unreadable <= MOST_PRINTED {
+                    eprintln!("holdfast: {}: {error}", title(place));
+                }
+            }
+        }
+        read.ok()
+    }
+
+    /// Fails if something could not be read.
+    fn finish(self) -> anyhow::Result<()> {
+        let advice = if self.lacks_key {
+            "; give the API server's keys with --encryption-config"
+        } else {
+            ""
+        };
+        let count = holdfast_restore::text::count(self.unreadable, "value");
+        anyhow::ensure!(self.unreadable == 0, "{count} cannot be read{advice}");
+        Ok(())
+    }
+}
+
+/// A duration such as 1d, or a time; as milliseconds since 1970.
+fn parse_since(text: &str) -> Result<i64, MomentError> {
+    match holdfast_policies::duration::parse(text) {
+        Ok(span) => Ok(super::now_ms() - holdfast_policies::duration::millis(span)),
+        Err(_) => Ok(super::point::parse_past_time(text)?.timestamp().as_millisecond()),
+    }
+}

@@ -1,0 +1,164 @@
+//! `holdfast kube deleted`: lists deletions, oldest first, each with the command that undoes it.
+
+use super::super::browse::{output, written};
+use super::super::store::Output;
+use super::{SourceArguments, parse_since};
+use clap::Args;
+use holdfast_kube::deletions::{Deletion, group};
+use holdfast_kube::layout::{NAMESPACES, Place};
+use holdfast_kube::print::{plain, title, type_name};
+use holdfast_restore::objects::deletions::{Past, Since};
+use holdfast_restore::objects::moment::listed;
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::point::Points;
+use holdfast_restore::text;
+use serde_json::{Value, json};
+use std::io::Write;
+use std::process::ExitCode;
+
+/// The most objects that a line names.
+const NAMED: usize = 2;
+
+/// Arguments of `holdfast kube deleted`.
+#[derive(Args)]
+pub(crate) struct DeletedArguments {
+    /// Only deletions in this time, such as 1d, or after this time [default: all that the vault
+    /// knows]
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    since: Option<i64>,
+    /// Only deletions that took something from this namespace
+    #[arg(short, long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Also list what controllers delete in their daily work, such as replaced pods
+    #[arg(long)]
+    all: bool,
+    /// Name every object
+    #[arg(long)]
+    objects: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+fn places(deletion: &Deletion) -> impl Iterator<Item = &Place> {
+    deletion.roots.iter().map(|it| &it.place).chain(&deletion.others)
+}
+
+pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode> {
+    let source = arguments.source.open().await?;
+    let (chain, progress) = (source.vault.chain(), source.progress());
+    let points = Points::find(chain).await?;
+    let past = Past { chain, points: &points, reader: &source.reader };
+    let found = past
+        .deletions(Since { time_ms: arguments.since.unwrap_or(0), revision: 0 }, listed)
+        .await?;
+    drop(progress);
+    let mut deletions = group(found.traces);
+    if let Some(namespace) = &arguments.namespace {
+        let is_own = |it: &Place| {
+            it.namespace == *namespace || it.folder == NAMESPACES && it.name == *namespace
+        };
+        deletions.retain(|it| places(it).any(is_own));
+    }
+    let (shown, routine): (Vec<_>, Vec<_>) =
+        deletions.iter().partition(|it| arguments.all || !it.is_routine);
+    written(print(arguments, &shown))?;
+    let end = points.restorable.spans.last().map(|it| it.end());
+    if shown.is_empty() {
+        source.check_is_kubernetes(&points.newest().await?).await?;
+        eprintln!("No deletions found.");
+    }
+    if !routine.is_empty() {
+        eprintln!(
+            "Not shown: {} by controllers; --all lists them.",
+            text::count(routine.len(), "deletion")
+        );
+    }
+    for warning in found.warnings {
+        eprintln!("WARNING: {warning}");
+    }
+    if let Some(end) = end {
+        eprintln!("The backup reaches revision {} ({}).", end.revision, text::time(end.time_ms));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print(arguments: &DeletedArguments, deletions: &[&Deletion]) -> std::io::Result<()> {
+    let (mut out, flags) = (output(), arguments.source.flags());
+    if arguments.output == Output::Json {
+        writeln!(out, "{:#}", Value::from_iter(deletions.iter().map(|it| as_json(it, &flags))))?;
+        return out.flush();
+    }
+    for deletion in deletions {
+        let time = deletion
+            .began
+            .time_ms
+            .map_or(format!("revision {}", deletion.began.revision), text::time);
+        writeln!(out, "{time:<20}  {}", summary(deletion))?;
+        for place in places(deletion).filter(|_| arguments.objects) {
+            writeln!(out, "{:<20}    {}", "", title(place))?;
+        }
+        if !deletion.is_routine {
+            writeln!(out, "{:<20}  {}", "", plain(&command(deletion, &flags)))?;
+        }
+    }
+    out.flush()
+}
+
+fn summary(deletion: &Deletion) -> String {
+    let named = deletion.roots.iter().take(NAMED).map(|it| title(&it.place));
+    let (mut text, rest) = match &deletion.release {
+        Some((namespace, name)) => {
+            (format!("Helm release {}/{}", plain(namespace), plain(name)), places(deletion).count())
+        }
+        None => (Vec::from_iter(named.clone()).join(", "), places(deletion).count() - named.len()),
+    };
+    if rest > 0 {
+        text += &format!(" and {}", text::count(rest, "object"));
+    }
+    match &deletion.roots {
+        roots if roots.iter().all(|it| it.is_back) => text + " (exists again)",
+        roots if roots.iter().any(|it| !it.is_gone) && deletion.release.is_none() => {
+            text + " (still terminating)"
+        }
+        _ => text,
+    }
+}
+
+/// A name means its newest deletion, so an older one is named by its revision.
+fn command(deletion: &Deletion, flags: &[String]) -> String {
+    let is_newest = deletion.roots.iter().all(|it| !it.is_back && !it.was_unfinished);
+    let in_namespace = |namespace: &str| {
+        ["-n", namespace]
+            .map(str::to_owned)
+            .into_iter()
+            .filter(|_| !namespace.is_empty())
+            .collect::<Vec<_>>()
+    };
+    let words = match (&deletion.release, &deletion.roots[..]) {
+        (Some((namespace, name)), _) if is_newest => {
+            [vec!["--helm-release".to_owned(), name.clone()], in_namespace(namespace)].concat()
+        }
+        (None, [root]) if is_newest => {
+            let Place { folder, namespace, name } = &root.place;
+            [vec![format!("{}/{name}", type_name(folder))], in_namespace(namespace)].concat()
+        }
+        _ => vec!["--deletion".to_owned(), deletion.began.revision.to_string()],
+    };
+    format!("holdfast kube undelete {}", shell_line(&[&words, flags].concat()))
+}
+
+fn as_json(deletion: &Deletion, flags: &[String]) -> Value {
+    let object = |it: &Place| json!({"type": type_name(&it.folder), "namespace": it.namespace, "name": it.name});
+    json!({
+        "revision": deletion.began.revision,
+        "time_ms": deletion.began.time_ms,
+        "summary": summary(deletion),
+        "by_controller": deletion.is_routine,
+        "deleted": Value::from_iter(deletion.roots.iter().map(|it| object(&it.place))),
+        "deleted_with_them": Value::from_iter(deletion.others.iter().map(object)),
+        "command": command(deletion, flags),
+    })
+}

@@ -1,0 +1,109 @@
+//! `holdfast kube diff`: how objects differ between two moments. Exit codes are those of diff(1).
+
+use super::super::browse::{output, written};
+use super::super::point::PointArguments;
+use super::{Problems, ScopeArguments, SourceArguments};
+use clap::Args;
+use holdfast_kube::deletions::is_short_lived;
+use holdfast_kube::layout::Place;
+use holdfast_kube::print::{diff, title};
+use holdfast_kube::selection::Selection;
+use holdfast_kube::state::Entry;
+use holdfast_kube::{Object, State};
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::process::ExitCode;
+
+/// Arguments of `holdfast kube diff`.
+#[derive(Args)]
+#[command(after_help = "Exit code 0: no difference, 1: differences found, 2: error.")]
+pub(crate) struct DiffArguments {
+    /// The first moment: a time, @REVISION, a snapshot's number, or `now`
+    #[arg(value_name = "A", value_parser = PointArguments::parse)]
+    first: PointArguments,
+    /// The second moment
+    #[arg(value_name = "B", value_parser = PointArguments::parse)]
+    second: PointArguments,
+    /// TYPE[,TYPE] [NAME...] or TYPE/NAME... [default: all except events and leases, in all
+    /// namespaces]
+    #[arg(value_name = "OBJECTS")]
+    objects: Vec<String>,
+    #[command(flatten)]
+    scope: ScopeArguments,
+    /// Only list the objects: + added, - removed, ~ changed, ! deleted and created again
+    #[arg(long)]
+    name_only: bool,
+    /// Show the values of Secrets
+    #[arg(long)]
+    show_secrets: bool,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
+    let has_names = Selection::parse(&arguments.objects, None)?.has_names();
+    let selection =
+        arguments.scope.selection(&arguments.objects, has_names.then_some("default"))?;
+    let source = arguments.source.open().await?;
+    let chain = source.vault.chain();
+    let points = [arguments.first.select(chain).await?, arguments.second.select(chain).await?];
+    let states =
+        [source.state(&points[0], &selection).await?, source.state(&points[1], &selection).await?];
+    let places = changed(&selection, &states)?;
+    if states.iter().all(|it| it.all().next().is_none()) {
+        source.check_is_kubernetes(&points[1]).await?;
+    }
+    let (mut out, mut problems, mut is_same) = (output(), Problems::default(), true);
+    for place in places {
+        let read = |it: &State| it.get(&place).map(|entry| problems.check(&place, entry.object()));
+        let [before, after] = match states.each_ref().map(read) {
+            [Some(None), _] | [_, Some(None)] => continue,
+            sides => sides.map(Option::flatten),
+        };
+        let text = diff::unified(before.as_ref(), after.as_ref(), arguments.show_secrets);
+        if text.is_empty() || !before.iter().chain(&after).any(|it| selection.matches(it)) {
+            continue;
+        }
+        is_same = false;
+        let (name, [a, b]) = (title(&place), states.each_ref().map(|it| it.revision));
+        written(match (arguments.name_only, fate(before.as_ref(), after.as_ref())) {
+            (true, (sign, _)) => writeln!(out, "{sign} {name}"),
+            (false, (_, word)) => write!(out, "--- {name} @{a}\n+++ {name} @{b} ({word})\n{text}"),
+        })?;
+    }
+    written(out.flush())?;
+    problems.finish()?;
+    Ok(ExitCode::from(u8::from(!is_same)))
+}
+
+/// The selected places whose stored values differ.
+fn changed(selection: &Selection, states: &[State; 2]) -> anyhow::Result<BTreeSet<Place>> {
+    // A definition may exist on one side only.
+    let mut resources = states[0].resources.clone();
+    states[1].resources.iter().for_each(|it| resources.add((**it).clone()));
+    let targets = selection.targets(&resources)?;
+    let is_wanted = |it: &Entry<'_>| {
+        selection.covers(&targets, [it.folder, it.namespace, it.name])
+            && (selection.has_types() || !is_short_lived(it.folder))
+    };
+    let mut places = BTreeSet::new();
+    for (entry, place) in states[0].all().filter(is_wanted).map(|it| (it, it.place())) {
+        if !states[1].get(&place).is_some_and(|other| entry.has_same_value(&other)) {
+            places.insert(place);
+        }
+    }
+    let later = states[1].all().filter(is_wanted).map(|it| it.place());
+    places.extend(later.filter(|it| states[0].get(it).is_none()));
+    Ok(places)
+}
+
+fn fate(before: Option<&Object>, after: Option<&Object>) -> (char, &'static str) {
+    match (before, after) {
+        (None, _) => ('+', "added"),
+        (_, None) => ('-', "removed"),
+        (Some(before), Some(after)) if before.uid() != after.uid() => {
+            ('!', "deleted and created again")
+        }
+        _ => ('~', "changed"),
+    }
+}

@@ -1,0 +1,104 @@
+//! `holdfast kube get`: prints objects of one moment.
+
+use super::super::browse::{output, written};
+use super::super::point::PointArguments;
+use super::{Problems, ScopeArguments, SourceArguments};
+use anyhow::ensure;
+use clap::Args;
+use holdfast_kube::print::jsonpath::Path;
+use holdfast_kube::print::{Format, Options, Printer, title};
+use holdfast_kube::selector::Selector;
+use holdfast_kube::undelete::portable;
+use std::process::ExitCode;
+
+/// Arguments of `holdfast kube get`.
+#[derive(Args)]
+pub(crate) struct GetArguments {
+    /// TYPE[,TYPE] [NAME...] or TYPE/NAME..., in the namespace "default" unless -n or -A is given
+    #[arg(required = true, value_name = "OBJECTS")]
+    objects: Vec<String>,
+    #[command(flatten)]
+    scope: ScopeArguments,
+    /// Only objects with these fields, such as spec.nodeName=worker1
+    #[arg(long, value_name = "SELECTOR")]
+    field_selector: Option<Selector>,
+    /// wide, name, yaml, json, jsonpath=TEMPLATE or custom-columns=HEADING:PATH,...
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<Format>,
+    /// Leave out what the cluster gave each object (UID, owners, status), for `kubectl apply`
+    #[arg(long, requires = "output")]
+    export: bool,
+    /// Order the objects by this field, such as .metadata.creationTimestamp
+    #[arg(long, value_name = "PATH")]
+    sort_by: Option<Path>,
+    /// Print no headings
+    #[arg(long)]
+    no_headers: bool,
+    /// Add a column with the labels
+    #[arg(long)]
+    show_labels: bool,
+    /// Keep managedFields in YAML and JSON
+    #[arg(long)]
+    show_managed_fields: bool,
+    #[command(flatten)]
+    which: PointArguments,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
+    let mut selection = arguments.scope.selection(&arguments.objects, Some("default"))?;
+    selection.fields = arguments.field_selector.clone().unwrap_or_default();
+    let source = arguments.source.open().await?;
+    let selected = arguments.which.select(source.vault.chain()).await?;
+    let state = source.state(&selected, &selection).await?;
+    let targets = selection.targets(&state.resources)?;
+    let options = Options {
+        format: arguments.output.clone().unwrap_or_default(),
+        is_single: selection.has_names() && targets.len() == 1,
+        has_namespaces: selection.namespace.is_none(),
+        has_types: targets.iter().any(|it| it.resource != targets[0].resource),
+        no_headers: arguments.no_headers,
+        has_labels: arguments.show_labels,
+        has_managed_fields: arguments.show_managed_fields,
+        sort_by: arguments.sort_by.clone(),
+        now_ms: state.time_ms,
+    };
+    let (mut out, is_single) = (output(), options.is_single);
+    let (mut printer, mut problems, mut count) =
+        (Printer::new(&mut out, options), Problems::default(), 0);
+    for target in &targets {
+        let view = state.view(&target.resource, None);
+        for entry in target.entries(&state).filter(|it| selection.may_match(it)) {
+            let read = problems.check(&entry.place(), view(&entry));
+            let Some(mut object) = read.filter(|it| selection.matches(it)) else { continue };
+            if arguments.export {
+                object.json = portable(&object);
+            }
+            written(printer.push(&target.resource, object))?;
+            count += 1;
+        }
+    }
+    if count == 0 && problems.unreadable == 0 {
+        source.check_is_kubernetes(&selected).await?;
+    }
+    if count > 0 || !is_single {
+        written(printer.finish())?;
+    }
+    problems.finish()?;
+    let missing = targets.iter().filter_map(|it| it.place()).filter(|it| state.get(it).is_none());
+    let (missing, revision) =
+        (Vec::from_iter(missing.map(|it| title(&it))).join(", "), state.revision);
+    ensure!(
+        missing.is_empty(),
+        "not found at revision {revision}: {missing}; `holdfast kube log` tells when an object existed"
+    );
+    match targets.iter().find_map(|it| it.namespace.as_ref()) {
+        _ if count > 0 => {}
+        Some(namespace) => {
+            eprintln!("No resources found in the namespace {namespace:?} at revision {revision}.")
+        }
+        None => eprintln!("No resources found at revision {revision}."),
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,127 @@
+//! `holdfast kube log`: lists the changes of an object, newest first.
+
+use super::super::browse::written;
+use super::super::store::Output;
+use super::{Problems, SourceArguments, parse_since};
+use anyhow::{Context, bail};
+use clap::Args;
+use holdfast_kube::Object;
+use holdfast_kube::deletions::is_going;
+use holdfast_kube::print::{diff, plain, title};
+use holdfast_kube::selection::Selection;
+use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
+use holdfast_restore::objects::object;
+use holdfast_restore::point::Points;
+use holdfast_restore::text;
+use serde_json::json;
+use std::io::{Write, stdout};
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+
+/// Arguments of `holdfast kube log`.
+#[derive(Args)]
+pub(crate) struct LogArguments {
+    /// TYPE NAME or TYPE/NAME
+    #[arg(required = true, num_args = 1..=2, value_name = "OBJECT")]
+    object: Vec<String>,
+    /// Its namespace
+    #[arg(short, long, value_name = "NAME", default_value = "default")]
+    namespace: String,
+    /// Show what each change did, as a diff
+    #[arg(short, long)]
+    patch: bool,
+    /// Show the values of a Secret in diffs
+    #[arg(long, requires = "patch")]
+    show_secrets: bool,
+    /// Only changes in this time, such as 2h, or after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    since: Option<i64>,
+    /// Stop after this many changes
+    #[arg(long, value_name = "N")]
+    limit: Option<NonZeroUsize>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+/// A change, and the object after it if that exists and can be read.
+type Version = (KeyChange, Option<Object>);
+
+pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
+    let selection = Selection::parse(&arguments.object, Some(arguments.namespace.clone()))?;
+    let source = arguments.source.open().await?;
+    let targets = source.targets(&selection).await?;
+    let place = targets.first().filter(|_| targets.len() == 1).and_then(|it| it.place());
+    let place = place.context("name one object, as TYPE/NAME")?;
+    let (chain, mut problems) = (source.vault.chain(), Problems::default());
+    let restorable = Points::find(chain).await?.restorable;
+    for key in source.reader.layout.keys(&place) {
+        let mut history = KeyHistory::new(chain, &restorable, Keys::Exact(key)).with_values();
+        let mut next = async || -> anyhow::Result<Option<Version>> {
+            let Some(change) = history.next().await? else { return Ok(None) };
+            let read = (!change.deleted).then(|| object(&source.reader, &change.entry));
+            Ok(Some((change, read.and_then(|read| problems.check(&place, read)))))
+        };
+        let Some(first) = next().await? else { continue };
+        let (mut current, mut count) = (Some(first), 0);
+        while let Some(version) =
+            current.filter(|it| it.0.served_ms.1 >= arguments.since.unwrap_or(0))
+            && count < arguments.limit.map_or(usize::MAX, NonZeroUsize::get)
+        {
+            current = next().await?;
+            written(print(arguments, count, &version, current.as_ref()))?;
+            count += 1;
+        }
+        if arguments.output == Output::Json {
+            written(writeln!(stdout(), "{}]", if count > 0 { "\n" } else { "[" }))?;
+        }
+        super::super::log::print_gaps(&history);
+        problems.finish()?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    bail!("the vault holds no change of {}", title(&place))
+}
+
+fn print(
+    arguments: &LogArguments,
+    count: usize,
+    (change, after): &Version,
+    earlier: Option<&Version>,
+) -> std::io::Result<()> {
+    let is_new = change.entry.version == 1;
+    let earlier = earlier.filter(|it| it.0.lineage == change.lineage && !is_new);
+    let before = earlier.and_then(|it| it.1.as_ref());
+    let follows = is_new
+        || earlier
+            .is_some_and(|it| change.deleted || it.0.entry.version + 1 == change.entry.version);
+    let kind = match after {
+        _ if change.deleted => "delete",
+        _ if is_new => "create",
+        Some(after) if is_going(after) && before.is_some_and(|it| !is_going(it)) => "terminate",
+        _ => "update",
+    };
+    let writers =
+        after.as_ref().map(|it| it.writers(before.filter(|_| follows))).unwrap_or_default();
+    let is_comparable = (is_new || before.is_some()) && (change.deleted || after.is_some());
+    let diff = (arguments.patch && is_comparable)
+        .then(|| diff::unified(before, after.as_ref(), arguments.show_secrets));
+    let (mut out, revision) = (stdout().lock(), change.entry.mod_revision);
+    if arguments.output == Output::Json {
+        let entry = json!({"revision": revision, "time_ms": change.time_ms, "change": kind,
+            "managers": writers, "follows_previous": follows, "diff": diff});
+        return write!(out, "{}\n{entry}", if count == 0 { "[" } else { "," });
+    }
+    if count == 0 {
+        writeln!(out, "{:>10}  {:<20}  {:<9}  MANAGER", "REVISION", "TIME", "CHANGE")?;
+    }
+    let time = change.time_ms.map_or_else(|| "-".to_owned(), text::time);
+    let writers = if writers.is_empty() { "-".to_owned() } else { writers.join(", ") };
+    writeln!(out, "{revision:>10}  {time:<20}  {kind:<9}  {}", plain(&writers))?;
+    write!(out, "{}", diff.unwrap_or_default())?;
+    if !follows {
+        writeln!(out, "{:>10}  (the vault lacks the changes before this one)", "")?;
+    }
+    Ok(())
+}

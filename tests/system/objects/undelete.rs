@@ -1,0 +1,245 @@
+//! `kube undelete` beside real controllers, whose garbage collector punishes every mistake.
+
+use super::*;
+use std::collections::BTreeMap;
+use std::process::Stdio;
+
+const TYPES: &str = "deploy,rs,sts,controllerrevisions,jobs,cj,hpa,pdb,svc,ing,netpol,cm,secrets,sa,quota,pvc,roles,rolebindings,db";
+
+impl Cluster<'_> {
+    /// What must be the same after an undelete, by kind and name.
+    fn contents(&self) -> BTreeMap<String, Value> {
+        let all = self.get(&format!("{TYPES} -n shop"))["items"].take();
+        let all = all.as_array().unwrap();
+        let name = |it: &Value| format!("{} {}", it["kind"], it["metadata"]["name"]);
+        let gist = |object: &Value| {
+            let (mut content, metadata) = (object.clone(), &object["metadata"]);
+            let owners = metadata["ownerReferences"].as_array().into_iter().flatten();
+            let owners = owners
+                .map(|owner| all.iter().find(|it| it["metadata"]["uid"] == owner["uid"]).map(name));
+            let managers = metadata["managedFields"].as_array().into_iter().flatten();
+            let managers =
+                managers.map(|it| &it["manager"]).filter(|it| *it != "kube-controller-manager");
+            content["metadata"] =
+                json!({"owners": Vec::from_iter(owners), "managers": Vec::from_iter(managers)});
+            content["status"] = json!([
+                object["status"]["externalId"],
+                object["status"]["phase"],
+                object["status"]["completionTime"]
+            ]);
+            match object["kind"].as_str().unwrap() {
+                "Job" => content["spec"] = object["spec"]["template"]["spec"].clone(),
+                "Secret" if metadata["name"] == "app-token" => {
+                    content["data"].take().is_object().then_some(()).unwrap()
+                }
+                _ => {}
+            }
+            (name(object), content)
+        };
+        all.iter().map(gist).collect()
+    }
+
+    #[track_caller]
+    fn assert_contents(&self, before: &BTreeMap<String, Value>) {
+        let now = self.contents();
+        assert_eq!(Vec::from_iter(now.keys()), Vec::from_iter(before.keys()));
+        before.iter().for_each(|(name, object)| assert_eq!(&now[name], object, "{name}"));
+    }
+
+    fn undelete_line(&self, line: &str) -> String {
+        let own = format!(" --kubeconfig {}", self.api.kubeconfig().display());
+        format!("undelete {line} --yes{}", if line.contains("--kubeconfig") { "" } else { &own })
+    }
+
+    async fn undelete(&mut self, line: &str) -> CommandOutput {
+        self.stored().await;
+        self.kube(&self.undelete_line(line)).await
+    }
+
+    /// Makes every write of a ConfigMap in `shop` fail, as a webhook without its Service does.
+    async fn add_dead_webhook(&self) {
+        let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]});
+        let webhook = json!({"name": "dead.example.com", "rules": [rule], "sideEffects": "None",
+            "admissionReviewVersions": ["v1"], "clientConfig": {"service": {"namespace": "none", "name": "none"}}});
+        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1",
+            "kind": "ValidatingWebhookConfiguration", "metadata": {"name": "dead"}, "webhooks": [webhook]});
+        std::fs::write(self.site.path("webhook.json"), object.to_string()).unwrap();
+        self.kubectl(&format!("create -f {}", self.site.path("webhook.json").display()));
+        let fails = || {
+            !self
+                .api
+                .kubectl(&words("create cm probe --dry-run=server"))
+                .output()
+                .unwrap()
+                .status
+                .success()
+        };
+        holdfast_tests::workload::until("the webhook is in force", fails).await;
+    }
+
+    /// A user who may only read, and whose token comes from a credential plugin.
+    fn guest(&self) -> String {
+        let (plugin, version) = (self.site.path("plugin"), "client.authentication.k8s.io/v1");
+        let answer = json!({"apiVersion": version, "kind": "ExecCredential", "status": {"token": "guest-token"}});
+        std::fs::write(&plugin, format!("echo '{answer}'")).unwrap();
+        self.kubectl("create clusterrole reader --verb get --resource *.*");
+        self.kubectl("create clusterrolebinding reader --clusterrole reader --user guest");
+        let user = json!({"exec": {"apiVersion": version, "command": "sh", "args": [plugin]}});
+        self.api.write_kubeconfig("guest", &user).display().to_string()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kubernetes' programs"]
+async fn a_namespace_comes_back_past_every_obstacle() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::start(&site).await;
+    cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
+    let (before, guest) = (cluster.contents(), cluster.guest());
+    cluster.kubectl("delete ns/shop --wait=false");
+    cluster.until("get ns/shop -o yaml", "example.com/slow in 1").await;
+    cluster.kubectl("create cm meanwhile");
+    let elsewhere = cluster.get("cm/meanwhile");
+
+    let stuck = failure(&cluster.undelete("ns/shop --wait 1s").await);
+    assert_has(
+        &stuck,
+        &["FAILED     namespace shop: the old one is still terminating", "example.com/slow"],
+    );
+    cluster.patch("cm/settings", &json!({"metadata": {"finalizers": null}}));
+    cluster.until("wait ns/shop --for delete --timeout 5s", "").await;
+    cluster.stored().await;
+    assert_has(
+        &out(cluster.kube("deleted").await),
+        &["  namespace shop and ", "holdfast kube undelete namespace/shop --from"],
+    );
+
+    let refused = failure(&cluster.undelete(&format!("ns/shop --kubeconfig {guest}")).await);
+    assert_has(
+        &refused,
+        &[
+            "namespace shop: the kubeconfig's user may not create namespaces",
+            "Nothing was changed.",
+        ],
+    );
+
+    cluster.add_dead_webhook().await;
+    let blocked = failure(&cluster.undelete("ns/shop --wait 1s").await);
+    assert_has(
+        &blocked,
+        &["dead.example.com", "deployment shop/web: it is held back while configmap shop/settings"],
+    );
+    assert_eq!(cluster.kubectl("get -n shop deploy,sts,pods -o name"), "");
+    cluster.kubectl("delete validatingwebhookconfiguration/dead");
+
+    // Killed between the creation of the Jobs and their end.
+    let line = cluster.line(&cluster.undelete_line("ns/shop"));
+    let mut killed = site
+        .command(&site.on_vault(&words(&line)))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    cluster.until("get -n shop job/migrate", "migrate").await;
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+
+    out(cluster.undelete("ns/shop").await);
+    cluster.until("get -n shop cm/kube-root-ca.crt", "").await;
+    cluster.assert_contents(&before);
+    assert_eq!(cluster.get("cm/meanwhile"), elsewhere);
+    cluster.until("get -n shop pod/db-0 pod/bare ep/outside", "192.0.2.7").await;
+    assert_eq!(cluster.kubectl("get -n shop pods -l job-name -o name"), "", "no Job runs again");
+    assert_eq!(cluster.get("job/migrate -n shop")["spec"]["suspend"], false);
+    assert_has(&out(cluster.undelete("ns/shop").await), &["Nothing is missing"]);
+}
+
+async fn definition_and_deployment(cluster: &mut Cluster<'_>) {
+    let before = cluster.contents();
+    cluster.kubectl("delete crd/databases.example.com");
+    cluster.kubectl("delete -n shop deploy/web --cascade foreground");
+    let plan = failure(&cluster.undelete("databases.example.com/orders -n shop --dry-run").await);
+    assert_has(&plan, &["customresourcedefinition databases.example.com is deleted too"]);
+    out(cluster.undelete("crd/databases.example.com deploy/web -n shop").await);
+    cluster.assert_contents(&before);
+}
+
+async fn helm_release(cluster: &mut Cluster<'_>) {
+    let helm =
+        |cluster: &Cluster<'_>, line: &str| run(&mut cluster.api.client("helm", &words(line)));
+    helm(cluster, &format!("install blog {DATA}/chart"));
+    helm(cluster, &format!("upgrade blog {DATA}/chart"));
+    let before = helm(cluster, "history blog");
+    helm(cluster, "uninstall blog");
+    cluster.stored().await;
+    assert_has(
+        &out(cluster.kube("deleted").await),
+        &["Helm release default/blog and ", "undelete --helm-release blog -n default"],
+    );
+    out(cluster.undelete("--helm-release blog").await);
+    assert_eq!(helm(cluster, "history blog"), before);
+    cluster.kubectl("get clusterrole/blog deploy/blog");
+    // A server-side apply would conflict with a manager of ours.
+    helm(cluster, &format!("upgrade blog {DATA}/chart"));
+}
+
+async fn volume_and_address(cluster: &mut Cluster<'_>) {
+    cluster.kubectl(r#"patch pv/shop-data -p {"spec":{"persistentVolumeReclaimPolicy":"Delete"}}"#);
+    let address = cluster.get("svc/web -n shop")["spec"]["clusterIP"].take();
+    cluster.kubectl("delete -n shop sts/db svc/web --cascade foreground");
+    cluster.kubectl("delete pv/shop-data --wait=false");
+    cluster.until("wait -n shop pvc/data-db-0 --for delete --timeout 5s", "").await;
+    drop(
+        cluster
+            .api
+            .kubectl(&words(r#"patch pv/shop-data -p {"metadata":{"finalizers":null}}"#))
+            .output(),
+    );
+    cluster
+        .until(
+            &format!(
+                "create service clusterip thief --tcp 1 --clusterip {}",
+                address.as_str().unwrap()
+            ),
+            "",
+        )
+        .await;
+
+    assert_has(
+        &failure(&cluster.undelete("sts/db -n shop --dry-run").await),
+        &["its volume shop-data was deleted too"],
+    );
+    let report = out(cluster.undelete("sts/db svc/web -n shop --lost-volumes recreate").await);
+    assert_has(&report, &["its cluster IP is not free"]);
+    assert_has(&cluster.kubectl("get pv/shop-data"), &["Retain", "Bound", "shop/data-db-0"]);
+}
+
+async fn existing_objects(cluster: &mut Cluster<'_>) {
+    let revision = cluster.stored().await;
+    cluster.patch("cm/settings", &json!({"data": {"a": "changed"}}));
+    let line = format!("cm --all -n shop --revision {revision}");
+    assert_has(
+        &out(cluster.undelete(&line).await),
+        &["keep       configmap shop/settings: differs from the backup in data.a"],
+    );
+    assert_eq!(cluster.get("cm/settings -n shop")["data"]["a"], "changed");
+    out(cluster.undelete(&format!("{line} --overwrite --wait 1s")).await);
+    assert_eq!(cluster.get("cm/settings -n shop")["data"]["a"], "yes");
+
+    let etcd = Etcd::start(BUNDLED).await;
+    let other = start_api_server(cluster.site, &etcd, &cluster.pki);
+    let refused =
+        cluster.undelete(&format!("ns/shop --kubeconfig {}", other.kubeconfig().display())).await;
+    assert_has(&failure(&refused), &["is not the cluster of this backup"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kubernetes' programs"]
+async fn single_objects_come_back_with_their_dependents() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::start(&site).await;
+    definition_and_deployment(&mut cluster).await;
+    helm_release(&mut cluster).await;
+    volume_and_address(&mut cluster).await;
+    existing_objects(&mut cluster).await;
+}
