@@ -48,6 +48,7 @@ test:
 	tests/run.sh bundled $(T)
 
 test-upstream: peers test
+	tests/peers/build.sh kubernetes
 	tests/run.sh upstream || [[ $$? = 77 && -z $$CI ]]
 
 check:

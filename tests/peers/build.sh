@@ -11,7 +11,8 @@
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
 # make robustness), benchmark (upstream's load client), cargo-deny, helm, k8s-fixtures (a folder: the test data of
 # k8s.io/api for each supported release), kube-apiserver, kube-controller-manager, kubectl (these three take many
-# minutes). Each is built once per version: a stamp file beside the binaries records the version, and a
+# minutes). The name kubernetes stands for the last five.
+# Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
 #   HOLDFAST_PEERS   the folder; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
@@ -253,5 +254,8 @@ build() {
 exec 9>"$peers/.lock"
 flock 9
 [ $# -gt 0 ] || set -- "${order[@]}"
-for name in "$@"; do build "$name"; done
+for name in "$@"; do
+  [ "$name" != kubernetes ] || name='kube-apiserver kube-controller-manager kubectl helm k8s-fixtures'
+  for one in $name; do build "$one"; done
+done
 say "ready in $peers"

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: List
 items:
-- {apiVersion: v1, kind: Node, metadata: {name: node1, labels: {node-role.kubernetes.io/worker: ""}}, spec: {unschedulable: true}, status: {nodeInfo: {kubeletVersion: v1.34.0}}}
+- {apiVersion: v1, kind: Node, metadata: {name: node1, labels: {node-role.kubernetes.io/worker: ""}}, spec: {unschedulable: true}}
 - {apiVersion: v1, kind: LimitRange, metadata: {name: limits}, spec: {limits: [{type: Container, max: {cpu: 1500m}}]}}
 - {apiVersion: v1, kind: PodTemplate, metadata: {name: template}, template: &pod {metadata: {labels: {app: old}}, spec: {containers: [{name: c, image: example}]}}}
 - {apiVersion: v1, kind: ReplicationController, metadata: {name: old}, spec: {replicas: 0, template: *pod}}

@@ -97,7 +97,7 @@ async fn a_namespace_comes_back_past_every_obstacle() {
     cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
     let (before, guest) = (cluster.contents(), cluster.guest());
     cluster.kubectl("delete ns/shop --wait=false");
-    cluster.until("get ns/shop -o yaml", "example.com/slow in 1").await;
+    cluster.until("get ns/shop -o json", "example.com/slow in 1").await;
     cluster.kubectl("create cm meanwhile");
     let elsewhere = cluster.get("cm/meanwhile");
 
@@ -157,7 +157,7 @@ async fn a_namespace_comes_back_past_every_obstacle() {
 async fn definition_and_deployment(cluster: &mut Cluster<'_>) {
     let before = cluster.contents();
     cluster.kubectl("delete crd/databases.example.com");
-    cluster.kubectl("delete -n shop deploy/web --cascade foreground");
+    cluster.kubectl("delete -n shop deploy/web --cascade=foreground");
     let plan = failure(&cluster.undelete("databases.example.com/orders -n shop --dry-run").await);
     assert_has(&plan, &["customresourcedefinition databases.example.com is deleted too"]);
     out(cluster.undelete("crd/databases.example.com deploy/web -n shop").await);
@@ -186,7 +186,7 @@ async fn helm_release(cluster: &mut Cluster<'_>) {
 async fn volume_and_address(cluster: &mut Cluster<'_>) {
     cluster.kubectl(r#"patch pv/shop-data -p {"spec":{"persistentVolumeReclaimPolicy":"Delete"}}"#);
     let address = cluster.get("svc/web -n shop")["spec"]["clusterIP"].take();
-    cluster.kubectl("delete -n shop sts/db svc/web --cascade foreground");
+    cluster.kubectl("delete -n shop sts/db svc/web --cascade=foreground");
     cluster.kubectl("delete pv/shop-data --wait=false");
     cluster.until("wait -n shop pvc/data-db-0 --for delete --timeout 5s", "").await;
     drop(
