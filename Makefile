@@ -11,7 +11,7 @@
 #   make peers   builds upstream's programs that judge us (cached by version)
 #   make bench   figures beside etcd's, etcdutl's and restic's; takes long
 #   make kills   200 times SIGKILL under load; KILLS and SEED say otherwise
-#   make check-kube  a real kube-apiserver on the bundled server, 5,000 pods, restored; takes long
+#   make check-kube  a real kube-apiserver on the bundled server, 5,000 pods, restored; `holdfast kube` beside it
 #   make conformance   upstream's own suites and robustness harness on our server and on upstream's; takes an hour
 #   make robustness    only that harness; ROUNDS
 #   make faults  3 and 5 members under kills, partitions, power loss and more, checked for linearizability; SEED
@@ -48,7 +48,6 @@ test:
 	tests/run.sh bundled $(T)
 
 test-upstream: peers test
-	tests/peers/build.sh kubernetes
 	tests/run.sh upstream || [[ $$? = 77 && -z $$CI ]]
 
 check:
@@ -77,8 +76,8 @@ kills:
 	HOLDFAST_KILLS=$(or $(KILLS),200) $(SYSTEM_TEST) kills::
 
 check-kube:
-	tests/peers/build.sh etcd-3.6 kube-apiserver kubectl
-	$(SYSTEM_TEST) kube::
+	tests/peers/build.sh etcd-3.6 kube-apiserver kube-controller-manager kubectl helm
+	$(SYSTEM_TEST) kube:: objects::
 
 races:
 	HOLDFAST_RACES=100000 $(CARGO) test --release --locked -p holdfast-vault --test suite -- --nocapture races::

@@ -87,7 +87,7 @@ upstream() {
   cargo_test --tests -- --exact '' "${ignored[@]}" >"$records/reasons" 2>&1
   for name in "${ignored[@]}"; do
     need=$(sed -n "s/^test $name \.\.\. ignored, needs //p" "$records/reasons" | sort -u)
-    if [[ $need = kube-apiserver && $name = kube::* ]]; then
+    if [[ $need = kube-apiserver && $name =~ ^(kube|objects):: ]]; then
       echo "skipped $name: \`make check-kube\` runs it"
     elif has "$need"; then
       names+=("$name")

@@ -289,7 +289,7 @@ mod tests {
         let mark = |revision| Mark { revision, time_ms: Some(revision * 1000) };
         let place =
             crate::layout::Layout::default().place(format!("/registry/{path}").as_bytes()).unwrap();
-        let mut object = Object::from(json!({"metadata": metadata}));
+        let mut object = Object::from(Value::from_iter([("metadata", metadata)]));
         object.json["metadata"]["name"] = place.name.clone().into();
         object.json["metadata"]["namespace"] = place.namespace.clone().into();
         let mut trace = Trace::new(place, mark(ended), true);

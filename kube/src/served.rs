@@ -12,6 +12,13 @@ pub(crate) fn convert(object: &mut Value) {
             definition_to_v1(spec);
         }
     }
+    // Kubernetes 1.34 stores these in a version that it does not serve. Both have the same fields.
+    let kinds = ["DeviceClass", "ResourceClaim", "ResourceClaimTemplate", "ResourceSlice"];
+    if object["apiVersion"] == "resource.k8s.io/v1beta2"
+        && kinds.iter().any(|it| object["kind"] == *it)
+    {
+        object["apiVersion"] = "resource.k8s.io/v1".into();
+    }
     if object["apiVersion"] == "apps/v1" && object["kind"] == "StatefulSet" {
         for claim in maps(object.pointer_mut("/spec/volumeClaimTemplates")) {
             claim.insert("apiVersion".to_owned(), "v1".into());

@@ -38,6 +38,11 @@ fn the_fixtures_of_every_release_decode_to_their_json() {
                 (claim["apiVersion"], claim["kind"]) =
                     (json!("v1"), json!("PersistentVolumeClaim"));
             }
+            if expected["apiVersion"] == "resource.k8s.io/v1beta2"
+                && expected["kind"] != "DeviceTaintRule"
+            {
+                expected["apiVersion"] = json!("resource.k8s.io/v1");
+            }
             count += 1;
             if read(&std::fs::read(&path).unwrap()).ok() != Some(expected.into()) {
                 wrong.push(path);

@@ -7,12 +7,12 @@
 #
 # Names: etcd-3.5 etcd-3.6 etcd-3.7 (each builds etcd-X, etcdctl-X, etcdutl-X), bbolt, bolt-peer,
 # versitygw, minio, azurite (from npm), kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
-# raft tests). Built only when named: etcd-suites (a folder: upstream's own test programs and their
+# raft tests), k8s-fixtures (a folder: the test data of k8s.io/api for each supported release).
+# Built only when named: etcd-suites (a folder: upstream's own test programs and their
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
-# make robustness), benchmark (upstream's load client), cargo-deny, helm, k8s-fixtures (a folder: the test data of
-# k8s.io/api for each supported release), kube-apiserver, kube-controller-manager, kubectl (these three take many
-# minutes). The name kubernetes stands for the last five.
-# Each is built once per version: a stamp file beside the binaries records the version, and a
+# make robustness), benchmark (upstream's load client), cargo-deny, helm,
+# kube-apiserver, kube-controller-manager, kubectl (these three take many
+# minutes). Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
 #   HOLDFAST_PEERS   the folder; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
@@ -42,7 +42,7 @@ declare -A conda_package=(
   [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
   [kube-controller-manager]=kubernetes-server=1.34.3
 )
-order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts minio azurite)
+order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts k8s-fixtures minio azurite)
 
 # Ignore the caller's Go workspace, use no C compiler, and download no other toolchain.
 export GOWORK=off CGO_ENABLED=0 GOTOOLCHAIN=local
@@ -254,8 +254,5 @@ build() {
 exec 9>"$peers/.lock"
 flock 9
 [ $# -gt 0 ] || set -- "${order[@]}"
-for name in "$@"; do
-  [ "$name" != kubernetes ] || name='kube-apiserver kube-controller-manager kubectl helm k8s-fixtures'
-  for one in $name; do build "$one"; done
-done
+for name in "$@"; do build "$name"; done
 say "ready in $peers"

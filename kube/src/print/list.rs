@@ -245,7 +245,7 @@ impl<'w> Printer<'w> {
                 match empty.split_once("[]") {
                     _ if self.options.is_single => {}
                     Some((_, end)) if self.written > 0 && format == Format::Yaml => {
-                        write!(self.out, "{}", &end[1..])?
+                        write!(self.out, "{}", &end[1..])?;
                     }
                     Some((_, end)) if self.written > 0 => write!(self.out, "\n    ]{end}")?,
                     _ => write!(self.out, "{empty}")?,

@@ -8,9 +8,11 @@ use serde_json::{Value, json};
 use crate::State;
 use crate::resources::{Resource, preference};
 
+type Versions = BTreeMap<String, Vec<Arc<Resource>>>;
+
 /// The resources that are served, by group and version.
 pub(super) struct Discovery {
-    groups: Vec<(String, BTreeMap<String, Vec<Arc<Resource>>>)>,
+    groups: Vec<(String, Versions)>,
     release: String,
 }
 
@@ -18,7 +20,7 @@ impl Discovery {
     /// A built-in resource has the version in which it is stored. Without objects it has its stable
     /// version, if there is one.
     pub(super) fn of(state: &State) -> Discovery {
-        let mut groups: Vec<(String, BTreeMap<_, Vec<_>>)> = Vec::new();
+        let mut groups: Vec<(String, Versions)> = Vec::new();
         for resource in state.resources.iter().filter(|it| !it.kind.is_empty()) {
             let mut versions = resource.versions.clone();
             if !resource.is_custom {

@@ -194,7 +194,7 @@ impl<'a> Plan<'a> {
         match (rules::reason_to_skip(&old, self.state, &self.options), old.unknown.first()) {
             (Some(reason), _) => (step.action, step.notes) = (Action::Skip(reason), Vec::new()),
             (_, Some(field @ Unknown::Field { .. })) if self.options.drop_unknown_fields => {
-                step.notes.push(field.to_string())
+                step.notes.push(field.to_string());
             }
             (_, Some(field @ Unknown::Field { .. })) => {
                 step.action = Action::Blocked(format!(
@@ -403,10 +403,10 @@ impl<'a> Plan<'a> {
             };
             match &binding {
                 Binding::Undecided(reason) => {
-                    self.steps[at].action = Action::Blocked(reason.clone())
+                    self.steps[at].action = Action::Blocked(reason.clone());
                 }
                 Binding::Empty => {
-                    self.steps[at].notes.push("it gets a new, EMPTY volume".to_owned())
+                    self.steps[at].notes.push("it gets a new, EMPTY volume".to_owned());
                 }
                 Binding::Recreated if !is_planned => {
                     let step = self.look(self.step(false, place)).await?;

@@ -160,7 +160,7 @@ impl<'a> Past<'a> {
                     own[next].go_back(at, read().as_ref(), change.entry.version == 1);
                 }
                 None if !own[0].is_back => {
-                    own[0].is_back = !read().is_some_and(|it| is_unfinished(&it))
+                    own[0].is_back = !read().is_some_and(|it| is_unfinished(&it));
                 }
                 _ => {}
             }

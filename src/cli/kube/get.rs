@@ -96,7 +96,7 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     match targets.iter().find_map(|it| it.namespace.as_ref()) {
         _ if count > 0 => {}
         Some(namespace) => {
-            eprintln!("No resources found in the namespace {namespace:?} at revision {revision}.")
+            eprintln!("No resources found in the namespace {namespace:?} at revision {revision}.");
         }
         None => eprintln!("No resources found at revision {revision}."),
     }

@@ -149,7 +149,7 @@ fn check_guards(cluster: &Cluster<'_>, served: &Served) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Kubernetes' programs"]
+#[ignore = "needs kube-apiserver"]
 async fn objects_of_forty_kinds_read_as_on_a_real_api_server() {
     let site = Site::on_disk();
     let mut cluster = Cluster::start(&site).await;

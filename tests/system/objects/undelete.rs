@@ -30,7 +30,7 @@ impl Cluster<'_> {
             match object["kind"].as_str().unwrap() {
                 "Job" => content["spec"] = object["spec"]["template"]["spec"].clone(),
                 "Secret" if metadata["name"] == "app-token" => {
-                    content["data"].take().is_object().then_some(()).unwrap()
+                    content["data"].take().is_object().then_some(()).unwrap();
                 }
                 _ => {}
             }
@@ -90,7 +90,7 @@ impl Cluster<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Kubernetes' programs"]
+#[ignore = "needs kube-apiserver"]
 async fn a_namespace_comes_back_past_every_obstacle() {
     let site = Site::on_disk();
     let mut cluster = Cluster::start(&site).await;
@@ -234,7 +234,7 @@ async fn existing_objects(cluster: &mut Cluster<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Kubernetes' programs"]
+#[ignore = "needs kube-apiserver"]
 async fn single_objects_come_back_with_their_dependents() {
     let site = Site::on_disk();
     let mut cluster = Cluster::start(&site).await;
