@@ -102,18 +102,28 @@ func addType(t reflect.Type) string {
 	}
 	if !visited[t] {
 		visited[t] = true
+		earlier, own := maps.Clone(messages[name]), map[int]bool{}
 		for at := range t.NumField() {
-			addField(name, t.Field(at))
+			own[addField(name, t.Field(at))] = true
+		}
+		// A field that some release lacks must not appear as null in that release's objects.
+		for number, line := range messages[name] {
+			old, known := earlier[number]
+			inAll := len(earlier) == 0 || known && own[number] && !strings.HasSuffix(old, " optional")
+			if start, always := strings.CutSuffix(line, " always"); always && !inAll {
+				messages[name][number] = start + " optional"
+			}
 		}
 	}
 	return name
 }
 
-func addField(message string, field reflect.StructField) {
+// Returns the number of the field; 0 if it is not stored.
+func addField(message string, field reflect.StructField) int {
 	name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
 	wire := strings.Split(field.Tag.Get("protobuf"), ",")
 	if name == "-" || len(wire) < 2 || field.Type == reflect.TypeFor[metav1.TypeMeta]() {
-		return
+		return 0
 	}
 	t, shape := field.Type, "value"
 	switch {
@@ -139,8 +149,17 @@ func addField(message string, field reflect.StructField) {
 	number, line := must(strconv.Atoi(wire[1])), strings.Join([]string{name, shape, addType(t), rule}, " ")
 	if old, known := messages[message][number]; known && old != line {
 		fmt.Fprintf(os.Stderr, "%s %d: %s became %s\n", message, number, old, line)
+		// Its new type takes over the fields that only the old one has.
+		if successor := messages[addType(t)]; successor != nil {
+			for number, line := range messages[strings.Fields(old)[2]] {
+				if successor[number] == "" {
+					successor[number] = line
+				}
+			}
+		}
 	}
 	messages[message][number] = line
+	return number
 }
 
 func main() {

@@ -57,6 +57,8 @@ pub(crate) enum Type {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     Always,
+    /// Always if it is stored; some releases do not have it.
+    Optional,
     OmitEmpty,
     OmitZero,
     /// Its own fields stand in its place.
@@ -105,6 +107,7 @@ impl Schema {
                 "omitempty" => Rule::OmitEmpty,
                 "omitzero" => Rule::OmitZero,
                 "inline" => Rule::Inline,
+                "optional" => Rule::Optional,
                 _ => Rule::Always,
             },
         }

@@ -101,7 +101,7 @@ impl Entry<'_> {
         Object::read_metadata(self.key, &self.value()?, self.slot.revision, keyring)
     }
 
-    /// Whether both have the same stored bytes. Two histories can use a revision for different ones.
+    /// Whether both have the same stored bytes. Equal revisions may be of two histories.
     pub fn has_same_value(&self, other: &Entry<'_>) -> bool {
         self.slot.length == other.slot.length
             && self.value().is_ok_and(|own| other.value() == Ok(own))

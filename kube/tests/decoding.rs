@@ -29,8 +29,9 @@ fn the_fixtures_of_every_release_decode_to_their_json() {
         for path in std::fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()) {
             let json = std::fs::read(path.with_extension("json")).unwrap();
             let mut expected: Value = serde_json::from_slice(&json).unwrap();
-            // WatchEvent has no kind, and is never stored.
-            if path.extension().unwrap() != "pb" || expected["kind"].is_null() {
+            // Status and WatchEvent, which has no kind, are never stored.
+            let is_stored = expected["kind"].as_str().is_some_and(|kind| kind != "Status");
+            if path.extension().unwrap() != "pb" || !is_stored {
                 continue;
             }
             if path.ends_with("apps.v1.StatefulSet.pb") {

@@ -1,4 +1,4 @@
-//! Tests of the crate's public functions. `tests/system/objects` compares it with a real API server.
+//! Tests of the crate's public functions. `tests/system/objects` has a real API server.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! What is unpacked, and the vault, lie in files without a name, under keys that exist only in
-//! memory. So nothing is left when the process ends, also by SIGKILL. A plain file is read in place.
+//! memory. So nothing is left when the process ends, also by SIGKILL. A plain file is read in
+//! place.
 //!
 //! A file knows neither its time, nor its cluster's id, nor that cluster's HashKV. The snapshot
 //! gets the file's modification time, the id 0 and no hash.

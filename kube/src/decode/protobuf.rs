@@ -189,7 +189,7 @@ impl Decoder {
                 let is_left_out = match field.rule {
                     Rule::OmitEmpty => (is_scalar || is_slice) && is_zero(&value),
                     Rule::OmitZero => is_zero(&value),
-                    Rule::Always | Rule::Inline => false,
+                    Rule::Always | Rule::Optional | Rule::Inline => false,
                 };
                 (!is_left_out).then_some(value)
             }

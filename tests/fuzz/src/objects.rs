@@ -31,6 +31,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let peers = std::path::PathBuf::from(std::env::var_os("HOLDFAST_PEERS").unwrap_or_default());
     let newest = include_str!("../../../kube/schema/releases.txt").lines().last().unwrap_or_default();
     let fixtures = std::fs::read_dir(peers.join("k8s-fixtures").join(newest));
-    seeds.extend(fixtures.into_iter().flatten().filter_map(|it| std::fs::read(it.ok()?.path()).ok()));
+    let files = fixtures.into_iter().flatten();
+    seeds.extend(files.filter_map(|it| std::fs::read(it.ok()?.path()).ok()));
     seeds
 }

@@ -123,7 +123,7 @@ async fn compare_output(cluster: &Cluster<'_>, real: &ApiServer, served: &Served
         "get deploy -A".to_owned(),
         "get events -n shop -o wide".to_owned(),
         "get -n shop svc/web deploy/web -o name".to_owned(),
-        "get -n shop deploy/web -o json".to_owned(),
+        "get -n shop svc/web -o json".to_owned(),
         "get -n shop svc -o jsonpath={.items[*].spec.ports[0]}".to_owned(),
         "get -n shop svc -o custom-columns=A:.metadata.name,B:spec.selector.app --sort-by .spec.ports[0].port".to_owned(),
     ] {
