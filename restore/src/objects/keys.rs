@@ -37,6 +37,19 @@ pub struct KeyFileError {
 /// # Errors
 /// The file cannot be read, or is something else.
 pub fn from_file(path: &Path, connect: &ConnectKms) -> Result<Keyring, KeyFileError> {
+    Ok(from_content(&read_file(path)?, Some(connect)))
+}
+
+/// The same from what [`read_file`] gave. Without `connect`, no plugin is asked.
+pub(crate) fn from_content(content: &[u8], connect: Option<&ConnectKms>) -> Keyring {
+    Keyring::new(keys_in(content), connect.map(Connected::with))
+}
+
+/// The content of an EncryptionConfiguration.
+///
+/// # Errors
+/// The file cannot be read, or is something else.
+pub fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, KeyFileError> {
     let wrong = |reason: String| KeyFileError { path: path.to_owned(), reason };
     let mut content = Zeroizing::new(Vec::with_capacity(64 << 10));
     let read = |file: std::fs::File| file.take(LONGEST_BYTES + 1).read_to_end(&mut content);
@@ -45,20 +58,20 @@ pub fn from_file(path: &Path, connect: &ConnectKms) -> Result<Keyring, KeyFileEr
     if document.root.field("kind").scalar() != Some("EncryptionConfiguration") {
         return Err(wrong("its kind is not EncryptionConfiguration".to_owned()));
     }
-    Ok(Keyring::new(keys_in(&content), Some(Connected::with(connect))))
+    Ok(content)
 }
 
 /// The keys that a recovery would have: those in the nodes' current files and, for a value that
 /// these do not open, those in earlier ones. Nothing is read until a value is encrypted. Call it
 /// inside a runtime with several threads.
-pub fn from_vault(chain: &Chain, connect: &ConnectKms) -> Keyring {
+pub fn from_vault<'a>(chain: &Chain, connect: impl Into<Option<&'a ConnectKms>>) -> Keyring {
     let (chain, runtime) = (chain.clone(), Handle::current());
     let searches = Mutex::new(Searches::default());
     let more = move |key: &[u8], value: &[u8]| {
         let mut searches = searches.lock().unwrap_or_else(PoisonError::into_inner);
         searches.next(&chain, &runtime, key, value)
     };
-    Keyring::new(Vec::new(), Some(Connected::with(connect))).with_more(Box::new(more))
+    Keyring::new(Vec::new(), connect.into().map(Connected::with)).with_more(Box::new(more))
 }
 
 #[derive(Default)]
