@@ -96,6 +96,8 @@ prune:
 drill:
   schedule: "30 4 * * *"
   # serverBinary: /usr/local/bin/etcd  # left out: the bundled server; a name without a slash is looked up in PATH
+  # encryptionConfig: /etc/kubernetes/enc/enc.yaml  # the API server's; it must open every value. Left out: the keys stored by controlPlane
+  # apiServerBinary: /usr/local/bin/kube-apiserver  # started on the restored data; under systemd, add drill-api-server.conf
   directory: /var/lib/holdfast/drills  # default; created when needed; holds the whole database unencrypted during a drill
   timeout: 1h                      # default
 

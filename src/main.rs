@@ -23,6 +23,9 @@ fn main() -> ExitCode {
     if let Some(code) = cli::server::run_if_requested().or_else(cli::tools::run) {
         return code;
     }
+    if let Some(code) = holdfast_restore::drill::run_probe_if_requested() {
+        return code;
+    }
     let arguments = cli::Arguments::parse();
     match cli::dispatch(arguments) {
         Ok(code) => code,

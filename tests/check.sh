@@ -33,7 +33,7 @@ seed=${SEED:-$((16#$(git rev-parse --short=7 HEAD 2>/dev/null || echo 1)))}
   { echo "check: SEED is $seed; it must be a decimal number of at most 18 digits without leading zeros" >&2; exit 2; }
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
 
-stage_tools() { tests/packages.sh && tests/peers/build.sh && tests/peers/build.sh helm etcd-suites cargo-deny; }
+stage_tools() { tests/packages.sh && tests/peers/build.sh && tests/peers/build.sh helm etcd-suites cargo-deny kube-apiserver; }
 stage_build() { "${CARGO:-cargo}" test --workspace --locked --no-run && make development-binary; }
 stage_lint() { make lint && tests/conformance/test_run.py; }
 stage_test() { make test T=; }

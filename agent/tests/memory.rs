@@ -60,6 +60,7 @@ impl Drill for FakeDrill {
             host: String::new(),
             opened_by: Vec::new(),
             control_plane: None,
+            kubernetes: None,
             notes: Vec::new(),
             recorded: Recorded::No,
         })

@@ -159,7 +159,8 @@ impl<'a> Evaluation<'a> {
             .rev()
             .filter(restorable)
             .filter_map(|at| self.ordered[at].proven_level.map(|level| (level, at)))
-            .max();
+            // L7 depends on the keys that a drill was given, so it outranks no later L6.
+            .max_by_key(|(level, at)| ((*level).min(6), *at));
         if let Some(at) = newest {
             self.keep(at, KeepReason::Newest);
         }

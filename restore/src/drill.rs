@@ -11,16 +11,23 @@
 //! | boot | L6 | a server starts on it and answers a linearizable read |
 //! | compare | L5 | the server's HashKV, key count, and a sample of records read through its API |
 //! | serve | L6 | a write is accepted, under the source's quota if that is known |
+//! | decode | L7 | Kubernetes data: every object decodes, and every encrypted value opens |
+//! | API server | L7 | if one is given and can be isolated, it lists the pods and reads a Secret |
 //!
-//! L7 needs an API server. Frames
-//! without live records are not read; `vault check` reads them. A drill needs neither the source
-//! cluster nor its machines, and writes only the report into the vault. A failed level is part of
-//! the report; an error means that the drill could not run. The server runs without authentication,
-//! so it listens only on unix sockets in the sandbox, which no other user can reach. While the
-//! drill runs, the sandbox contains the data unencrypted.
+//! Frames without live records are not read; `vault check` reads them.
+//!
+//! A drill needs neither the source cluster nor its machines, and writes only the report into the
+//! vault. A failed level is part of the report; an error means that the drill could not run. The
+//! server runs without authentication, so it listens only on unix sockets in the sandbox, which no
+//! other user can reach. While the drill runs, the sandbox contains the data unencrypted.
 
+mod api_server;
 mod booted;
+mod census;
+mod history;
+mod kubernetes;
 mod offline;
+mod page;
 mod report;
 mod sandbox;
 mod served;
@@ -35,6 +42,11 @@ use holdfast_vault::format::ReportId;
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
+pub use api_server::{Served, run_probe_if_requested};
+pub use census::Objects;
+pub use history::{History, SnapshotTime, stored_reports};
+pub use kubernetes::KubernetesOptions;
+pub use page::{page, page_of_error};
 pub use report::{DrillReport, DrillStep, Failure, Level, Recorded};
 pub(crate) use sandbox::Sandbox;
 
@@ -67,6 +79,8 @@ pub struct DrillRequest {
     pub record: bool,
     /// Whether the vault has a newer state. Then a failed drill of that one still counts.
     pub is_of_older_state: bool,
+    /// What it uses for Kubernetes data.
+    pub kubernetes: KubernetesOptions,
 }
 
 impl DrillRequest {
@@ -83,6 +97,7 @@ impl DrillRequest {
             read: ReadOptions::default(),
             record: true,
             is_of_older_state: false,
+            kubernetes: KubernetesOptions::default(),
         }
     }
 }
@@ -93,6 +108,20 @@ pub enum DrillError {
     /// The server binary cannot be used.
     #[error(transparent)]
     Server(#[from] ServerError),
+    /// The kube-apiserver binary cannot be used.
+    #[error(
+        "cannot use {program} as a kube-apiserver: {reason}; correct --api-server, or \
+         drill.apiServerBinary in the agent's configuration"
+    )]
+    ApiServer {
+        /// The binary.
+        program: PathBuf,
+        /// Why.
+        reason: String,
+    },
+    /// The API server's encryption configuration cannot be used.
+    #[error(transparent)]
+    Keys(#[from] crate::objects::keys::KeyFileError),
     /// The sandbox cannot be created.
     #[error("cannot create the drill's sandbox in {parent}: {source}")]
     Sandbox {
@@ -136,12 +165,14 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     }
     let version = version_of(&request.server).await?;
     version.version.check_target()?;
+    let given = request.kubernetes.read().await?;
     let sandbox = Sandbox::create(&request.parent)
         .map_err(|source| DrillError::Sandbox { parent: request.parent.clone(), source })?;
     let id = ReportId::random(&mut **vault.access().entropy());
     let mut run = DrillRun {
         request,
         version: &version,
+        given: &given,
         sandbox: &sandbox,
         began: Instant::now(),
         report: empty_report(id, request, vault.access().clock().now_ms(), &version),
@@ -179,6 +210,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
 struct DrillRun<'a> {
     request: &'a DrillRequest,
     version: &'a ServerVersion,
+    given: &'a kubernetes::Given,
     sandbox: &'a Sandbox,
     began: Instant,
     report: DrillReport,
@@ -202,10 +234,17 @@ impl DrillRun<'_> {
         let rebuilt_ms = self.elapsed_ms();
 
         self.check(reader, &built).await?;
-        let (facts, database) = (reader.reader.facts(), Some(&*built.database));
+
+        // Its failure is that of L7, so the levels below are tested first.
+        let decoded = self.decode(chain, &built.database).await;
+        let lacking = decoded
+            .as_ref()
+            .ok()
+            .map(|it| it.iter().flat_map(|it| it.census.lacking_keys()).collect());
+        let facts = reader.reader.facts();
         if self.report.file.is_none() {
             self.report.control_plane =
-                Coverage::find(chain, &facts, database, self.report.started_ms).await;
+                Coverage::find(chain, &facts, lacking, self.report.started_ms).await;
         } else if facts.kubernetes {
             self.note("a recovery also needs the node's certificate authorities and keys");
         }
@@ -217,15 +256,19 @@ impl DrillRun<'_> {
         self.report.recovery_ms = Some(rebuilt_ms.saturating_add(boot_ms));
         let result = self.compare(&built, &server, offline).await;
         let log = server.log_tail();
+        if result.is_err() && !log.is_empty() {
+            self.report.notes.push(format!("the end of the server's log: {log}"));
+        }
+        let result = match result.and(decoded) {
+            Ok(Some(decoded)) => self.prove_objects(&decoded).await,
+            other => other.map(drop),
+        };
         self.began = Instant::now();
         let graceful = server.stop(Duration::from_secs(20)).await;
         self.step(
             "stop",
             if graceful { "stopped by SIGTERM" } else { "did not stop in time and was killed" },
         );
-        if result.is_err() && !log.is_empty() {
-            self.report.notes.push(format!("the end of the server's log: {log}"));
-        }
         result
     }
 
@@ -288,6 +331,7 @@ fn empty_report(
         host: host.nodename().to_string_lossy().into_owned(),
         opened_by: Vec::new(),
         control_plane: None,
+        kubernetes: None,
         notes: Vec::new(),
         recorded: Recorded::No,
     }

@@ -9,7 +9,7 @@
 //! what was replaced, for [`undo`].
 
 mod agreement;
-mod api_server;
+pub(crate) mod api_server;
 mod checks;
 pub mod contents;
 pub mod decide;

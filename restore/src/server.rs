@@ -22,14 +22,15 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
+pub(crate) use listens::CLIENT_SOCKET;
 pub use listens::{Listens, Ports, Sockets, UNREACHABLE_URL};
 pub use program::ServerProgram;
-use watchdog::Watchdog;
+pub(crate) use watchdog::Watchdog;
 
 /// Bytes of the log that an error contains.
 const TAIL_BYTES: u64 = 4096;
 /// Time limit for `--version`.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What to start.
 #[derive(Debug, Clone)]
@@ -317,7 +318,7 @@ pub async fn version_of(program: &ServerProgram) -> Result<ServerVersion, Server
 }
 
 /// The binary's absolute path; a name without a slash is looked up in PATH.
-fn program_path(program: &Path) -> Result<PathBuf, ServerError> {
+pub(crate) fn program_path(program: &Path) -> Result<PathBuf, ServerError> {
     if program.as_os_str().as_encoded_bytes().contains(&b'/') {
         absolute(program)
     } else {
@@ -340,7 +341,8 @@ fn clean_environment(command: &mut Command) {
     }
 }
 
-fn tail(path: &Path) -> String {
+/// The end of a log.
+pub(crate) fn tail(path: &Path) -> String {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = fs::File::open(path)?;
         let length = file.metadata()?.len();

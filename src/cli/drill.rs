@@ -7,10 +7,14 @@ use super::progress::Progress;
 use super::runtime;
 use super::store::Output;
 use super::vault::check::tell_agent;
+use anyhow::Context;
 use clap::Args;
+use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
-use holdfast_restore::drill::{DrillRequest, Recorded, drill};
+use holdfast_restore::drill::{
+    DrillRequest, History, KubernetesOptions, Recorded, drill, page, page_of_error,
+};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
@@ -30,6 +34,17 @@ pub(crate) struct DrillArguments {
     /// in PATH
     #[arg(long, value_name = "FILE")]
     server: Option<PathBuf>,
+    /// A kube-apiserver binary to start on the restored member, in a network namespace of its own
+    /// [default: drill.apiServerBinary of the agent's configuration, else none]
+    #[arg(long, value_name = "FILE")]
+    api_server: Option<PathBuf>,
+    /// The API server's EncryptionConfiguration; the drill fails unless it opens every value
+    /// [default: drill.encryptionConfig of the agent's configuration, else the stored files' keys]
+    #[arg(long, value_name = "FILE")]
+    encryption_config: Option<PathBuf>,
+    /// Also write the report as one HTML page, with the restorable times and the past drills
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
     /// Directory for the sandbox [default: the system's temporary directory]; it holds the whole
     /// database unencrypted while the drill runs
     #[arg(long, value_name = "DIR")]
@@ -37,7 +52,8 @@ pub(crate) struct DrillArguments {
     /// Number of records to read from the server and compare one by one
     #[arg(long, default_value_t = 500)]
     sample: usize,
-    /// Time limit in seconds for the server's first linearizable read
+    /// Time limit in seconds for the server's first linearizable read, and for the API server's
+    /// first answer
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     boot_deadline: u64,
     /// Do not write the report into the vault (for read-only access)
@@ -48,7 +64,43 @@ pub(crate) struct DrillArguments {
     output: Output,
 }
 
+impl DrillArguments {
+    /// The flags, or else the agent's configuration.
+    fn kubernetes(&self, config: Option<&Config>) -> KubernetesOptions {
+        let usual = configured(config);
+        KubernetesOptions {
+            encryption_config: self.encryption_config.clone().or(usual.encryption_config),
+            api_server: self.api_server.clone().or(usual.api_server),
+            ..usual
+        }
+    }
+
+    fn write_page(&self, page: &str) -> anyhow::Result<()> {
+        let Some(file) = &self.report else { return Ok(()) };
+        std::fs::write(file, page)
+            .with_context(|| format!("cannot write the report {}", file.display()))
+    }
+}
+
+/// What the agent's drills use for Kubernetes data.
+pub(super) fn configured(config: Option<&Config>) -> KubernetesOptions {
+    let connect = super::access::connect();
+    match config.and_then(|config| config.drill.as_ref()) {
+        Some(drill) => drill.kubernetes(connect),
+        None => KubernetesOptions { connect_kms: Some(connect), ..KubernetesOptions::default() },
+    }
+}
+
 pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
+    // If this process is killed, the page of an earlier drill must not stand for this one.
+    arguments.write_page(&page_of_error("It has begun and has not ended.", super::now_ms()))?;
+    prove(arguments).inspect_err(|error| {
+        // The drill's error is the one to tell.
+        let _ = arguments.write_page(&page_of_error(&super::describe(error), super::now_ms()));
+    })
+}
+
+fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
         let Backup { mut vault, place } = arguments.backup.open_in(&parent).await?;
@@ -77,6 +129,7 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
             record: !arguments.no_record && !is_replica && is_present && !is_hiding,
             is_of_older_state: !is_newest,
+            kubernetes: arguments.kubernetes(place.config.as_ref()),
             ..DrillRequest::new(number, server, &parent)
         };
         let total = point::open(&mut vault, &request.selected)
@@ -98,6 +151,9 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         match arguments.output {
             Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
             Output::Table => println!("{report}"),
+        }
+        if arguments.report.is_some() {
+            arguments.write_page(&page(&report, &History::read(&vault).await))?;
         }
         Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })

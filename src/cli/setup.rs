@@ -206,7 +206,9 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
     let parent = config.drill.as_ref().map_or(&config.state_directory, |it| &it.directory);
     let request =
         DrillRequest::new(selected.number, ServerProgram::named_or_bundled(server), parent);
-    let report = drill(vault, &DrillRequest { selected, record: true, ..request }).await?;
+    let kubernetes = super::drill::configured(Some(config));
+    let report =
+        drill(vault, &DrillRequest { selected, record: true, kubernetes, ..request }).await?;
     println!("{report}");
     ensure!(report.passed(), "the snapshot does not restore");
     Ok(())

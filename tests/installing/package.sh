@@ -7,6 +7,7 @@ holdfast --version
 zcat /usr/share/man/man1/holdfast.1.gz | grep -q '^\.TH holdfast'
 bash -c '. /usr/share/bash-completion/completions/holdfast && complete -p holdfast' >/dev/null
 [ -z "$(find /etc/systemd/system -name 'holdfast*')" ] # nothing is enabled
+[ -s /usr/share/holdfast/drill-api-server.conf ]
 [ ! -e /etc/holdfast ]
 [ -s /usr/share/doc/holdfast/SECURITY.md ]
 [ -s /usr/share/doc/holdfast/docs/RECOVERY.md ]

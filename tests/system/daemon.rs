@@ -12,6 +12,7 @@ mod faults;
 mod handover;
 mod key_index;
 mod keyless;
+mod kubernetes_drills;
 mod locks;
 mod log_space;
 pub(crate) mod logged;

@@ -13,7 +13,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// Unpacks the snapshot of a real cluster and restores it with etcdutl. Returns the data directory.
-fn kubernetes(folder: &Path) -> PathBuf {
+pub(crate) fn kubernetes(folder: &Path) -> PathBuf {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/k8s/k8s.db.zst");
     let (file, data_dir) = (folder.join("k8s.db"), folder.join("data"));
     let plain = zstd::decode_all(std::fs::File::open(packed).unwrap()).unwrap();

@@ -21,6 +21,7 @@ const BINARY: &str = "/usr/local/bin/holdfast";
 const STAND_IN: &str = "/bin/true";
 
 const SERVER: &str = "holdfast-server.service";
+const DROP_IN: &str = "drill-api-server.conf";
 
 struct Unit {
     name: String,
@@ -46,6 +47,7 @@ fn units() -> Vec<Unit> {
         let text = fs::read_to_string(entry.path()).expect("a unit is a text");
         units.push(Unit { name: entry.file_name().to_string_lossy().into_owned(), text });
     }
+    units.retain(|unit| unit.name != DROP_IN);
     units.sort_by(|one, other| one.name.cmp(&other.name));
     units
 }
@@ -139,6 +141,34 @@ fn services_are_sandboxed_and_write_no_core_dumps() {
     for copy in copies("closed", &services) {
         let verb = ["security", "--offline=yes", "--no-pager", &threshold];
         assert_eq!(complaints(&verb, std::slice::from_ref(&copy)), "", "{}", copy.display());
+    }
+}
+
+#[test]
+#[ignore = "needs systemd-analyze"]
+fn drop_in_allows_two_namespaces_and_keeps_the_sandbox() {
+    let mut services = services();
+    services.retain(|unit| {
+        unit.values("ExecStart")[0].split(' ').any(|word| ["agent", "drill"].contains(&word))
+    });
+    assert_eq!(services.len(), 2);
+    for copy in copies("drop-in", &services) {
+        let folder = copy.with_extension("service.d");
+        fs::create_dir(&folder).unwrap();
+        fs::copy(repository().join("systemd").join(DROP_IN), folder.join(DROP_IN)).unwrap();
+        assert_eq!(complaints(&["verify"], std::slice::from_ref(&copy)), "");
+        let mut analyze = Command::new("systemd-analyze");
+        analyze.args(["security", "--offline=yes", "--json=short"]);
+        let checks = run(analyze.arg(format!("--threshold={EXPOSURE_LIMIT}")).arg(&copy));
+        let checks: Vec<serde_json::Value> = serde_json::from_str(&checks).unwrap();
+        let open =
+            checks.iter().filter(|it| it["set"] == false).filter_map(|it| it["name"].as_str());
+        let open = Vec::from_iter(open);
+        let namespaces = open.iter().filter(|it| it.starts_with("RestrictNamespaces="));
+        assert_eq!(namespaces.count(), 2, "{open:?}");
+        for wanted in ["=~user", "=~net", "=~AF_NETLINK"] {
+            assert!(open.iter().any(|it| it.ends_with(wanted)), "{wanted}: {open:?}");
+        }
     }
 }
 

@@ -138,8 +138,9 @@ impl Config {
         paths.extend(self.control_plane.as_mut().and_then(|it| it.root.as_mut()));
         if let Some(drill) = &mut self.drill {
             paths.push(&mut drill.directory);
+            paths.extend(&mut drill.encryption_config);
             // A name without a slash is looked up in PATH, as for `--server`.
-            let named = drill.server_binary.as_mut();
+            let named = drill.server_binary.iter_mut().chain(&mut drill.api_server_binary);
             paths.extend(named.filter(|file| file.components().count() > 1));
         }
         if let Some(hooks) = &mut self.hooks {

@@ -141,6 +141,8 @@ const PRUNE: &[Field] = &[value("enabled", switch, "true"), value("grace", time,
 const DRILL: &[Field] = &[
     needed(value("schedule", crontab, "\"30 4 * * *\"")),
     value("serverBinary", text, "/usr/local/bin/etcd"),
+    value("apiServerBinary", text, "/usr/local/bin/kube-apiserver"),
+    value("encryptionConfig", text, "/etc/kubernetes/enc/enc.yaml"),
     value("directory", text, "/var/lib/holdfast/drills"),
     value("timeout", time, "1h"),
 ];

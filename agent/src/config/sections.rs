@@ -183,6 +183,13 @@ pub struct DrillConfig {
     /// server.
     #[serde(default)]
     pub server_binary: Option<PathBuf>,
+    /// The kube-apiserver to start on the restored member, looked up likewise. Left out: none.
+    #[serde(default)]
+    pub api_server_binary: Option<PathBuf>,
+    /// The API server's EncryptionConfiguration, which must open every value. Left out: the keys in
+    /// the nodes' stored files.
+    #[serde(default)]
+    pub encryption_config: Option<PathBuf>,
     /// Where the sandbox is created, with mode 0700. It needs as much space as the database. Left
     /// out: `drills` in the state directory.
     #[serde(default)]

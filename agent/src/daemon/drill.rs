@@ -1,7 +1,8 @@
 //! The interface for drills, and the implementation that restores into a sandbox.
 
 use crate::config::DrillConfig;
-use holdfast_restore::drill::{DrillReport, DrillRequest, drill};
+use crate::vaults::ConnectKms;
+use holdfast_restore::drill::{DrillReport, DrillRequest, KubernetesOptions, drill};
 use holdfast_restore::select::Selected;
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::vault::Vault;
@@ -26,8 +27,19 @@ pub trait Drill: Send + Sync {
 }
 
 /// Restores into a sandbox and boots the configured server or, without one, the bundled server.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct SandboxDrill;
+#[derive(Clone)]
+pub struct SandboxDrill(pub ConnectKms);
+
+impl DrillConfig {
+    /// What its drills use for Kubernetes data.
+    pub fn kubernetes(&self, connect: ConnectKms) -> KubernetesOptions {
+        KubernetesOptions {
+            encryption_config: self.encryption_config.clone(),
+            api_server: self.api_server_binary.clone(),
+            connect_kms: Some(connect),
+        }
+    }
+}
 
 #[async_trait::async_trait(?Send)]
 impl Drill for SandboxDrill {
@@ -41,6 +53,7 @@ impl Drill for SandboxDrill {
         let server = ServerProgram::named_or_bundled(config.server_binary.as_deref());
         let mut request = DrillRequest::new(selected.number, server, &config.directory);
         (request.selected, request.record) = (selected, is_recorded);
+        request.kubernetes = config.kubernetes(self.0.clone());
         request.boot_deadline = request.boot_deadline.min(config.timeout);
         let limited = tokio::time::timeout(config.timeout, drill(vault, &request)).await;
         match limited {

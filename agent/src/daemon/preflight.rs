@@ -82,11 +82,26 @@ pub fn on_this_machine(config: &Config) -> Vec<Finding> {
         let advice = "remove the field to use the bundled server";
         let server = drill.server_binary.as_deref();
         findings.extend(server.map(|server| program("drill.serverBinary", server, advice)));
+        let (advice, file) =
+            ("install it, or remove the field", drill.api_server_binary.as_deref());
+        findings.extend(file.map(|file| program("drill.apiServerBinary", file, advice)));
+        findings.extend(drill.encryption_config.as_deref().map(api_server_keys));
     }
     findings.extend(config.hooks.as_ref().map(hooks));
     findings.extend(config.wanted_files().map(|wanted| node_files(&wanted)));
     findings.extend(shared_key_file(config));
     findings
+}
+
+fn api_server_keys(file: &Path) -> Finding {
+    let check = "drill.encryptionConfig";
+    match holdfast_restore::objects::keys::read_file(file) {
+        Ok(_) => Finding::pass(check, file.display().to_string()),
+        Err(error) => {
+            let advice = "name the file of the API server's --encryption-provider-config";
+            Finding::fail(check, error.to_string(), advice)
+        }
+    }
 }
 
 fn node_files(wanted: &Wanted) -> Finding {

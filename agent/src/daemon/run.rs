@@ -53,7 +53,7 @@ pub struct Parts {
 impl Parts {
     /// With drills of the restore library.
     pub fn new(connect_kms: ConnectKms) -> Parts {
-        Parts { connect_kms, drill: Arc::new(SandboxDrill), reload: None }
+        Parts { drill: Arc::new(SandboxDrill(connect_kms.clone())), connect_kms, reload: None }
     }
 }
 

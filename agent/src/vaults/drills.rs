@@ -6,10 +6,10 @@
 //! unreachable or the object may have been brought back. If a drill failed at the next level (the
 //! objects are intact but give no sound member), it would fail again each time.
 
-use holdfast_restore::drill::Level;
+use holdfast_restore::drill::{Level, stored_reports};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::check::{self, CheckOptions};
-use holdfast_vault::proto::{ObjectKind, Report};
+use holdfast_vault::proto::Report;
 use holdfast_vault::vault::Vault;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ enum Failure {
 /// # Errors
 /// The store cannot be read.
 pub async fn broken(vault: &mut Vault) -> Result<BTreeSet<u64>, ChainError> {
-    let failures = failures(&read(vault).await, &vault.chain().catalogue().numbers());
+    let failures = failures(&stored_reports(vault).await, &vault.chain().catalogue().numbers());
     let all = |which: Failure| failures.iter().filter(move |one| *one.1 == which).map(|one| *one.0);
     let mut broken: BTreeSet<u64> = all(Failure::Unsound).collect();
     let snapshots: BTreeSet<u64> = all(Failure::Damaged).collect();
@@ -37,24 +37,6 @@ pub async fn broken(vault: &mut Vault) -> Result<BTreeSet<u64>, ChainError> {
         broken.extend(snapshots.difference(&sound));
     }
     Ok(broken)
-}
-
-/// Reads all reports; the vault keeps a few dozen. A report that cannot be read is skipped.
-async fn read(vault: &Vault) -> Vec<Report> {
-    let mut reports = Vec::new();
-    for (id, extant) in vault.chain().state().live() {
-        if extant.object.kind() != ObjectKind::Report {
-            continue;
-        }
-        match vault.access().read_message::<Report>(&extant.object).await {
-            Ok((report, _)) => reports.push(report),
-            Err(error) => tracing::warn!(
-                %id, %error,
-                "Skipping a drill report that cannot be read."
-            ),
-        }
-    }
-    reports
 }
 
 fn failures(reports: &[Report], extant: &BTreeSet<u64>) -> BTreeMap<u64, Failure> {

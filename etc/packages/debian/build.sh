@@ -46,9 +46,10 @@ install -d "$root/usr/lib/holdfast/bin"
 for name in etcd etcdctl etcdutl; do ln -s ../../../bin/holdfast "$root/usr/lib/holdfast/bin/$name"; done
 
 install -d "$root/usr/lib/systemd/system"
-for unit in systemd/*; do
+for unit in systemd/*.{service,timer}; do
   sed 's|/usr/local/bin/holdfast|/usr/bin/holdfast|g' "$unit" >"$root/usr/lib/systemd/system/${unit##*/}"
 done
+install -D -m 644 -t "$root/usr/share/holdfast" systemd/drill-api-server.conf
 
 install -d "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/vendor_completions.d" \
   "$root/usr/share/zsh/vendor-completions"

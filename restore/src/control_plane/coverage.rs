@@ -1,16 +1,12 @@
 //! Whether a control plane can be recovered from the vault alone, and if not, what is missing.
 
-use std::path::Path;
-
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::proto::{Facts, NodeFiles};
 use serde::Serialize;
 
 use super::certificate;
-use super::encrypted::{ids_of, unopened};
 use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
-use crate::fetch::{FetchError, blocking};
 use crate::text;
 use holdfast_kube::encryption::{Key, keys_in};
 
@@ -118,25 +114,6 @@ pub async fn find_keys<T>(
     Ok(found)
 }
 
-/// The ids in the live values of a database that no stored key opens.
-async fn missing_keys(chain: &Chain, nodes: &StoredNodes, database: &Path) -> Vec<String> {
-    let mut keys = Vec::from_iter(nodes.current.iter().flat_map(keys_of));
-    // Each further pass has a further key, and one name can stand for several.
-    loop {
-        let (path, known) = (database.to_owned(), keys.clone());
-        let scan = blocking(move || Ok::<_, FetchError>(unopened(&path, &known))).await;
-        let mut closed = match scan.unwrap_or_else(|error| Err(error.to_string())) {
-            Ok(closed) => closed,
-            Err(error) => return vec![format!("of values that cannot be read ({error})")],
-        };
-        let ids = ids_of(&closed);
-        match find_keys(chain, &mut closed, |key, it| it.opens_with(key)).await {
-            Ok(more) if !more.is_empty() => keys.extend(more),
-            _ => return ids,
-        }
-    }
-}
-
 /// The answer for one state of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Coverage {
@@ -164,20 +141,21 @@ pub struct Expiry {
 }
 
 impl Coverage {
-    /// For a snapshot with these facts; `None` if it has neither Kubernetes data nor files. With
-    /// the restored `database`, the stored keys are tried on its values; else their names count.
+    /// For a snapshot with these facts; `None` if it has neither Kubernetes data nor files. A drill
+    /// has tried the stored keys on the values and gives the ids of those that are `lacking`; else
+    /// their names count.
     pub async fn find(
         chain: &Chain,
         facts: &Facts,
-        database: Option<&Path>,
+        lacking: Option<Vec<String>>,
         now_ms: i64,
     ) -> Option<Coverage> {
         if !facts.kubernetes && !chain.stores_files() {
             return None;
         }
         let (nodes, mut ids) = (StoredNodes::read(chain).await, facts.encryption_key_ids.clone());
-        match database.filter(|_| chain.stores_files()) {
-            Some(database) => ids = missing_keys(chain, &nodes, database).await,
+        match lacking.filter(|_| chain.stores_files()) {
+            Some(lacking) => ids = lacking,
             // A key that cannot be looked for counts as missing.
             None => drop(find_keys(chain, &mut ids, |key, id| key.has_id(id)).await),
         }

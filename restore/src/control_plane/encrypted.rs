@@ -1,13 +1,9 @@
 //! Keeps examples of the live values of each of the API server's keys, while records pass.
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
 
-use holdfast_core::database::DatabaseRecords;
-use holdfast_core::hashkv::RecordSource;
 use holdfast_vault::access::sha256;
 
-use crate::check::open_database;
 use holdfast_kube::encryption::Key;
 use holdfast_kube::key_ids::{LIMIT, MARK, key_id};
 
@@ -75,23 +71,6 @@ impl Examples {
 /// The ids of these values, each once.
 pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Encrypted>) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(values.into_iter().map(|it| it.id.clone())))
-}
-
-/// Examples of the live values in a database that none of `keys` opens.
-///
-/// # Errors
-/// The database cannot be read.
-pub fn unopened(database: &Path, keys: &[Key]) -> Result<Vec<Encrypted>, String> {
-    let db = open_database(database).map_err(|error| error.to_string())?;
-    let mut examples = Examples::default();
-    let scanned = DatabaseRecords::new(&db).scan(&mut |record| {
-        let content = record.key_value()?;
-        let opens = |key: &Key| key.opens(content.key, content.value);
-        let is_closed = content.value.starts_with(MARK) && !keys.iter().any(opens);
-        examples.add(content.key, if is_closed { content.value } else { &[] });
-        Ok(())
-    });
-    scanned.map(|()| examples.finish()).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //!
 //! Each step returns the level that failed. Only the sandbox is written.
 
-use super::report::{Failure, Level};
+use super::report::{Failure, LOG_STEP, Level};
 use super::{DrillRun, LevelResult, NAME, fail, served};
 use crate::check::faults_line;
 use crate::fetch::{FetchError, blocking, small_buckets};
@@ -111,7 +111,7 @@ impl DrillRun<'_> {
             Some(tail) => {
                 self.reached(Level::L4);
                 self.step(
-                    "revision log",
+                    LOG_STEP,
                     &format!("revisions {} to {} without a gap", tail.after + 1, tail.through),
                 );
             }

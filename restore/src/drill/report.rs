@@ -6,10 +6,15 @@ use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::proto;
 use serde::Serialize;
 
+use super::Objects;
+use super::kubernetes::some_of;
 use crate::control_plane::coverage::Coverage;
 use crate::text;
 
-/// Verification levels. A drill verifies all except L7.
+/// The name of the step that proves L4.
+pub(super) const LOG_STEP: &str = "revision log";
+
+/// Verification levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum Level {
     /// Objects exist.
@@ -26,7 +31,8 @@ pub enum Level {
     L5,
     /// A server starts on the data and serves reads and writes.
     L6,
-    /// Kubernetes can use it.
+    /// Every Kubernetes object of a known kind decodes, and every encrypted value opens. If a
+    /// kube-apiserver was started, it has served them.
     L7,
 }
 
@@ -69,6 +75,8 @@ pub struct DrillReport {
     pub opened_by: Vec<String>,
     /// Whether the vault alone is enough for the control plane.
     pub control_plane: Option<Coverage>,
+    /// The objects, if the data is that of Kubernetes.
+    pub kubernetes: Option<Objects>,
     /// What could not be verified, and other remarks.
     pub notes: Vec<String>,
     /// Whether the report was written into the vault.
@@ -132,14 +140,32 @@ impl DrillReport {
         self.failure.is_none()
     }
 
+    /// The level, and for L7 whether an API server had a part in it.
+    pub(super) fn reach(&self) -> String {
+        match (self.level, self.kubernetes.as_ref().and_then(|it| it.api_server.as_ref())) {
+            (Some(Level::L7), Some(_)) => "L7, with an API server".to_owned(),
+            (Some(Level::L7), None) => "L7, without an API server".to_owned(),
+            (Some(level), _) => level.to_string(),
+            (None, _) => "nothing".to_owned(),
+        }
+    }
+
+    pub(super) fn has_used_log(&self) -> bool {
+        self.steps.iter().any(|step| step.name == LOG_STEP)
+    }
+
     /// The message that is stored in the vault.
     pub fn to_proto(&self, id: ReportId, is_of_older_state: bool) -> proto::Report {
+        let report_id = ObjectId::from(id).to_bytes();
+        proto::Report { report_id, is_of_older_state, ..self.message() }
+    }
+
+    /// The same without an id.
+    pub(super) fn message(&self) -> proto::Report {
         let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         proto::Report {
-            report_id: ObjectId::from(id).to_bytes(),
             snapshot: self.snapshot,
             revision: self.revision,
-            is_of_older_state,
             started_ms: self.started_ms,
             finished_ms: self.finished_ms,
             level: self.level.map_or(0, Level::number),
@@ -161,14 +187,15 @@ impl DrillReport {
             record_count: self.records,
             sampled_records: self.sampled,
             host: self.host.clone(),
+            ..proto::Report::default()
         }
     }
 }
 
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let level = self.level.map_or_else(|| "nothing".to_owned(), |level| level.to_string());
         let what = self.file.clone().unwrap_or_else(|| format!("snapshot {}", self.snapshot));
+        let level = self.reach();
         match &self.failure {
             None => writeln!(f, "Drill of {what} PASSED: verified up to {level}")?,
             Some(failure) => {
@@ -196,6 +223,16 @@ impl fmt::Display for DrillReport {
             self.server
         )?;
         self.opened_by.iter().try_for_each(|opened| writeln!(f, "  opened with: {opened}"))?;
+        if let Some(objects) = self.kubernetes.as_ref().filter(|it| !it.kinds.is_empty()) {
+            let mut kinds = Vec::from_iter(&objects.kinds);
+            kinds.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+            let kinds = kinds.into_iter().map(|(kind, count)| format!("{count} {kind}"));
+            writeln!(f, "  objects: {}", some_of(kinds, ", "))?;
+            for (id, count) in &objects.decrypted {
+                let origin = objects.keys_from.as_deref().unwrap_or_default();
+                writeln!(f, "  {} opened with {id}, from {origin}", text::count(*count, "value"))?;
+            }
+        }
         if let Some(coverage) = &self.control_plane {
             writeln!(f, "  the control plane {}", coverage.summary())?;
             coverage.expiry(self.finished_ms).iter().try_for_each(|it| writeln!(f, "  {it}"))?;
@@ -203,12 +240,21 @@ impl fmt::Display for DrillReport {
         self.notes.iter().try_for_each(|note| writeln!(f, "  note: {note}"))?;
         match &self.recorded {
             Recorded::No if self.file.is_some() => write!(f, "  this report is kept nowhere"),
-            Recorded::No => write!(f, "  this report was not written into the vault"),
+            recorded => write!(f, "  {recorded}"),
+        }
+    }
+}
+
+impl fmt::Display for Recorded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Recorded::No => write!(f, "this report was not written into the vault"),
+
             Recorded::InCommit(number) => {
-                write!(f, "  this report was written into the vault, commit {number}")
+                write!(f, "this report was written into the vault, commit {number}")
             }
             Recorded::Failed(why) => {
-                write!(f, "  this report could NOT be written into the vault, so keep it: {why}")
+                write!(f, "this report could NOT be written into the vault, so keep it: {why}")
             }
         }
     }

@@ -7,6 +7,7 @@
 //!     data/                                 the member
 //!     server.log
 //!     client.sock, peer.sock                the server's sockets
+//!     api-server.*, tokens.csv              a kube-apiserver's log and throw-away credentials
 //! ```
 //!
 //! It is removed when dropped. If a drill was killed, the next drill with the same parent directory

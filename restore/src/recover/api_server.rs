@@ -25,8 +25,8 @@ pub(super) fn kubelet_lease(node: &str) -> String {
     format!("kube-node-lease/leases/{node}")
 }
 
-/// A client with the administrator's certificate.
-pub(super) struct ApiServer {
+/// A client with an administrator's rights.
+pub(crate) struct ApiServer {
     client: Client,
     own: String,
     /// Where the other nodes call it.
@@ -34,6 +34,11 @@ pub(super) struct ApiServer {
 }
 
 impl ApiServer {
+    /// The one at `url`, for which `client` has the credentials.
+    pub(crate) fn at(url: &str, client: Client) -> ApiServer {
+        ApiServer { client, own: url.to_owned(), endpoint: url.to_owned() }
+    }
+
     /// `None`: the node runs no API server.
     pub(super) fn of(node: &Prepared) -> Result<Option<ApiServer>, RecoverError> {
         let layout = node.layout();
@@ -81,7 +86,7 @@ impl ApiServer {
         }
     }
 
-    async fn get(&self, path: &str) -> Result<Value, String> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, String> {
         self.call(&format!("{}{path}", self.own), "application/json", None).await
     }
 
@@ -91,10 +96,15 @@ impl ApiServer {
 
     /// Returns how many it has read.
     pub(super) async fn reads_secrets(&self) -> Result<usize, String> {
+        self.count("secrets", MOST_PAGES).await
+    }
+
+    /// Lists a resource of the core group, in pages of 500.
+    pub(crate) async fn count(&self, resource: &str, most_pages: usize) -> Result<usize, String> {
         let (mut count, mut next) = (0, String::new());
-        for _ in 0..MOST_PAGES {
+        for _ in 0..most_pages {
             let token = String::from_iter(url::form_urlencoded::byte_serialize(next.as_bytes()));
-            let url = format!("{}/api/v1/secrets?limit=500&continue={token}", self.own);
+            let url = format!("{}/api/v1/{resource}?limit=500&continue={token}", self.own);
             let page = self.call(&url, NAMES_ONLY, None).await?;
             count += page["items"].as_array().map_or(0, Vec::len);
             page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);

@@ -23,7 +23,7 @@ use holdfast_api::client::MOST_SOCKET_PATH_BYTES;
 
 use super::ServerError;
 
-const CLIENT_SOCKET: &str = "client.sock";
+pub(crate) const CLIENT_SOCKET: &str = "client.sock";
 const PEER_SOCKET: &str = "peer.sock";
 
 /// The advertised URL of a server without TCP, since etcd accepts no socket there. Nothing can

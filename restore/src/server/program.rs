@@ -35,7 +35,7 @@ impl ServerProgram {
     }
 
     /// The file to run; a name without a slash is looked up in PATH.
-    pub(super) fn file(&self) -> &Path {
+    pub(crate) fn file(&self) -> &Path {
         &self.file
     }
 

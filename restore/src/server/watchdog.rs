@@ -25,13 +25,13 @@ kill -KILL "$1" 2>/dev/null
 "#;
 
 #[derive(Debug)]
-pub(super) struct Watchdog {
+pub(crate) struct Watchdog {
     shell: Option<Child>,
 }
 
 impl Watchdog {
     /// Starts watching for a child.
-    pub(super) fn start(child: Pid) -> Watchdog {
+    pub(crate) fn start(child: Pid) -> Watchdog {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "watchdog", &child.as_raw_nonzero().to_string()]);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
@@ -42,7 +42,7 @@ impl Watchdog {
             // An image without a shell: its container ends with this process.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot start /bin/sh: if this process is killed, its etcd server keeps running");
+                tracing::warn!(%error, "cannot start /bin/sh: if this process is killed, its server keeps running");
             }
             Ok(_) => {}
         }
@@ -50,7 +50,7 @@ impl Watchdog {
     }
 
     /// Stops watching, because the child has ended.
-    pub(super) fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         let Some(mut shell) = self.shell.take() else { return };
         let released = shell.stdin.take().map(|mut pipe| pipe.write_all(b"done\n"));
         if !matches!(released, Some(Ok(()))) {

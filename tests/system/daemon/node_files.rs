@@ -9,7 +9,7 @@ use holdfast_tests::site::{Provider, Site, encryption_config};
 use serde_json::Value;
 
 const PKI: &str = "etc/kubernetes/pki";
-const API_SERVER: &str = "\
+pub(super) const API_SERVER: &str = "\
 kind: Pod
 spec:
   containers:
@@ -19,7 +19,7 @@ spec:
   volumes: [{name: keys, hostPath: {path: /etc/keys}}]
 ";
 
-fn save(site: &Site, path: &str, content: impl AsRef<[u8]>) {
+pub(super) fn save(site: &Site, path: &str, content: impl AsRef<[u8]>) {
     let path = site.path("node").join(path);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, content).unwrap();

@@ -178,6 +178,11 @@ impl Worker {
             metrics.proven_level.set(i64::from(level.number()));
             metrics.proven_time.set(seconds(report.finished_ms));
             tracing::info!(snapshot = report.snapshot, ?level, ?recovery_ms, "Drill passed.");
+            if let Some(objects) = &report.kubernetes {
+                let api_server = objects.api_server.is_some();
+                tracing::info!(api_server, "Kubernetes: {}.", objects.summary());
+                report.notes.iter().for_each(|note| tracing::info!(note, "A note of the drill."));
+            }
             report
                 .control_plane
                 .iter()

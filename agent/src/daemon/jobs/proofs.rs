@@ -1,12 +1,13 @@
 //! Drills that ran elsewhere: `holdfast drill` records in the vault what it has proven.
 //!
 //! A failed drill of the newest state is superseded by one of that state that passed later, on any
-//! machine.
+//! machine. A failure at L7 needs a drill that reached L7: without the keys, one passes below it.
 
 use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{gauge, seconds};
 use crate::report::state::{DrillFailure, DrillTarget};
+use holdfast_restore::drill::Level;
 use holdfast_restore::readiness::last_reports;
 use holdfast_vault::proto::{CatalogueEntry, Report};
 use std::time::Duration;
@@ -74,7 +75,11 @@ impl Worker {
         // The catalogue does not say how much of the log was drilled.
         let reports = tokio::time::timeout(READ_TIMEOUT, last_reports(vault)).await;
         let is_proof = |report: &Report| {
-            report.passed && !report.is_of_older_state && report.finished_ms > failure.at_ms
+            let is_as_high = failure.level != "L7" || report.level >= Level::L7.number();
+            report.passed
+                && !report.is_of_older_state
+                && report.finished_ms > failure.at_ms
+                && is_as_high
         };
         if reports.unwrap_or_default().iter().any(is_proof) {
             tracing::info!(snapshot, "A later drill has passed; the failed one no longer counts.");

@@ -89,7 +89,7 @@ proptest! {
             None => prop_assert_eq!(kept.len(), history.len()),
         }
         if let Some(best) = restorable().filter_map(|fact| fact.proven_level).max() {
-            let proven = restorable().rfind(|fact| fact.proven_level == Some(best)).unwrap();
+            let proven = restorable().rfind(|fact| fact.proven_level >= Some(best.min(6))).unwrap();
             prop_assert!(kept.contains(&proven.number));
         }
         for fact in &history {
