@@ -129,7 +129,7 @@ fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
             boot_deadline: Duration::from_secs(arguments.boot_deadline),
             record: !arguments.no_record && !is_replica && is_present && !is_hiding,
             is_of_older_state: !is_newest,
-            kubernetes: arguments.kubernetes(place.config.as_ref()),
+            kubernetes: arguments.kubernetes(config),
             ..DrillRequest::new(number, server, &parent)
         };
         let total = point::open(&mut vault, &request.selected)
