@@ -20,6 +20,8 @@ use crate::undelete::is_unfinished;
 const SERIES_MS: i64 = 2_000;
 /// How long a collector may need to notice that an owner is gone.
 const COLLECTED_MS: i64 = 60_000;
+/// How the names of Helm's records begin.
+const RECORD: &str = "sh.helm.release.v1.";
 /// Folders whose objects come and go by themselves.
 const SHORT_LIVED: [&str; 6] = [
     "events",
@@ -56,15 +58,14 @@ pub(crate) fn release_of(object: &Object) -> Option<(String, String)> {
 
 /// Whether it is a Secret or ConfigMap in which Helm keeps one version of a release.
 pub(crate) fn is_release_record(object: &Object) -> bool {
-    object.label("owner") == "helm" && object.name().starts_with("sh.helm.release.")
+    object.label("owner") == "helm" && object.name().starts_with(RECORD)
 }
 
-/// Whether a key is that of a version of this Helm release.
-pub fn is_record_of(release: &str, [folder, _, name]: [&str; 3]) -> bool {
-    let version =
-        || name.strip_prefix("sh.helm.release.v1.")?.strip_prefix(release)?.strip_prefix(".v");
-    ["secrets", "configmaps"].contains(&folder)
-        && version().is_some_and(|it| it.parse::<u64>().is_ok())
+/// The Helm release of which a key names a version.
+pub fn recorded_release([folder, _, name]: [&str; 3]) -> Option<&str> {
+    let (release, version) = name.strip_prefix(RECORD)?.rsplit_once(".v")?;
+    (["secrets", "configmaps"].contains(&folder) && version.parse::<u64>().is_ok())
+        .then_some(release)
 }
 
 /// Whether its deletion has begun. Helm notes that in a release's record before it deletes.

@@ -39,13 +39,17 @@ fn start_api_server(site: &Site, etcd: &Etcd, pki: &Pki) -> ApiServer {
 }
 
 impl<'s> Cluster<'s> {
-    async fn start(site: &'s Site) -> Cluster<'s> {
+    async fn empty(site: &'s Site) -> Cluster<'s> {
         let (etcd, pki) = (Etcd::start(BUNDLED).await, Pki::new());
         std::fs::write(site.path("api.yaml"), ENCRYPTION).unwrap();
         prepare(site, &etcd).await;
         let agent = active(site).await;
         let api = start_api_server(site, &etcd, &pki).with_controllers();
-        let cluster = Cluster { api, agent, site, etcd, pki };
+        Cluster { api, agent, site, etcd, pki }
+    }
+
+    async fn start(site: &'s Site) -> Cluster<'s> {
+        let cluster = Cluster::empty(site).await;
         cluster.open_shop().await;
         cluster
     }

@@ -46,8 +46,9 @@ impl Watch {
             };
             let command =
                 || format!("holdfast kube undelete {}/{}", type_name(folder), plain(name));
-            return is_news
-                .then(|| format!("{} was deleted; `{}` brings it back", title(&place), command()));
+            return is_news.then(|| {
+                format!("{} was deleted; to bring it back: {}", title(&place), command())
+            });
         }
         if value.is_some()
             || is_short_lived(folder)

@@ -236,6 +236,9 @@ impl Plan<'_> {
         if step.binding == Some(Binding::Empty) {
             volumes::detach(&mut new);
         }
+        if step.is_scaled_down {
+            new["spec"]["replicas"] = 0.into();
+        }
         let mut changes = Vec::new();
         loop {
             let error = match self.write(Method::POST, &step.collection(), &new).await {

@@ -53,6 +53,10 @@ pub struct Step {
     /// The UID and the owners' UIDs of the object that has its name now.
     pub(super) live: Option<(String, Vec<String>)>,
     pub(super) binding: Option<Binding>,
+    /// Why the object that has replaced it does not work as it did.
+    pub(super) unready: Option<String>,
+    /// It is a ReplicaSet whose controller exists, and which must not start pods beside that one's.
+    pub(super) is_scaled_down: bool,
 }
 
 /// What an undelete will do.
@@ -78,6 +82,11 @@ impl Action {
 }
 
 impl Step {
+    /// Whether the cluster lacks it, although it is needed.
+    pub fn is_missing(&self) -> bool {
+        matches!(self.action, Action::Create | Action::CreateAfter(_))
+    }
+
     pub(super) fn collection(&self) -> String {
         collection(&self.resource, &self.api_version, &self.place.namespace)
     }
@@ -144,6 +153,7 @@ impl<'a> Plan<'a> {
         plan.choose_versions(&mut steps).await;
         plan.steps = plan.look_at(steps).await?;
         plan.follow_deletions();
+        plan.leave_scaling_to_controllers();
         plan.check_containers().await;
         plan.bind_claims().await?;
         plan.check_rights().await;
@@ -175,6 +185,8 @@ impl<'a> Plan<'a> {
             old_uid: String::new(),
             live: None,
             binding: None,
+            unready: None,
+            is_scaled_down: false,
         };
         let old = match self.old(&step) {
             Ok(old) => old,
@@ -250,12 +262,21 @@ impl<'a> Plan<'a> {
             && self.new_namespaces.contains(&step.place.namespace);
         let may_overwrite =
             self.options.overwrite && rules::reason_not_to_overwrite(old, live).is_none();
-        match rules::differences(old, live) {
+        match self.differences(step, old, live) {
             fields if !fields.is_empty() && (is_default_account || may_overwrite) => {
                 Action::Overwrite
             }
             fields => Action::Keep(fields),
         }
+    }
+
+    /// A custom resource is compared with the defaults that an API server adds when it reads one.
+    pub(super) fn differences(&self, step: &Step, old: &Object, live: &Object) -> Vec<String> {
+        let fields = rules::differences(old, live);
+        let entry =
+            self.state.get(&step.place).filter(|_| step.resource.is_custom && !fields.is_empty());
+        let served = entry.and_then(|it| self.state.view(&step.resource, None)(&it).ok());
+        served.map_or(fields, |old| rules::differences(&old, live))
     }
 
     fn is_orphaned(&self, owners: Vec<&str>) -> bool {
@@ -308,6 +329,7 @@ impl<'a> Plan<'a> {
                     let reason = rules::reason_not_to_overwrite(&old, live);
                     let reason = reason.filter(|_| self.options.overwrite && !fields.is_empty());
                     step.notes = Vec::from_iter(reason.map(str::to_owned));
+                    step.unready = rules::unready(&old, live).filter(|_| live.uid() != old.uid());
                 }
             }
             _ => {}
@@ -356,6 +378,30 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// A Deployment that stays has pods of its own. It scales up the ReplicaSet that it needs.
+    fn leave_scaling_to_controllers(&mut self) {
+        let stays = |it: &&Step| matches!(it.action, Action::Keep(_) | Action::Overwrite);
+        let kept = HashSet::<String>::from_iter(
+            self.steps.iter().filter(stays).map(|it| it.old_uid.clone()),
+        );
+        for at in 0..self.steps.len() {
+            let step = &self.steps[at];
+            let old = (step.is_missing() && step.place.folder == "replicasets")
+                .then(|| self.old(step).ok());
+            let Some(old) = old.flatten().filter(|it| it.json["spec"]["replicas"] != 0) else {
+                continue;
+            };
+            if old
+                .controller()
+                .and_then(|it| it["uid"].as_str())
+                .is_some_and(|it| kept.contains(it))
+            {
+                self.steps[at].is_scaled_down = true;
+                self.steps[at].notes.push("without pods, since its controller exists".to_owned());
+            }
+        }
+    }
+
     /// Blocks the objects whose namespace or definition is gone and not in the plan.
     async fn check_containers(&mut self) {
         let own = HashSet::<Place>::from_iter(
@@ -387,8 +433,7 @@ impl<'a> Plan<'a> {
     async fn bind_claims(&mut self) -> Result<(), ApiError> {
         for at in 0..self.steps.len() {
             let step = &self.steps[at];
-            let is_created = matches!(step.action, Action::Create | Action::CreateAfter(_));
-            let old = (is_created && step.place.folder == "persistentvolumeclaims")
+            let old = (step.is_missing() && step.place.folder == "persistentvolumeclaims")
                 .then(|| self.old(step).ok());
             let Some((place, old)) =
                 old.flatten().and_then(|old| Some((volumes::volume_of(&old)?, old)))
@@ -406,7 +451,10 @@ impl<'a> Plan<'a> {
                     self.steps[at].action = Action::Blocked(reason.clone());
                 }
                 Binding::Empty => {
-                    self.steps[at].notes.push("it gets a new, EMPTY volume".to_owned());
+                    self.steps[at].notes.push(
+                        "WITHOUT its old files: it takes a new volume, or a free one of its class"
+                            .to_owned(),
+                    );
                 }
                 Binding::Recreated if !is_planned => {
                     let step = self.look(self.step(false, place)).await?;

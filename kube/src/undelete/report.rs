@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::plan::{Action, Plan};
+use super::plan::{Action, Plan, Step};
 use crate::layout::Place;
 use crate::print::{plain, title, type_name};
 
@@ -101,7 +101,21 @@ impl Plan<'_> {
             Action::Skip(reason) => ("skip", Some((*reason).to_owned())),
             Action::Blocked(reason) => ("BLOCKED", Some(reason.clone())),
         };
-        self.steps.iter().map(|step| line(&step.place, words(&step.action), &step.notes)).collect()
+        let words = |step: &Step| match &step.unready {
+            Some(reason) if !step.action.writes() => ("NOT READY", Some(reason.clone())),
+            _ => words(&step.action),
+        };
+        self.steps.iter().map(|step| line(&step.place, words(step), &step.notes)).collect()
+    }
+
+    /// Whether it writes to the cluster.
+    pub fn writes(&self) -> bool {
+        self.steps.iter().any(|step| step.action.writes())
+    }
+
+    /// Whether the objects that are back already work as they did.
+    pub fn is_ready(&self) -> bool {
+        self.steps.iter().all(|step| step.unready.is_none() || step.action.writes())
     }
 
     /// Whether some object cannot be created.
@@ -125,7 +139,7 @@ impl fmt::Display for Plan<'_> {
             )?;
         }
         self.warnings.iter().try_for_each(|warning| write!(f, "\nWARNING: {warning}"))?;
-        if self.steps.iter().any(|step| step.action.writes()) {
+        if self.writes() {
             write!(f, "\n{VOLUMES}")?;
         }
         Ok(())

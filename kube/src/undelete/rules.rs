@@ -132,6 +132,9 @@ pub(super) fn is_token(secret: &Object) -> bool {
         && secret.text("/type") == "kubernetes.io/service-account-token"
 }
 
+/// The labels that have a Job's UID.
+pub(super) const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
+
 /// An object without what its cluster gave it, so that it can be created or applied.
 pub fn portable(old: &Object) -> Value {
     let mut new = old.json.clone();
@@ -167,7 +170,7 @@ pub fn portable(old: &Object) -> Value {
         "Job" if old.json["spec"]["manualSelector"] != true => {
             remove(&mut new, "/spec", &["selector"]);
             for labels in ["/metadata/labels", "/spec/template/metadata/labels"] {
-                remove(&mut new, labels, &["controller-uid", "batch.kubernetes.io/controller-uid"]);
+                remove(&mut new, labels, &JOB_LABELS);
             }
         }
         _ => {}

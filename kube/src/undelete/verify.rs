@@ -57,7 +57,9 @@ impl Plan<'_> {
             {
                 break;
             }
-            let due = self.steps.iter().zip(&mut outcomes).filter(|(step, outcome)| {
+            let all = self.steps.iter().zip(&mut outcomes).zip(&*progress);
+            let ours = all.filter_map(|(it, progress)| progress.is_ours.then_some(it));
+            let due = ours.filter(|(step, outcome)| {
                 step.is_root == of_roots
                     && matches!(outcome, Outcome::Restored(_) | Outcome::NotReady(_))
             });
@@ -97,11 +99,15 @@ impl Plan<'_> {
         Ok(match live {
             None if progress.is_ours => Outcome::Failed("it was deleted again".to_owned()),
             None => Outcome::Failed("it was deleted meanwhile; run the command again".to_owned()),
-            Some(_) if !progress.is_ours => Outcome::Kept(progress.differences.clone()),
+            Some(live) if !progress.is_ours => {
+                let old = self.old(step).ok().filter(|old| old.uid() != live.uid());
+                old.and_then(|old| rules::unready(&old, &live))
+                    .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady)
+            }
             Some(live) => {
                 let old = self.old(step)?;
                 rules::unready(&old, &live).map_or_else(
-                    || Outcome::Restored(rules::differences(&old, &live)),
+                    || Outcome::Restored(self.differences(step, &old, &live)),
                     Outcome::NotReady,
                 )
             }
@@ -129,8 +135,12 @@ impl Plan<'_> {
             .ok()
             .filter(|_| text != "[]")
             .unwrap_or(json!([{}]));
-        let patch =
+        let mut patch =
             json!({"metadata": {"managedFields": managers, "annotations": {PLACEHOLDER: null}}});
+        // The API server labels a Job with its UID only if it has no labels.
+        for name in rules::JOB_LABELS.into_iter().filter(|it| old.label(it) == old.uid()) {
+            patch["metadata"]["labels"][name] = json!(uids.get(old.uid()));
+        }
         // Under another manager, since an empty map of annotations would count as its field.
         let path = step.path() + "?fieldManager=holdfast";
         self.client.call(Method::PATCH, &path, Some(&patch)).await?;

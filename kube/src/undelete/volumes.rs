@@ -41,7 +41,7 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
         it.json["spec"]["claimRef"].is_null()
             || is_reserved_for(it, old) && ["", old.uid()].contains(&it.text("/spec/claimRef/uid"))
     };
-    const EMPTY: &str = "--lost-volumes empty asks for a new, empty one";
+    const EMPTY: &str = "--lost-volumes empty asks for another one";
     match (volume, lost) {
         (Some(volume), _) if is_free(volume) && !volume.is_terminating() => Binding::Old,
         (_, Some(LostVolumes::Empty)) => Binding::Empty,

@@ -159,7 +159,8 @@ impl Census {
                     expected.secret = Some(KnownSecret { namespace, name, digest, is_encrypted });
                 }
             }
-            Err(ReadError::Unopened(_)) => {}
+            // A value that is read in place has no storage that could fail.
+            Err(ReadError::Unopened(_) | ReadError::Storage(_)) => {}
             Err(ReadError::Decode(error)) => {
                 self.objects.not_decoded += 1;
                 let describe = || format!("{}: {error}", shown(key));

@@ -48,8 +48,27 @@ pub struct Past<'a> {
 pub struct Found {
     /// Each object's deletion.
     pub traces: Vec<Trace>,
-    /// Why there may be more.
-    pub warnings: Vec<String>,
+    /// The periods without a log, newest first.
+    gaps: Vec<Unknown>,
+    /// What could not be read.
+    obstacles: Vec<String>,
+}
+
+impl Found {
+    /// Why there may be more deletions from `revision` on.
+    pub fn warnings(&self, revision: i64) -> Vec<String> {
+        let gaps = Vec::from_iter(self.gaps.iter().filter(|it| it.last >= revision));
+        let of_gaps = gaps.first().map(|Unknown { last, .. }| {
+            format!(
+                "the backup has only snapshots for {} up to revision {last}, so deletions in there \
+                 are missing; `holdfast kube diff` compares two moments",
+                text::count(gaps.len(), "period")
+            )
+        });
+        let of_obstacles =
+            self.obstacles.iter().map(|it| format!("deletions may be missing: {it}"));
+        of_obstacles.chain(of_gaps).collect()
+    }
 }
 
 /// The deletions of each object, newest first.
@@ -127,17 +146,8 @@ impl<'a> Past<'a> {
             self.follow_writes(&mut traces, oldest, &gaps).await?;
             self.follow_states(&mut traces, &gaps).await?;
         }
-        let mut warnings = Vec::from_iter(
-            history.obstacles().iter().map(|it| format!("deletions may be missing: {it}")),
-        );
-        warnings.extend(gaps.first().map(|Unknown { last, .. }| {
-            format!(
-                "the vault has only snapshots for {} up to revision {last}, so deletions in there are \
-                 missing; `holdfast kube diff` compares two moments",
-                text::count(gaps.len(), "period")
-            )
-        }));
-        Ok(Found { traces: traces.into_values().flatten().collect(), warnings })
+        let obstacles = Vec::from_iter(history.obstacles().iter().map(ToString::to_string));
+        Ok(Found { traces: traces.into_values().flatten().collect(), gaps, obstacles })
     }
 
     /// Gives each trace the writes before it, back to the oldest deletion.
@@ -205,7 +215,8 @@ fn is_unbroken(gaps: &[Unknown], revision: i64, trace: &Trace) -> bool {
     gaps.iter().all(|gap| gap.last <= revision || gap.first >= trace.began.revision)
 }
 
-fn among(places: BTreeSet<Place>) -> impl Fn([&str; 3]) -> bool + Send + Sync {
+/// Tests the parts of a key.
+pub(super) fn among(places: BTreeSet<Place>) -> impl Fn([&str; 3]) -> bool + Send + Sync {
     let names = HashSet::<String>::from_iter(places.iter().map(|it| it.name.clone()));
     move |[folder, namespace, name]| {
         names.contains(name) && places.contains(&Place::new(folder, namespace, name))

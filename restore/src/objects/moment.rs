@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use holdfast_kube::State;
 use holdfast_kube::deletions::{
-    Deletion, Mark, Trace, group, is_container, is_going, is_near, is_short_lived,
+    Deletion, Mark, Trace, group, is_container, is_going, is_near, is_short_lived, recorded_release,
 };
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
 use holdfast_kube::undelete::is_unfinished;
 use holdfast_vault::log::Writes;
 
-use super::deletions::{Past, Since};
+use super::deletions::{Past, Since, among};
 use super::state::{Draft, find};
 use super::{mark, object};
 use crate::browse::{BrowseError, KeyHistory, Keys};
@@ -60,18 +60,32 @@ pub struct Moment {
     pub reason: String,
     /// The objects that were deleted, each with its last write before that if it is known.
     pub roots: BTreeMap<Place, Option<i64>>,
+    /// Whether it was chosen for a deletion that the backup has.
+    pub is_before_deletion: bool,
 }
 
-/// Whether the objects in a folder are named after a Helm release, and may say that it is going.
-fn is_record([folder, _, name]: [&str; 3]) -> bool {
-    ["secrets", "configmaps"].contains(&folder) && name.starts_with("sh.helm.release.")
+/// The newest series of deletions among some objects.
+pub struct Series {
+    /// The moment before it; `None` if the backup has no such deletion.
+    pub moment: Option<Moment>,
+    /// Whether all of its objects were created again since.
+    pub is_back: bool,
+    /// Why it may not be the deletion that is meant.
+    pub warnings: Vec<String>,
+}
+
+/// The last thing that happened to an object.
+enum Last {
+    Deletion(Trace),
+    /// In this revision.
+    Write(i64),
 }
 
 /// The writes from which a list of deletions is made.
 pub fn listed(parts: [&str; 3]) -> Writes {
     match parts[0] {
         folder if is_short_lived(folder) => Writes::None,
-        folder if is_container(folder) || is_record(parts) => Writes::All,
+        folder if is_container(folder) || recorded_release(parts).is_some() => Writes::All,
         _ => Writes::Deletions,
     }
 }
@@ -84,10 +98,7 @@ fn before(began: Mark) -> String {
 impl Past<'_> {
     /// The newest deletion of an object, or else its newest write; and their history. What an
     /// unfinished undelete has written does not count.
-    async fn last_deletion(
-        &self,
-        place: &Place,
-    ) -> Result<Option<(Result<Trace, i64>, Vec<u8>)>, BrowseError> {
+    async fn last_deletion(&self, place: &Place) -> Result<Option<(Last, Vec<u8>)>, BrowseError> {
         for key in self.reader.layout.keys(place) {
             let mut history =
                 KeyHistory::new(self.chain, &self.points.restorable, Keys::Exact(key))
@@ -101,7 +112,9 @@ impl Past<'_> {
                 }
                 let is_of_deletion = change.deleted || read.as_ref().is_some_and(is_going);
                 let (trace, _) = match &mut found {
-                    None if !is_of_deletion => return Ok(Some((Err(at.revision), change.lineage))),
+                    None if !is_of_deletion => {
+                        return Ok(Some((Last::Write(at.revision), change.lineage)));
+                    }
                     None => found.insert((
                         Trace::new(place.clone(), at, change.deleted),
                         change.lineage.clone(),
@@ -117,7 +130,7 @@ impl Past<'_> {
                 }
             }
             if let Some((trace, lineage)) = found {
-                return Ok(Some((Ok(trace), lineage)));
+                return Ok(Some((Last::Deletion(trace), lineage)));
             }
         }
         Ok(None)
@@ -140,7 +153,7 @@ impl Past<'_> {
         let ends = ends.map(|span| match began.is_none() && spans.last() == Some(span) {
             true => (
                 span.route.through,
-                "the newest state: the vault knows of no deletion yet".to_owned(),
+                "the newest state: the backup has no deletion of it since its creation".to_owned(),
             ),
             false => (span.route.through, gap.to_owned()),
         });
@@ -159,20 +172,44 @@ impl Past<'_> {
         Err(MomentError::Unknown(title(place)))
     }
 
-    async fn moment(&self, mut traces: Vec<Trace>, lineage: &[u8]) -> Result<Moment, MomentError> {
+    /// `None`: there are no traces.
+    async fn moment(
+        &self,
+        mut traces: Vec<Trace>,
+        lineage: &[u8],
+    ) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
-        let first = traces.first().ok_or(MomentError::NoDeletion(0))?;
+        let Some(first) = traces.first() else { return Ok(None) };
         let (mut selected, reason) =
             self.last_state(&first.place, Some(first.began), lineage).await?;
         if first.last_active.is_none() {
             let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
             selected.notes.push(format!("{WARNING}{} {doubt}", title(&first.place)));
         }
-        Ok(Moment {
-            selected,
-            reason,
-            roots: traces.into_iter().map(|it| (it.place, it.last_active)).collect(),
-        })
+        let roots = traces.into_iter().map(|it| (it.place, it.last_active)).collect();
+        Ok(Some(Moment { selected, reason, roots, is_before_deletion: true }))
+    }
+
+    /// Moves those of `others` to the traces that were deleted along with them and exist again.
+    async fn add_those_that_are_back(
+        &self,
+        traces: &mut Vec<Trace>,
+        others: &mut BTreeMap<Place, Option<i64>>,
+    ) -> Result<(), BrowseError> {
+        let (Some(first), Some(last)) = (traces.first(), traces.last()) else { return Ok(()) };
+        let (first, last) = (first.began, last.began);
+        let since = Since { time_ms: first.time_ms.map_or(0, |it| it - SERIES_MS), revision: 0 };
+        let is_one = among(others.keys().cloned().collect());
+        let wanted =
+            move |parts: [&str; 3]| if is_one(parts) { listed(parts) } else { Writes::None };
+        for trace in self.deletions(since, wanted).await?.traces {
+            let is_along =
+                is_near(trace.began, first, SERIES_MS) && is_near(last, trace.began, SERIES_MS);
+            if is_along && others.remove(&trace.place).is_some() {
+                traces.push(trace);
+            }
+        }
+        Ok(())
     }
 
     /// For the newest deletion of named objects.
@@ -187,8 +224,8 @@ impl Past<'_> {
                 .await?
                 .ok_or_else(|| MomentError::Unknown(title(place)))?;
             match last {
-                Ok(trace) => traces.push(trace),
-                Err(revision) => drop(others.insert(place.clone(), Some(revision))),
+                Last::Deletion(trace) => traces.push(trace),
+                Last::Write(revision) => drop(others.insert(place.clone(), Some(revision))),
             }
             lineages.push(lineage);
         }
@@ -202,12 +239,16 @@ impl Past<'_> {
             return Err(MomentError::Apart(title(&a.place), title(&b.place)));
         }
         let lineage = lineages.first().map_or(self.lineage(), Vec::as_slice);
-        let mut moment = match (traces.is_empty(), places.first()) {
-            (true, Some(first)) => {
+        if !traces.is_empty() && !others.is_empty() && lineage == self.lineage() {
+            self.add_those_that_are_back(&mut traces, &mut others).await?;
+        }
+        let mut moment = match (self.moment(traces, lineage).await?, places) {
+            (Some(moment), _) => moment,
+            (None, [first, ..]) => {
                 let (selected, reason) = self.last_state(first, None, lineage).await?;
-                Moment { selected, reason, roots: BTreeMap::new() }
+                Moment { selected, reason, roots: BTreeMap::new(), is_before_deletion: false }
             }
-            _ => self.moment(traces, lineage).await?,
+            (None, []) => return Err(MomentError::Unknown("such an object".to_owned())),
         };
         moment.roots.append(&mut others);
         if lineage != self.lineage() {
@@ -224,38 +265,46 @@ impl Past<'_> {
     /// See [`MomentError`].
     pub async fn before_deletion(&self, revision: i64) -> Result<Moment, MomentError> {
         let found = self.deletions(Since { time_ms: 0, revision }, listed).await?;
+        let unread = found.warnings(i64::MAX);
         let own = group(found.traces).into_iter().filter(|it| it.began.revision == revision);
-        let roots = Vec::from_iter(own.flat_map(|it| it.roots));
-        if roots.is_empty() {
-            return Err(MomentError::NoDeletion(revision));
-        }
-        self.moment(roots, self.lineage()).await
+        let moment = self.moment(own.flat_map(|it| it.roots).collect(), self.lineage()).await?;
+        let mut moment = moment.ok_or(MomentError::NoDeletion(revision))?;
+        moment.selected.notes.extend(unread.iter().map(|it| format!("{WARNING}{it}")));
+        Ok(moment)
     }
 
-    /// For the newest series of deletions among the objects that pass both tests and are still
-    /// missing; `None` if the vault has none.
+    /// The newest series of deletions among the objects that pass both tests.
     ///
     /// # Errors
     /// See [`MomentError`].
-    pub async fn before_last_series(
+    pub async fn last_series(
         &self,
         covers: impl Fn([&str; 3]) -> bool + Send + Sync + 'static,
         matches: impl Fn(&Trace) -> bool,
-    ) -> Result<Option<Moment>, MomentError> {
+    ) -> Result<Series, MomentError> {
         let wanted =
             move |parts: [&str; 3]| if covers(parts) { listed(parts) } else { Writes::None };
         let mut found = self.deletions(Since::default(), wanted).await?;
-        found.traces.retain(|it| !it.is_back && !it.was_unfinished && matches(it));
-        let mut deletions = group(found.traces);
+        found.traces.retain(|it| !it.was_unfinished && matches(it));
+        let mut deletions = group(std::mem::take(&mut found.traces));
         if deletions.iter().any(|it| !it.is_routine) {
             deletions.retain(|it| !it.is_routine);
         }
         let last = |it: &Deletion| it.roots.last().map_or(it.began, |it| it.began);
-        let series = deletions.chunk_by(|a, b| is_near(last(a), b.began, SERIES_MS)).next_back();
-        let Some(series) = series else { return Ok(None) };
-        self.moment(series.iter().flat_map(|it| it.roots.clone()).collect(), self.lineage())
-            .await
-            .map(Some)
+        let mut all = deletions.chunk_by(|a, b| is_near(last(a), b.began, SERIES_MS));
+        let series = all.next_back().unwrap_or_default();
+        let mut warnings = found.warnings(series.first().map_or(0, |it| it.began.revision));
+        let is_missing = |it: &&Deletion| it.roots.iter().any(|it| !it.is_back);
+        warnings.extend(all.flatten().rfind(is_missing).map(|earlier| {
+            format!(
+                "an earlier deletion also matches and is not in this plan: revision {}. \
+                 `holdfast kube deleted` lists all",
+                earlier.began.revision
+            )
+        }));
+        let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
+        let is_back = roots.iter().all(|it| it.is_back);
+        Ok(Series { moment: self.moment(roots, self.lineage()).await?, is_back, warnings })
     }
 
     /// All objects at that moment. A root that was written between it and its own deletion has that

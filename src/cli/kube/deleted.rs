@@ -55,6 +55,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
         .deletions(Since { time_ms: arguments.since.unwrap_or(0), revision: 0 }, listed)
         .await?;
     drop(progress);
+    let warnings = found.warnings(0);
     let mut deletions = group(found.traces);
     if let Some(namespace) = &arguments.namespace {
         let is_own = |it: &Place| {
@@ -76,7 +77,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
             text::count(routine.len(), "deletion")
         );
     }
-    for warning in found.warnings {
+    for warning in warnings {
         eprintln!("WARNING: {warning}");
     }
     if let Some(end) = end {

@@ -1,23 +1,23 @@
 //! `holdfast kube undelete`: creates deleted objects again in the running cluster.
 
+mod search;
+
 use super::super::now_ms;
-use super::super::point::{PointArguments, print_warnings};
+use super::super::point::PointArguments;
 use super::super::recover::confirm;
 use super::super::store::Output;
-use super::{ScopeArguments, Source, SourceArguments};
+use super::{ScopeArguments, SourceArguments};
 use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
-use holdfast_kube::State;
+
 use holdfast_kube::client::{Client, Kubeconfig};
-use holdfast_kube::deletions::{Trace, is_record_of};
-use holdfast_kube::layout::Place;
-use holdfast_kube::print::{plain, title};
-use holdfast_kube::selection::{Selection, Target};
+use holdfast_kube::print::plain;
 use holdfast_kube::undelete::{self, Identity, Options, Plan};
 use holdfast_restore::objects::deletions::Past;
-use holdfast_restore::objects::moment::Moment;
+
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
+use search::{Choice, Search};
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -91,7 +91,7 @@ pub(crate) struct UndeleteArguments {
 enum LostVolumes {
     /// Create the PersistentVolume again, with the policy Retain, for a disk that still exists
     Recreate,
-    /// Let the claim ask for a new, empty volume
+    /// Let the claim take a new volume, or a free one of its class
     Empty,
 }
 
@@ -129,19 +129,6 @@ impl UndeleteArguments {
             Output::Table => println!("{text}"),
         }
     }
-
-    /// Whether the options mean the key with this folder, namespace and name, whatever its labels.
-    fn covers(
-        &self,
-        selection: &Selection,
-        targets: Vec<Target>,
-    ) -> impl Fn([&str; 3]) -> bool + Send + Sync + use<> {
-        let (selection, release) = (selection.clone(), self.helm_release.clone());
-        move |parts| {
-            selection.covers(&targets, parts)
-                && release.as_ref().is_none_or(|it| is_record_of(it, parts))
-        }
-    }
 }
 
 pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCode> {
@@ -154,9 +141,13 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
          --deletion; `holdfast kube deleted` prints such commands"
     );
     let (client, source) = (arguments.client()?, arguments.source.open().await?);
-    let (state, roots, reason) = choose(arguments, &source, &selection).await?;
+    let chain = source.vault.chain();
+    let points = Points::find(chain).await?;
+    let past = Past { chain, points: &points, reader: &source.reader };
+    let search = Search { arguments, source: &source, selection: &selection, past };
+    let mut choice = search.choose().await?;
     let (context, server) = (plain(&client.config().context), plain(client.config().server()));
-    let doubt = match undelete::identity(&client, &state, &roots).await? {
+    let doubt = match undelete::identity(&client, &choice.state, &choice.roots).await? {
         Identity::Same => None,
         Identity::Other => {
             Some("is not the cluster of this backup: its namespace kube-system has another UID")
@@ -170,21 +161,55 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
             "{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster"
         );
     }
-    let plan = Plan::make(&state, &roots, &client, arguments.options()).await?;
+    if choice.is_series {
+        search.check_is_newest(&choice, &client).await?;
+    }
+    let undone = std::mem::take(&mut choice.undone);
+    let mut plan = Plan::make(&choice.state, &choice.roots, &client, arguments.options()).await?;
+    // Objects of these names exist, but they may be empty shells of the deleted ones.
+    let earlier = match undone.filter(|_| !plan.writes() && !plan.is_blocked()) {
+        Some(moment) => Some(search.before(moment).await?),
+        None => None,
+    };
+    if let Some(Choice { state, roots, .. }) = &earlier {
+        plan = Plan::make(state, roots, &client, arguments.options()).await?;
+    }
+    let Choice { state, reason, .. } = earlier.as_ref().unwrap_or(&choice);
+    plan.warnings.extend(choice.warnings.iter().cloned());
     arguments.say(format_args!(
         "From revision {} ({}), {reason}.\nInto {server} (context {context}), which {}.\n{plan}",
         state.revision,
         text::time(state.time_ms),
         doubt.unwrap_or("is the cluster of this backup")
     ));
-    let mut result = json!({"revision": state.revision, "server": server, "warnings": plan.warnings, "plan": plan.to_json()});
+    carry_out(arguments, &plan, &server, state.revision, earlier.is_some()).await
+}
+
+/// `is_undone`: the objects were created again after their deletion, so the plan is only shown.
+async fn carry_out(
+    arguments: &UndeleteArguments,
+    plan: &Plan<'_>,
+    server: &str,
+    revision: i64,
+    is_undone: bool,
+) -> anyhow::Result<ExitCode> {
+    let mut result = json!({"revision": revision, "server": server, "warnings": plan.warnings, "plan": plan.to_json()});
     let mut is_whole = !plan.is_blocked();
-    if !plan.steps.iter().any(|it| it.action.writes()) {
-        arguments.say(if is_whole {
-            "Nothing is missing, so nothing was changed."
-        } else {
-            "Nothing was changed."
+    if !plan.writes() {
+        arguments.say(match (is_whole, plan.is_ready()) {
+            (true, true) => "Nothing is missing, so nothing was changed.",
+            (true, false) => {
+                "Nothing is missing, but not all of it is ready. `kubectl describe` says why."
+            }
+            (false, _) => "Nothing was changed.",
         });
+        is_whole &= plan.is_ready();
+    } else if is_undone {
+        is_whole = false;
+        arguments.say(format_args!(
+            "Nothing was changed: what you named was created again after that deletion. To carry \
+             out this plan all the same, add --revision {revision}."
+        ));
     } else if !arguments.dry_run {
         confirm("Go on?", arguments.yes)?;
         let report = plan.execute(&|line| eprintln!("{}", plain(line))).await;
@@ -196,72 +221,4 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         println!("{result:#}");
     }
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// The state, the objects to begin with, and why it is that state.
-async fn choose(
-    arguments: &UndeleteArguments,
-    source: &Source,
-    selection: &Selection,
-) -> anyhow::Result<(State, Vec<Place>, String)> {
-    let chain = source.vault.chain();
-    let points = Points::find(chain).await?;
-    let past = Past { chain, points: &points, reader: &source.reader };
-    let is_given = !arguments.which.is_default();
-    let targets = if is_given { Vec::new() } else { source.targets(selection).await? };
-    let progress = source.progress();
-    let found = match arguments.deletion {
-        Some(revision) => Some(past.before_deletion(revision).await?),
-        None if is_given => None,
-        None if selection.has_names() => Some(
-            past.before_deletion_of(&Vec::from_iter(targets.iter().filter_map(Target::place)))
-                .await?,
-        ),
-        None => {
-            let has_labels = |it: &Trace| {
-                selection.labels.is_empty()
-                    || it
-                        .relations
-                        .as_ref()
-                        .is_some_and(|it| selection.labels.matches_labels(&it.labels))
-            };
-            let is_meant = |it: &Trace| {
-                has_labels(it) && (arguments.helm_release.is_none() || it.is_uninstall())
-            };
-            past.before_last_series(arguments.covers(selection, targets), is_meant).await?
-        }
-    };
-    drop(progress);
-    if let Some(moment) = found {
-        print_warnings(&moment.selected);
-        return Ok((past.state(&moment).await?, moment.roots.into_keys().collect(), moment.reason));
-    }
-    let reason = if is_given {
-        "the moment that was given"
-    } else {
-        "the newest state: the vault knows of no such deletion"
-    };
-    let moment = Moment {
-        selected: arguments.which.select(chain).await?,
-        reason: reason.to_owned(),
-        roots: [].into(),
-    };
-    let state = past.state(&moment).await?;
-    let targets = selection.targets(&state.resources)?;
-    if let Some(missing) =
-        targets.iter().filter_map(Target::place).find(|it| state.get(it).is_none())
-    {
-        bail!("{} did not exist at revision {}", title(&missing), state.revision);
-    }
-    let covers = arguments.covers(selection, targets);
-    let roots = state
-        .all()
-        .filter(|it| covers([it.folder, it.namespace, it.name]) && selection.may_match(it));
-    let roots = Vec::from_iter(roots.map(|it| it.place()));
-    ensure!(
-        !roots.is_empty(),
-        "nothing matches at revision {}, {reason}; `holdfast kube deleted` lists what was deleted",
-        state.revision
-    );
-    Ok((state, roots, moment.reason))
 }

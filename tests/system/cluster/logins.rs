@@ -2,6 +2,7 @@
 //! that upstream commits stops the bundled server.
 
 use super::{exists, options, put};
+use crate::bundled::services::page;
 use holdfast_api::etcdserverpb::request_op::Request as Step;
 use holdfast_api::etcdserverpb::{self as pb, auth_client::AuthClient, kv_client::KvClient};
 use holdfast_api::txn::step;
@@ -80,6 +81,12 @@ async fn snapshot_keeps_logins_and_leaves_no_lock_without_an_owner() {
         eventually(async || (queued(behind, &root).await.unwrap() == id).then_some(()).ok_or(id))
             .await;
     }
+    // A waiter that is stopped before it watches is still reading, and that read would time out.
+    let watching = "\netcd_debugging_mvcc_watcher_total 2\n";
+    eventually(async || {
+        page(behind, "metrics").await.contains(watching).then_some(()).ok_or(watching)
+    })
+    .await;
     signal("STOP", behind.process());
     until("the leader gives it up", || leader.log().contains("no answer within")).await;
     let change = pb::AuthUserChangePasswordRequest {

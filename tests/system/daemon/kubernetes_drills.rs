@@ -251,7 +251,8 @@ async fn a_real_api_server_lists_the_pods_and_reads_a_secret() {
     assert_eq!(levels(&report), ("L7", None), "{report:#}");
     let served = &report["kubernetes"]["api_server"];
     assert_eq!((&served["pods"], &served["secrets"]), (&json!(5500), &json!(150)), "{report:#}");
-    assert!(served["secret_read"].is_string() && !isolated(&site).await(), "{report:#}");
+    let runs = isolated(&site).await;
+    assert!(served["secret_read"].is_string() && !runs(), "{report:#}");
 
     // The key is in this file, but not for Secrets. Only the API server minds that.
     let keys = std::fs::read_to_string(KEYS).unwrap().replace("[secrets]", "[jobs.batch]");

@@ -2,7 +2,7 @@
 
 use super::*;
 use holdfast_tests::etcd::Options;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -67,12 +67,12 @@ fn assert_same(what: &str, ours: &[String], real: &[String]) {
     assert_eq!((first, ours.len()), (None, real.len()), "{what}: ours, and the real one");
 }
 
-/// Compares all objects that the real server has not written itself. Returns their kinds.
+/// Compares all objects that the real server has not written itself. Returns their number and kinds.
 async fn compare_objects(
-    cluster: &Cluster<'_>,
     real: &ApiServer,
     revision: i64,
-) -> BTreeSet<String> {
+    kube: impl AsyncFn(&str) -> CommandOutput,
+) -> (usize, BTreeSet<String>) {
     let types = run(&mut real.kubectl(&words("api-resources --verbs=list -o name")));
     let types = Vec::from_iter(
         types.lines().filter(|it| !["componentstatuses", "events.events.k8s.io"].contains(it)),
@@ -81,22 +81,21 @@ async fn compare_objects(
     let items = |text: String| {
         serde_json::from_str::<Value>(&text).unwrap()["items"].as_array().unwrap().clone()
     };
-    let ours = items(out(cluster.kube(&format!("{line} --revision {revision}")).await));
+    let ours = items(out(kube(&format!("{line} --revision {revision}")).await));
+    let ours =
+        HashMap::<_, _>::from_iter(ours.iter().map(|it| (it["metadata"]["uid"].as_str(), it)));
     let (mut kinds, mut count) = (BTreeSet::new(), 0);
     for object in items(run(&mut real.kubectl(&words(&line)))) {
         let metadata = &object["metadata"];
         if metadata["resourceVersion"].as_str().unwrap().parse::<i64>().unwrap() <= revision {
-            assert_eq!(
-                ours.iter().find(|it| it["metadata"]["uid"] == metadata["uid"]),
-                Some(&object)
-            );
+            assert_eq!(ours.get(&metadata["uid"].as_str()), Some(&&object));
             kinds.insert(object["kind"].to_string());
             count += 1;
         }
     }
     eprintln!("{count} objects of {} kinds are equal", kinds.len());
     assert!(ours.len() - count < 20, "{} of ours were not compared", ours.len() - count);
-    kinds
+    (count, kinds)
 }
 
 async fn compare_output(cluster: &Cluster<'_>, real: &ApiServer, served: &Served, revision: i64) {
@@ -136,6 +135,12 @@ async fn compare_output(cluster: &Cluster<'_>, real: &ApiServer, served: &Served
 
 fn check_guards(cluster: &Cluster<'_>, served: &Served) {
     assert_eq!(std::fs::metadata(&served.kubeconfig).unwrap().permissions().mode() & 0o777, 0o600);
+    // Without a token, kubectl would ask for a password.
+    let text = std::fs::read_to_string(&served.kubeconfig).unwrap();
+    let url = text.split(['"', ' ', '\n']).find(|it| it.starts_with("https://")).unwrap();
+    let mut curl = std::process::Command::new("curl");
+    curl.args(["--silent", "--insecure", "--noproxy", "*", &format!("{url}/api/v1/secrets")]);
+    assert_eq!(serde_json::from_str::<Value>(&run(&mut curl)).unwrap()["code"], 401);
     for (line, reason) in [
         ("get --raw /api/v1/secrets --token wrong", "You must be logged in"),
         ("get --raw /version --token wrong", "You must be logged in"),
@@ -173,7 +178,7 @@ async fn objects_of_forty_kinds_read_as_on_a_real_api_server() {
     let restored = Etcd::start_with(Options::new(BUNDLED).with_data_dir(&data_dir)).await;
     let (real, mut served) =
         (start_api_server(&site, &restored, &cluster.pki), Served::start(&cluster, revision));
-    let kinds = compare_objects(&cluster, &real, revision).await;
+    let (_, kinds) = compare_objects(&real, revision, async |line| cluster.kube(line).await).await;
     assert!(kinds.len() >= 40, "{kinds:?}");
     compare_output(&cluster, &real, &served, revision).await;
     assert_has(&run(&mut served.client(&cluster, "helm", "list")), &["blog-1.0.0", "deployed"]);
@@ -187,4 +192,22 @@ async fn objects_of_forty_kinds_read_as_on_a_real_api_server() {
         &out(cluster.kube("log deploy/web -n shop -p").await),
         &["update     kubectl-set", "+        image: example:2"],
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn every_object_of_a_real_snapshot_reads_as_on_a_real_api_server() {
+    let (site, pki) = (Site::on_disk(), Pki::new());
+    let data_dir = crate::reading::kubernetes(&site.path(""));
+    std::fs::copy(format!("{DATA}/../k8s/encryption.yaml"), site.path("api.yaml")).unwrap();
+    let etcd = Etcd::start_with(Options::new(BUNDLED).with_data_dir(&data_dir)).await;
+    let [file, keys] = ["k8s.db", "api.yaml"].map(|it| site.path(it).display().to_string());
+    let status = site.succeed(&["utl", "snapshot", "status", &file, "-w", "json"]).await;
+    let revision =
+        serde_json::from_str::<Value>(&status.out).unwrap()["revision"].as_i64().unwrap();
+    let real = start_api_server(&site, &etcd, &pki);
+    let kube = async |line: &str| {
+        site.run(&words(&format!("kube {line} --file {file} --encryption-config {keys}"))).await
+    };
+    assert!(compare_objects(&real, revision, kube).await.0 > 6_000);
 }

@@ -151,6 +151,8 @@ async fn a_namespace_comes_back_past_every_obstacle() {
     cluster.until("get -n shop pod/db-0 pod/bare ep/outside", "192.0.2.7").await;
     assert_eq!(cluster.kubectl("get -n shop pods -l job-name -o name"), "", "no Job runs again");
     assert_eq!(cluster.get("job/migrate -n shop")["spec"]["suspend"], false);
+    let job = cluster.get("job/migrate -n shop")["metadata"].take();
+    assert_eq!(job["labels"]["batch.kubernetes.io/controller-uid"], job["uid"]);
     assert_has(&out(cluster.undelete("ns/shop").await), &["Nothing is missing"]);
 }
 
@@ -162,6 +164,15 @@ async fn definition_and_deployment(cluster: &mut Cluster<'_>) {
     assert_has(&plan, &["customresourcedefinition databases.example.com is deleted too"]);
     out(cluster.undelete("crd/databases.example.com deploy/web -n shop").await);
     cluster.assert_contents(&before);
+
+    let field = "/spec/versions/0/schema/openAPIV3Schema/properties";
+    let default =
+        json!([{"op": "add", "path": field, "value": {"tier": {"type": "integer", "default": 3}}}]);
+    cluster.kubectl(&format!("patch crd/databases.example.com --type json -p {default}"));
+    cluster.until("get -n shop db/orders -o yaml", "tier: 3").await;
+    let revision = cluster.stored().await;
+    let plan = out(cluster.undelete(&format!("db/orders -n shop --revision {revision}")).await);
+    assert!(!plan.contains("differs"), "{plan}");
 }
 
 async fn helm_release(cluster: &mut Cluster<'_>) {
@@ -214,6 +225,77 @@ async fn volume_and_address(cluster: &mut Cluster<'_>) {
     assert_has(&cluster.kubectl("get pv/shop-data"), &["Retain", "Bound", "shop/data-db-0"]);
 }
 
+async fn created_again(cluster: &mut Cluster<'_>) {
+    cluster.kubectl("create ns team");
+    cluster.kubectl("create cm first -n team");
+    cluster.kubectl("create deploy app --image example -n team");
+    // No kubelet will ever make its successor ready.
+    let pod = cluster.until("get -n team pods -o name", "pod/").await;
+    let ready = json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
+    cluster.kubectl(&format!(
+        "patch -n team {} --subresource status --type merge -p {ready}",
+        pod.trim()
+    ));
+    cluster.until("get -n team deploy/app", " 1/1 ").await;
+    cluster.kubectl("delete ns/team");
+    cluster.kubectl("create ns team");
+
+    let shell = failure(&cluster.undelete("ns/team").await);
+    assert_has(&shell, &["create     configmap team/first", "was created again after"]);
+    assert_eq!(cluster.kubectl("get -n team deploy -o name"), "");
+    let revision = shell.split("add --revision ").nth(1).unwrap().split('.').next().unwrap();
+    let unready = "NOT READY  deployment team/app: 0 of 1 pods are ready";
+    let line = format!("ns/team --revision {revision} --wait 1s");
+    assert_has(
+        &failure(&cluster.undelete(&line).await),
+        &["restored   configmap team/first", unready],
+    );
+    assert_has(&failure(&cluster.undelete("ns/team").await), &[unready, "Nothing is missing, but"]);
+}
+
+async fn replaced_deployment(cluster: &mut Cluster<'_>) {
+    cluster.kubectl("create deploy site --image old --replicas 2");
+    cluster.until("get pods -l app=site", "site-").await;
+    let revision = cluster.stored().await;
+    cluster.kubectl("delete deploy/site --cascade=foreground");
+    cluster.kubectl("create deploy site --image new");
+    out(cluster.undelete(&format!("deploy/site --revision {revision} --wait 1s")).await);
+    let images = cluster.kubectl("get pods -l app=site -o jsonpath={..image}");
+    assert!(!images.contains("old"), "{images}");
+    assert_has(&cluster.kubectl("get rs -l app=site -o jsonpath={..image}"), &["old"]);
+}
+
+/// Ends the agent, so that the vault lacks the last deletion.
+async fn deletion_after_the_backup(mut cluster: Cluster<'_>) {
+    cluster.kubectl("delete cm a -n kube-public");
+    let revision = cluster.stored().await;
+    let line = cluster.line(&cluster.undelete_line("cm --all -n kube-public"));
+    drop(cluster.agent);
+    run(&mut cluster.api.kubectl(&words("delete cm b -n kube-public")));
+    let refused = failure(&on_vault(cluster.site, &line).await);
+    assert_has(&refused, &["configmap kube-public/b is missing too"]);
+    out(on_vault(cluster.site, &format!("{line} --revision {revision} --wait 1s")).await);
+    run(&mut cluster.api.kubectl(&words("get cm b -n kube-public")));
+}
+
+async fn selections(cluster: &mut Cluster<'_>) {
+    for name in ["a", "b", "c"] {
+        cluster.kubectl(&format!("create cm {name} -n kube-public"));
+    }
+    cluster.kubectl("label cm a b -n kube-public tier=x");
+    cluster.kubectl("delete cm a b c -n kube-public");
+    let line = "cm -l tier=x -n kube-public --wait 1s";
+    out(cluster.undelete(line).await);
+    let back = "get cm a b c -n kube-public -o name --ignore-not-found";
+    assert_eq!(cluster.kubectl(back), "configmap/a\nconfigmap/b\n");
+    assert_has(&out(cluster.undelete(line).await), &["Nothing is missing"]);
+
+    let listed = out(cluster.kube("deleted -n kube-public -o json").await);
+    let revision = serde_json::from_str::<Value>(&listed).unwrap()[0]["revision"].take();
+    out(cluster.undelete(&format!("--deletion {revision} --wait 1s")).await);
+    assert_has(&cluster.kubectl(back), &["configmap/a"]);
+}
+
 async fn existing_objects(cluster: &mut Cluster<'_>) {
     let revision = cluster.stored().await;
     cluster.patch("cm/settings", &json!({"data": {"a": "changed"}}));
@@ -242,4 +324,15 @@ async fn single_objects_come_back_with_their_dependents() {
     helm_release(&mut cluster).await;
     volume_and_address(&mut cluster).await;
     existing_objects(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn what_happened_since_a_deletion_is_not_taken_for_its_undoing() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    created_again(&mut cluster).await;
+    replaced_deployment(&mut cluster).await;
+    selections(&mut cluster).await;
+    deletion_after_the_backup(cluster).await;
 }

@@ -1,10 +1,12 @@
 //! `make demo`: a backup, a disaster and a recovery on this machine, step by step.
 //!
-//! It fills a server with Kubernetes-like objects, makes a backup, updates objects, makes a second
-//! backup and runs a drill. Then it destroys the cluster, restores it, grows it to three members
-//! and compares the data. Each row of the final table is measured or compared. Any difference ends
-//! the demo with exit code 1. All processes are ended before it exits.
+//! It fills a server with Kubernetes objects, makes a backup, updates objects and deletes one,
+//! makes a second backup, shows the deleted object and runs a drill. Then it destroys the cluster,
+//! restores it, grows it to three members and compares the data. Each row of the final table is
+//! measured or compared. Any difference ends the demo with exit code 1. All processes are ended
+//! before it exits.
 
+mod objects;
 mod stage;
 mod story;
 

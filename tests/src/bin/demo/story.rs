@@ -1,18 +1,17 @@
 //! The steps of the demo, in their order.
 
-use crate::Arguments;
 use crate::stage::{Boot, Member, Output, Result, Stage};
+use crate::{Arguments, objects};
 use comfy_table::{Cell, Table, presets};
 use holdfast_api::client::{Client, ClientConfig};
+use holdfast_api::etcdserverpb::DeleteRangeRequest;
 use holdfast_restore::server::Ports;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::free_ports;
-use holdfast_tests::objects;
+
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-
-const SEED: u64 = 2026;
 
 /// The rows of the final table.
 #[derive(Default)]
@@ -32,8 +31,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let ports = free_ports();
     let source =
         stage.boot("cp1", Boot { ports, initial_cluster: "", joins: false, token: "demo" }).await?;
-    let all = (0..arguments.objects).map(|index| objects::object(SEED, index, 1));
-    contents::put(&source.client, all, 1).await?;
+    let all = (0..arguments.objects).map(|index| objects::deployment(index, 1));
+    contents::put(&source.client, all.chain([objects::system_namespace()]), 1).await?;
     let first = contents::read(&source.client).await?;
     println!("  {} objects, {}", first.records.len(), size(first.bytes()));
     configure(&stage, &source)?;
@@ -49,14 +48,17 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         "bytes written to the store",
     );
 
-    print_heading("Update objects and make a second backup");
+    print_heading("Update objects, delete one, and make a second backup");
     let changed =
-        (0..arguments.updates).map(|index| objects::object(SEED, index * 7 % arguments.objects, 2));
+        (0..arguments.updates).map(|index| objects::deployment(index * 7 % arguments.objects, 2));
     contents::put(&source.client, changed, 1).await?;
     let revision = contents::revision(&source.client).await?;
     contents::compact(&source.client, revision - 10).await?;
+    let deleted =
+        DeleteRangeRequest { key: objects::deployment(0, 1).key.into(), ..Default::default() };
+    source.client.kv().delete_range(deleted).await?;
     let before = contents::read(&source.client).await?;
-    println!("  {} objects updated, then compacted", arguments.updates);
+    println!("  {} objects updated, history compacted, one object deleted", arguments.updates);
     let backup = stage.holdfast(&["agent", "--config", "agent.yaml", "--once"]).await?;
     let added = newest_upload(&stage).await?;
     let share = format!(
@@ -67,6 +69,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     );
     results.add("second backup", share, "bytes written to the store");
     stage.holdfast(&["snapshots", "--from", &vault(&stage), "--keys", "keys.yaml"]).await?;
+
+    show_deleted(&stage, &mut results).await?;
 
     print_heading("Run a drill: restore the backup in a sandbox, start it and compare the data");
     let drilled = drill(&stage).await?;
@@ -96,6 +100,21 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     for member in members.into_iter().chain([restored]) {
         member.stop().await;
     }
+    Ok(())
+}
+
+async fn show_deleted(stage: &Stage, results: &mut Results) -> Result<()> {
+    print_heading("Find the deleted object, and read it as it was");
+    let (from, key) = (vault(stage), objects::deployment(0, 1).key);
+    let source = ["--from", &from, "--keys", "keys.yaml"];
+    stage.holdfast(&[&["kube", "deleted"], &source[..]].concat()).await?;
+    let get =
+        ["kube", "get", "deploy/app-0", "-n", "team-0", "-o", "yaml", "--before-delete", &key];
+    let shown = stage.holdfast(&[&get[..], &source].concat()).await?;
+    if !shown.text.contains("image: example.com/app-0:v") {
+        return Err("the deleted object was not shown".into());
+    }
+    results.add("deleted object", seconds(shown.took), "read from the vault, without a restore");
     Ok(())
 }
 
@@ -206,7 +225,7 @@ async fn compare(
     for member in std::iter::once(first).chain(more) {
         check_equal(before, &contents::read(&member.client).await?)?;
     }
-    let added = objects::object(SEED, u64::MAX, 1);
+    let added = objects::deployment(u64::MAX, 1);
     contents::put(&all, std::iter::once(added), 1).await?;
     let at = contents::revision(&all).await?;
     for member in std::iter::once(first).chain(more) {

@@ -1,0 +1,165 @@
+//! Finds the state and the objects that the arguments of `holdfast kube undelete` mean.
+
+use super::super::super::point::print_warnings;
+use super::super::Source;
+use super::UndeleteArguments;
+use anyhow::{bail, ensure};
+use holdfast_kube::State;
+use holdfast_kube::client::Client;
+use holdfast_kube::deletions::{Trace, is_short_lived, recorded_release};
+use holdfast_kube::layout::Place;
+use holdfast_kube::print::title;
+use holdfast_kube::selection::{Selection, Target};
+use holdfast_kube::undelete::Plan;
+use holdfast_restore::objects::deletions::Past;
+use holdfast_restore::objects::moment::{Moment, Series};
+use std::collections::BTreeSet;
+
+pub(super) struct Search<'a> {
+    pub(super) arguments: &'a UndeleteArguments,
+    pub(super) source: &'a Source,
+    pub(super) selection: &'a Selection,
+    pub(super) past: Past<'a>,
+}
+
+/// Where an undelete begins.
+pub(super) struct Choice {
+    pub(super) state: State,
+    pub(super) roots: Vec<Place>,
+    /// Why it is this state.
+    pub(super) reason: String,
+    pub(super) warnings: Vec<String>,
+    /// If it is the newest state: the last deletion of these objects, which were created again.
+    pub(super) undone: Option<Moment>,
+    /// Whether it is before the last deletions that the backup has of a selection.
+    pub(super) is_series: bool,
+}
+
+impl Choice {
+    fn new(state: State, roots: Vec<Place>, reason: String) -> Choice {
+        Choice { state, roots, reason, warnings: Vec::new(), undone: None, is_series: false }
+    }
+
+    fn unless_empty(self) -> anyhow::Result<Choice> {
+        ensure!(
+            !self.roots.is_empty(),
+            "nothing matches at revision {}, {}; `holdfast kube deleted` lists what was deleted",
+            self.state.revision,
+            self.reason
+        );
+        Ok(self)
+    }
+}
+
+impl Search<'_> {
+    pub(super) async fn choose(&self) -> anyhow::Result<Choice> {
+        if !self.arguments.which.is_default() {
+            return self.at_chosen_state("the moment that was given").await?.unless_empty();
+        }
+        let progress = self.source.progress();
+        if let Some(revision) = self.arguments.deletion {
+            let moment = self.past.before_deletion(revision).await?;
+            drop(progress);
+            return self.before(moment).await;
+        }
+        let (targets, mut newest) = (self.source.targets(self.selection).await?, None);
+        if self.selection.has_names() {
+            let places = Vec::from_iter(targets.iter().filter_map(Target::place));
+            let moment = self.past.before_deletion_of(&places).await?;
+            if moment.is_before_deletion {
+                drop(progress);
+                return self.before(moment).await;
+            }
+            newest = Some(moment);
+        }
+        let Series { moment, is_back, warnings } =
+            self.past.last_series(self.covers(targets), |it| self.matches(it)).await?;
+        drop(progress);
+        let (choice, undone) = match (newest, moment) {
+            (Some(newest), undone) => (self.before(newest).await?, undone),
+            (None, Some(moment)) if !is_back => {
+                (Choice { is_series: true, ..self.before(moment).await? }, None)
+            }
+            (None, undone) => {
+                let reason =
+                    "the newest state: the backup has no deletion of them since their creation";
+                let choice = self.at_chosen_state(reason).await?.unless_empty();
+                let tell = |_: &_| warnings.iter().for_each(|it| eprintln!("WARNING: {it}"));
+                (choice.inspect_err(tell)?, undone)
+            }
+        };
+        Ok(Choice { warnings, undone, ..choice })
+    }
+
+    pub(super) async fn before(&self, moment: Moment) -> anyhow::Result<Choice> {
+        print_warnings(&moment.selected);
+        let state = self.past.state(&moment).await?;
+        let (roots, reason) = (moment.roots.into_keys().collect(), moment.reason);
+        Ok(Choice::new(state, roots, reason))
+    }
+
+    /// All that matches in the state that the options give, or else in the newest.
+    async fn at_chosen_state(&self, reason: &str) -> anyhow::Result<Choice> {
+        let moment = Moment {
+            selected: self.arguments.which.select(self.past.chain).await?,
+            reason: reason.to_owned(),
+            roots: [].into(),
+            is_before_deletion: false,
+        };
+        let state = self.past.state(&moment).await?;
+        let targets = self.selection.targets(&state.resources)?;
+        let mut named = targets.iter().filter_map(Target::place);
+        if let Some(missing) = named.find(|it| state.get(it).is_none()) {
+            bail!("{} did not exist at revision {}", title(&missing), state.revision);
+        }
+        let covers = self.covers(targets);
+        let roots = state.all().filter(|it| {
+            covers([it.folder, it.namespace, it.name]) && self.selection.may_match(it)
+        });
+        let roots = Vec::from_iter(roots.map(|it| it.place()));
+        Ok(Choice::new(state, roots, moment.reason))
+    }
+
+    /// Refuses a series if the cluster has lost matching objects since the backup's last state.
+    pub(super) async fn check_is_newest(
+        &self,
+        series: &Choice,
+        client: &Client,
+    ) -> anyhow::Result<()> {
+        let Choice { state, mut roots, .. } = self.at_chosen_state("").await?;
+        let known = BTreeSet::from_iter(&series.roots);
+        let is_routine = |it: &Place| {
+            is_short_lived(&it.folder)
+                || state.object(it).is_some_and(|it| it.controller().is_some())
+        };
+        roots.retain(|it| !known.contains(it) && !is_routine(it));
+        let plan = Plan::make(&state, &roots, client, self.arguments.options()).await?;
+        let roots = BTreeSet::from_iter(&roots);
+        match plan.steps.iter().find(|it| it.is_missing() && roots.contains(&it.place)) {
+            None => Ok(()),
+            Some(step) => bail!(
+                "{} is missing too, and the backup does not have its deletion yet. Add --revision {} \
+                 for what is missing since the backup's last state, or --revision {} to include the \
+                 deletion before that",
+                title(&step.place),
+                state.revision,
+                series.state.revision
+            ),
+        }
+    }
+
+    /// Whether the options mean the key with this folder, namespace and name, whatever its labels.
+    fn covers(&self, targets: Vec<Target>) -> impl Fn([&str; 3]) -> bool + Send + Sync + use<> {
+        let (selection, release) = (self.selection.clone(), self.arguments.helm_release.clone());
+        move |parts| {
+            selection.covers(&targets, parts)
+                && release.as_deref().is_none_or(|it| recorded_release(parts) == Some(it))
+        }
+    }
+
+    fn matches(&self, trace: &Trace) -> bool {
+        let (labels, relations) = (&self.selection.labels, trace.relations.as_ref());
+        (labels.is_empty() || relations.is_some_and(|it| labels.matches_labels(&it.labels)))
+            && (self.arguments.helm_release.is_none() || trace.is_uninstall())
+    }
+}
