@@ -11,8 +11,9 @@
 # Built only when named: etcd-suites (a folder: upstream's own test programs and their
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
 # make robustness), benchmark (upstream's load client), cargo-deny, helm,
-# kube-apiserver, kube-controller-manager, kubectl (these three take many
-# minutes). Each is built once per version: a stamp file beside the binaries records the version, and a
+# kube-apiserver, kube-controller-manager, kubectl (from conda-forge if
+# micromamba is there; otherwise these three take many minutes).
+# Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
 #   HOLDFAST_PEERS   the folder; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers

@@ -105,6 +105,16 @@ pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     vec![format!("{PART}: {problem}")]
 }
 
+/// Gives [`keep`] a moment to store the vault's first files, if it is to store any.
+pub(crate) async fn wait_for_first(context: &Context) {
+    for _ in (0..5).filter(|_| context.config.wanted_files().is_some()) {
+        match context.open_vault().await {
+            Ok(vault) if !vault.chain().stores_files() => sleep(LOOK_EVERY).await,
+            _ => return,
+        }
+    }
+}
+
 /// Never ends, unless no files are to be stored.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let Some(mut known) = read(context).await else { return };

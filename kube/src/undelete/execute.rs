@@ -280,6 +280,17 @@ impl Plan<'_> {
         let is_status = |it: &Value| it["manager"] == MANAGER && it["subresource"] == "status";
         let lacks_status =
             live.uid() != old.uid() && !live.list("/metadata/managedFields").iter().any(is_status);
+        // The API server labels a Job with its UID only if it has no labels.
+        let is_lost = |name: &&str| old.label(name) == old.uid() && live.label(name).is_empty();
+        let labels = rules::JOB_LABELS.into_iter().filter(is_lost).map(|it| (it, live.uid()));
+        let labels = BTreeMap::from_iter(labels);
+        let labelled = match old.built_in_kind() == "Job" && !labels.is_empty() {
+            true => Some(
+                self.write(Method::PATCH, &path, &json!({"metadata": {"labels": labels}})).await?,
+            ),
+            false => None,
+        };
+        let live = labelled.as_ref().unwrap_or(live);
         match old.built_in_kind() {
             "CustomResourceDefinition" if !live.has_condition("Established") => {
                 return Err(Setback::Passing("it is not established yet".to_owned()));

@@ -263,6 +263,9 @@ pub(super) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<&'s
             Some("its old number of replicas could have claims deleted")
         }
         "Pod" | "Job" => Some("pods and Jobs cannot be changed"),
+        "ConfigMap" | "Secret" if live.json["immutable"] == true => {
+            Some("it is immutable; delete it, and run the command again")
+        }
         "Secret" if is_token(old) => Some("its token belongs to the present account"),
         _ => None,
     }

@@ -135,12 +135,9 @@ impl Plan<'_> {
             .ok()
             .filter(|_| text != "[]")
             .unwrap_or(json!([{}]));
-        let mut patch =
+        let patch =
             json!({"metadata": {"managedFields": managers, "annotations": {PLACEHOLDER: null}}});
-        // The API server labels a Job with its UID only if it has no labels.
-        for name in rules::JOB_LABELS.into_iter().filter(|it| old.label(it) == old.uid()) {
-            patch["metadata"]["labels"][name] = json!(uids.get(old.uid()));
-        }
+
         // Under another manager, since an empty map of annotations would count as its field.
         let path = step.path() + "?fieldManager=holdfast";
         self.client.call(Method::PATCH, &path, Some(&patch)).await?;

@@ -48,6 +48,9 @@ pub struct Objects {
     pub api_server: Option<Served>,
 }
 
+/// Takes a key, and its value unless it was deleted.
+type Visit<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
+
 /// The keys of a census.
 pub(super) struct Keys {
     /// They open the values.
@@ -85,7 +88,7 @@ impl Census {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Census>, String> {
         let db = open_database(database).map_err(|error| error.to_string())?;
-        let scan = |visit: &mut dyn FnMut(&[u8], Option<&[u8]>)| {
+        let scan = |visit: &mut Visit<'_>| {
             let scanned = DatabaseRecords::new(&db).scan(&mut |record| {
                 let content = record.key_value()?;
                 visit(content.key, (!record.at.tombstone).then_some(content.value));
@@ -152,7 +155,7 @@ impl Census {
                 expected.pods += u64::from(folder == "pods");
                 expected.secrets += u64::from(folder == "secrets");
                 let is_better =
-                    expected.secret.as_ref().is_none_or(|it| is_encrypted > it.is_encrypted);
+                    expected.secret.as_ref().is_none_or(|it| is_encrypted && !it.is_encrypted);
                 if folder == "secrets" && is_better && is_plain(namespace) && is_plain(name) {
                     let (namespace, name) = (namespace.to_owned(), name.to_owned());
                     let digest = data_digest(&object.json);

@@ -3,7 +3,7 @@
 //! That is the state before the first write of their deletion. A deletion may be too young for the
 //! vault, or lie between two snapshots: then it is the last state that has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_kube::State;
 use holdfast_kube::deletions::{
@@ -68,15 +68,15 @@ pub struct Moment {
 pub struct Series {
     /// The moment before it; `None` if the backup has no such deletion.
     pub moment: Option<Moment>,
-    /// Whether all of its objects were created again since.
-    pub is_back: bool,
+    /// Those of its objects that were not created again since.
+    pub gone: BTreeSet<Place>,
     /// Why it may not be the deletion that is meant.
     pub warnings: Vec<String>,
 }
 
 /// The last thing that happened to an object.
 enum Last {
-    Deletion(Trace),
+    Deletion(Box<Trace>),
     /// In this revision.
     Write(i64),
 }
@@ -130,7 +130,7 @@ impl Past<'_> {
                 }
             }
             if let Some((trace, lineage)) = found {
-                return Ok(Some((Last::Deletion(trace), lineage)));
+                return Ok(Some((Last::Deletion(trace.into()), lineage)));
             }
         }
         Ok(None)
@@ -224,7 +224,7 @@ impl Past<'_> {
                 .await?
                 .ok_or_else(|| MomentError::Unknown(title(place)))?;
             match last {
-                Last::Deletion(trace) => traces.push(trace),
+                Last::Deletion(trace) => traces.push(*trace),
                 Last::Write(revision) => drop(others.insert(place.clone(), Some(revision))),
             }
             lineages.push(lineage);
@@ -303,8 +303,8 @@ impl Past<'_> {
             )
         }));
         let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
-        let is_back = roots.iter().all(|it| it.is_back);
-        Ok(Series { moment: self.moment(roots, self.lineage()).await?, is_back, warnings })
+        let gone = roots.iter().filter(|it| !it.is_back).map(|it| it.place.clone()).collect();
+        Ok(Series { moment: self.moment(roots, self.lineage()).await?, gone, warnings })
     }
 
     /// All objects at that moment. A root that was written between it and its own deletion has that

@@ -161,9 +161,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
             "{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster"
         );
     }
-    if choice.is_series {
-        search.check_is_newest(&choice, &client).await?;
-    }
+    search.check_is_newest(&choice, &client).await?;
     let undone = std::mem::take(&mut choice.undone);
     let mut plan = Plan::make(&choice.state, &choice.roots, &client, arguments.options()).await?;
     // Objects of these names exist, but they may be empty shells of the deleted ones.

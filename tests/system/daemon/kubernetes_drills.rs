@@ -42,7 +42,7 @@ fn object(key: &str, kind: &str) -> Request {
     let name = key.rsplit('/').next().unwrap().as_bytes();
     let kind = field(1, &[field(1, b"v1"), field(2, kind.as_bytes())].concat());
     let value = [&b"k8s\0"[..], &kind, &field(2, &field(1, &field(1, name)))].concat();
-    Request::RequestPut(PutRequest { key: key.into(), value: value.into(), ..Default::default() })
+    Request::RequestPut(PutRequest { key: key.into(), value, ..Default::default() })
 }
 
 /// A namespace and a pod, below a prefix that the drill has to find.
@@ -113,7 +113,8 @@ fn restricted_drill(site: &Site, before: &str, more: &[&str]) -> Value {
     command.args(["--user", "--map-root-user", "sh", "-c", &format!("{before} \"$@\""), "sh"]);
     command.arg(holdfast_peers::holdfast()).args(site.on_vault(&["drill", "-o", "json"]));
     let output = command.args(more).output().unwrap();
-    serde_json::from_slice(&output.stdout).expect(&String::from_utf8_lossy(&output.stderr))
+    let errors = String::from_utf8_lossy(&output.stderr);
+    serde_json::from_slice(&output.stdout).expect(&errors)
 }
 
 #[tokio::test]
@@ -209,6 +210,25 @@ async fn the_agents_failure_at_l7_stands_until_a_drill_reaches_l7() {
     assert_eq!(levels(&drill(&site, &[]).await), ("L7", None));
     assert!(!stands().await);
     Agent::start(&site, &[]).until("holdfast_proven_level", |level| level == 7.0).await;
+}
+
+#[tokio::test]
+async fn the_first_drill_of_a_new_vault_has_the_keys_among_the_nodes_files() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    write(&etcd.client(), [object("/own/namespaces/kube-system", "Namespace")]).await;
+    site.configure_agent(&etcd, Login::default());
+    site.init().await;
+    save(&site, "etc/kubernetes/manifests/kube-apiserver.yaml", API_SERVER);
+    save(&site, "etc/keys/enc.yaml", std::fs::read(KEYS).unwrap());
+    let sections =
+        "drill: {schedule: '@yearly', directory: drills}\ncontrolPlane: {root: node, node: cp1}\n";
+    configure(&site, &format!("{QUICK}{sections}"), "");
+    let mut agent = Agent::start(&site, &[]);
+    agent.until("holdfast_proven_level", |level| level == 7.0).await;
+    until("it says so", || agent.log().contains("Drill passed")).await;
+    let log = agent.log();
+    let (before, _) = log.split_once("Drill passed").unwrap();
+    assert!(before.contains("Stored this node's files"), "{log}");
 }
 
 #[tokio::test]

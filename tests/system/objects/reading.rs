@@ -135,12 +135,15 @@ async fn compare_output(cluster: &Cluster<'_>, real: &ApiServer, served: &Served
 
 fn check_guards(cluster: &Cluster<'_>, served: &Served) {
     assert_eq!(std::fs::metadata(&served.kubeconfig).unwrap().permissions().mode() & 0o777, 0o600);
-    // Without a token, kubectl would ask for a password.
-    let text = std::fs::read_to_string(&served.kubeconfig).unwrap();
-    let url = text.split(['"', ' ', '\n']).find(|it| it.starts_with("https://")).unwrap();
-    let mut curl = std::process::Command::new("curl");
-    curl.args(["--silent", "--insecure", "--noproxy", "*", &format!("{url}/api/v1/secrets")]);
-    assert_eq!(serde_json::from_str::<Value>(&run(&mut curl)).unwrap()["code"], 401);
+    // With a certificate, kubectl sends no token and asks for no password.
+    let url = run(&mut served.client(cluster, "kubectl", "config view -o jsonpath={..server}"));
+    let own = cluster.pki.client("root");
+    let mut tokenless = cluster.api.kubectl(&words(
+        "get --raw /api/v1/secrets --insecure-skip-tls-verify --kubeconfig /dev/null",
+    ));
+    tokenless.arg("--server").arg(url).arg("--client-key").arg(own.key);
+    let output = tokenless.arg("--client-certificate").arg(own.cert).output().unwrap();
+    assert_has(&String::from_utf8_lossy(&output.stderr), &["You must be logged in"]);
     for (line, reason) in [
         ("get --raw /api/v1/secrets --token wrong", "You must be logged in"),
         ("get --raw /version --token wrong", "You must be logged in"),

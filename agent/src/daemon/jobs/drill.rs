@@ -9,6 +9,7 @@ use crate::config::DrillConfig;
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{StepLabel, seconds};
 use crate::report::state::{DrillFailure, DrillTarget};
+use crate::stores::files;
 use crate::vaults::{self, damage};
 use holdfast_restore::drill::DrillReport;
 use holdfast_restore::point;
@@ -56,6 +57,8 @@ impl Worker {
     /// Gives the last report, and leaves its `target`.
     async fn prove_all(&self, target: &mut DrillTarget) -> Proof {
         let config = self.context.config.drill.as_ref().ok_or("no drill is configured")?;
+        // The first drill follows the first round, and needs the keys among the files.
+        files::wait_for_first(&self.context).await;
         // The vault is opened again, because the drill must also prove that the configured keys
         // open its seeds.
         let mut vault = self.context.open_vault().await?;

@@ -31,13 +31,13 @@ pub(super) struct Choice {
     pub(super) warnings: Vec<String>,
     /// If it is the newest state: the last deletion of these objects, which were created again.
     pub(super) undone: Option<Moment>,
-    /// Whether it is before the last deletions that the backup has of a selection.
-    pub(super) is_series: bool,
+    /// If it is before the last deletions of a selection: the objects that these have taken.
+    gone: BTreeSet<Place>,
 }
 
 impl Choice {
     fn new(state: State, roots: Vec<Place>, reason: String) -> Choice {
-        Choice { state, roots, reason, warnings: Vec::new(), undone: None, is_series: false }
+        Choice { state, roots, reason, warnings: Vec::new(), undone: None, gone: BTreeSet::new() }
     }
 
     fn unless_empty(self) -> anyhow::Result<Choice> {
@@ -72,13 +72,13 @@ impl Search<'_> {
             }
             newest = Some(moment);
         }
-        let Series { moment, is_back, warnings } =
+        let Series { moment, gone, warnings } =
             self.past.last_series(self.covers(targets), |it| self.matches(it)).await?;
         drop(progress);
         let (choice, undone) = match (newest, moment) {
             (Some(newest), undone) => (self.before(newest).await?, undone),
-            (None, Some(moment)) if !is_back => {
-                (Choice { is_series: true, ..self.before(moment).await? }, None)
+            (None, Some(moment)) if !gone.is_empty() => {
+                (Choice { gone, ..self.before(moment).await? }, None)
             }
             (None, undone) => {
                 let reason =
@@ -126,13 +126,16 @@ impl Search<'_> {
         series: &Choice,
         client: &Client,
     ) -> anyhow::Result<()> {
+        if series.gone.is_empty() {
+            return Ok(());
+        }
         let Choice { state, mut roots, .. } = self.at_chosen_state("").await?;
-        let known = BTreeSet::from_iter(&series.roots);
+
         let is_routine = |it: &Place| {
             is_short_lived(&it.folder)
                 || state.object(it).is_some_and(|it| it.controller().is_some())
         };
-        roots.retain(|it| !known.contains(it) && !is_routine(it));
+        roots.retain(|it| !series.gone.contains(it) && !is_routine(it));
         let plan = Plan::make(&state, &roots, client, self.arguments.options()).await?;
         let roots = BTreeSet::from_iter(&roots);
         match plan.steps.iter().find(|it| it.is_missing() && roots.contains(&it.place)) {

@@ -11,6 +11,8 @@ use holdfast_tests::etcd::free_ports;
 
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 
 /// The rows of the final table.
@@ -42,11 +44,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let backup = stage.holdfast(&["agent", "--config", "agent.yaml", "--once"]).await?;
     let snapshots = snapshots(&stage).await?;
     let uploaded = number(&snapshots[0], "uploaded_bytes");
-    results.add(
-        "first backup",
-        format!("{} in {}", size(uploaded), seconds(backup.took)),
-        "bytes written to the store",
-    );
+    let figure = format!("{} in {}", size(uploaded), seconds(backup.took));
+    results.add("first backup", figure, "bytes written to the store");
 
     print_heading("Update objects, delete one, and make a second backup");
     let changed =
@@ -54,9 +53,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     contents::put(&source.client, changed, 1).await?;
     let revision = contents::revision(&source.client).await?;
     contents::compact(&source.client, revision - 10).await?;
-    let deleted =
-        DeleteRangeRequest { key: objects::deployment(0, 1).key.into(), ..Default::default() };
-    source.client.kv().delete_range(deleted).await?;
+    let key = objects::deployment(0, 1).key.into();
+    source.client.kv().delete_range(DeleteRangeRequest { key, ..Default::default() }).await?;
     let before = contents::read(&source.client).await?;
     println!("  {} objects updated, history compacted, one object deleted", arguments.updates);
     let backup = stage.holdfast(&["agent", "--config", "agent.yaml", "--once"]).await?;
@@ -133,7 +131,9 @@ fn configure(stage: &Stage, source: &Member) -> Result<()> {
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
          - resources: [\"*.*\"]\n  providers:\n  - aesgcm:\n      keys:\n      - name: demo\n        secret: {key}\n"
     );
-    std::fs::write(stage.dir.join("keys.yaml"), keys)?;
+    let mut private = std::fs::File::options();
+    private.write(true).create_new(true).mode(0o600);
+    private.open(stage.dir.join("keys.yaml"))?.write_all(keys.as_bytes())?;
     let agent = format!(
         "etcd:\n  endpoints: [\"{}\"]\nvault:\n  url: {}\n  encryptionConfig: keys.yaml\n\
          stateDirectory: state\nlog:\n  level: warn\n",
