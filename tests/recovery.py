@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Loses a real kubeadm control plane in several ways, and recovers it with `holdfast recover`.
+The scenario `deleted` loses objects instead, and makes a smaller cluster of its own: see recovery/undelete.py.
 
     tests/recovery.py [SCENARIO...]     default: all, one after the other on one cluster
     tests/recovery.py --turn NUMBER     one of the brief ones, chosen by the number
@@ -20,8 +21,9 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).with_suffix("")))
 sys.path.insert(1, str(pathlib.Path(__file__).with_name("runbooks")))
 import pages
-from kubeadm_cluster import (NODES, RIG, VAULT, Failed, Marks, address, create, each, eventually, expect, files,
+from kubeadm_cluster import (HELM, NODES, RIG, VAULT, Failed, Marks, address, create, each, eventually, expect, files,
                              on, protected, recover, replace, rig)
+from undelete import deleted
 
 REPOSITORY = pathlib.Path(__file__).parent.parent
 KEYS = "/etc/kubernetes/enc/enc.yaml"
@@ -272,9 +274,8 @@ def by_hand():
 
 def chart():
     """The agents are the pods of the Helm chart, which return with the cluster."""
-    helm = pathlib.Path(os.environ.get("PEERS", "~/.cache/holdfast/peers"), "helm").expanduser()
     values = "config.vault.url=s3://backups/prod,controlPlane.enabled=true,credentialsSecret=store"
-    objects = subprocess.run([helm, "template", "backups", REPOSITORY / "etc/helm/holdfast", "--kube-version", "1.34.0",
+    objects = subprocess.run([HELM, "template", "backups", REPOSITORY / "etc/helm/holdfast", "--kube-version", "1.34.0",
                               "--set", values], capture_output=True, text=True, check=True).stdout
     pathlib.Path(os.environ["RIG"], "shared/chart.yaml").write_text(objects)
     each(lambda node: on(node, "systemctl disable --now holdfast-agent; rm -r /etc/holdfast /var/lib/holdfast"), NODES)
@@ -422,7 +423,7 @@ def refusals():
 
 SCENARIOS = {it.__name__: it for it in (
     data_deleted, same_addresses, other_addresses, from_file, two_lost, one_lost, back_in_time, expired,
-    expired_in_place, rotated_key, dropped_key, bundled, by_hand, chart, installed_anew, killed, refusals)}
+    expired_in_place, rotated_key, dropped_key, bundled, by_hand, chart, installed_anew, killed, refusals, deleted)}
 BRIEF = (data_deleted, same_addresses, other_addresses, two_lost, one_lost)
 
 
@@ -437,9 +438,11 @@ def main(arguments):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     rig("tools", os.environ.get("HOLDFAST_BIN", "target/debug/holdfast"))
     try:
-        if not (keeps and (folder / "shared/sheet.yaml").exists()):
-            create()
+        has_cluster = keeps and (folder / "shared/sheet.yaml").exists() and (folder / "nodes/w1").exists()
         for name in names:
+            if not has_cluster and name != "deleted":
+                create()
+            has_cluster = name != "deleted"
             began = time.monotonic()
             SCENARIOS[name]()
             print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)

@@ -6,8 +6,8 @@ each page is for, as kubeadm lays a node out or under systemd. It is also the te
 
 HOLDFAST_BIN is the binary (default target/debug/holdfast), HOLDFAST_PEERS the folder with etcd-3.6 and versitygw.
 HOLDFAST_TRACE=1 prints each command when it starts, and its output.
-Blocks that need a whole Kubernetes (kubectl, kubeadm, k3s, `recover` on kubeadm) do not run. Every other block runs in some emergency, or the
-test fails. Needs root, namespaces, and what `make packages` installs; where these are missing it says so and exits with 77.
+Blocks that need a whole Kubernetes (kubectl, kubeadm, k3s, `holdfast kube`, `recover` on kubeadm) do not run. Every other block runs in some
+emergency, or the test fails. Needs root, namespaces, and what `make packages` installs; where these are missing it says so and exits with 77.
 """
 
 import concurrent.futures

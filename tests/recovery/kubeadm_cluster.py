@@ -8,8 +8,10 @@ import subprocess
 import time
 
 RIG = pathlib.Path(__file__).with_name("rig.sh")
+HELM = pathlib.Path(os.environ.get("PEERS", "~/.cache/holdfast/peers"), "helm").expanduser()
 NODES = ("cp1", "cp2", "cp3")
 VAULT = "--from s3://backups/prod --keys /shared/sheet.yaml --credentials /shared/agent.env"
+SETUP = "holdfast setup s3://backups/prod --credentials /shared/agent.env"
 SHELL = """set -euo pipefail
 export KUBECONFIG=/etc/kubernetes/admin.conf
 pki=/etc/kubernetes/pki/etcd
@@ -99,15 +101,14 @@ def create():
         kubectl run stays --image "$(</opt/rig/pause)" --overrides '{{"spec": {{"nodeName": "w1"}}}}'
         kubectl wait --for condition=Ready pod/stays --timeout 120s""")
     on("cp2", f"sed -i '/- kube-apiserver$/a\\    - {EDIT}' {API_SERVER}")
-    setup = "holdfast setup s3://backups/prod --credentials /shared/agent.env"
-    said = on("cp1", f"{setup} --sheet /shared/sheet.yaml")
+    said = on("cp1", f"{SETUP} --sheet /shared/sheet.yaml")
     expect("PASSED" in said and "can be recovered from the vault alone" in said, said)
     key = on("cp1", "grep -o 'secret: .*' /shared/sheet.yaml").split()[1]
     expect(key not in said, "the key was printed")
     for node in NODES[1:]:
-        on(node, f"{setup} --keys /shared/sheet.yaml")
+        on(node, f"{SETUP} --keys /shared/sheet.yaml")
     before = files("cp1")
-    on("cp1", f"{setup} --sheet /shared/sheet.yaml")
+    on("cp1", f"{SETUP} --sheet /shared/sheet.yaml")
     expect(files("cp1") == before, "a second setup has changed files")
 
 

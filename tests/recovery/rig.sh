@@ -307,7 +307,9 @@ do_inside_machine() { # name
   mount -t tmpfs -o mode=755 tmpfs run
   mount -t tmpfs -o mode=755 tmpfs dev
   cp -a /dev/{null,zero,full,random,urandom,tty,fd,stdin,stdout,stderr} dev/
-  mkdir dev/shm
+  mkdir dev/{shm,pts}
+  mount -t devpts -o newinstance devpts dev/pts
+  ln -s pts/ptmx dev/
   touch dev/kmsg
 
   mount -t proc proc proc

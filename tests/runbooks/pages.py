@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 KINDS = ("kubeadm", "systemd", "k3s")
 # Commands that need a whole Kubernetes, as `holdfast recover` does on kubeadm: tests/recovery.py has one.
-KUBERNETES = re.compile(r"\b(kubectl|kubeadm|k3s)\b")
+KUBERNETES = re.compile(r"\b(kubectl|kubeadm|k3s|holdfast kube)\b")
 
 
 @dataclass(frozen=True)
