@@ -127,7 +127,7 @@ fuzz:
 
 bench: peers
 	tests/packages.sh restic
-	tests/peers/build.sh benchmark
+	tests/peers/build.sh benchmark kube-apiserver kubectl
 	$(CARGO) build --profile dist --locked -p holdfast -p holdfast-tests --bin holdfast --bin bench
 	$(TARGET)/dist/bench --holdfast $(TARGET)/dist/holdfast
 

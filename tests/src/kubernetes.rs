@@ -150,6 +150,11 @@ impl ApiServer {
         self.client("kubectl", args)
     }
 
+    /// The server's process id.
+    pub fn process(&self) -> u32 {
+        self.processes[0].id()
+    }
+
     /// Errors in its log that contain `word`.
     pub fn errors(&self, word: &str, most: usize) -> String {
         let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();

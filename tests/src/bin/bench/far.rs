@@ -22,9 +22,10 @@ use http::Method;
 use object_store::ObjectStoreExt;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-const BUCKET: &str = "bench";
+pub(crate) const BUCKET: &str = "bench";
 const KEYS: u64 = 2_000;
 /// The revisions in each log object. One of them changes [`BUSY`].
 const WRITES: u64 = 10;
@@ -114,7 +115,7 @@ impl Source {
 }
 
 /// Uploads the files that have changed since they were last uploaded.
-async fn upload(
+pub(crate) async fn upload(
     vault: &Vault,
     s3: &S3,
     uploaded: &mut BTreeMap<PathBuf, SystemTime>,
@@ -140,6 +141,14 @@ async fn upload(
     stream::iter(changed).map(put).buffer_unordered(16).try_collect().await
 }
 
+/// The holdfast binary on the uploaded vault, through the proxy.
+pub(crate) fn command(vault: &Vault, (s3, proxy): (&S3, &Proxy), arguments: &[&str]) -> Command {
+    let mut command = vault.command(arguments);
+    command.args(["--from", &format!("s3://{BUCKET}/vault"), "--keys", "keys.yaml"]);
+    command.envs(s3.environment()).env("AWS_ENDPOINT_URL", proxy.url());
+    command
+}
+
 /// The median time of a command, and the requests of its last run.
 fn row(
     vault: &Vault,
@@ -150,10 +159,7 @@ fn row(
 ) -> Result<[String; 7]> {
     let (mut times, mut processor, mut requests) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..runs {
-        let mut command = vault.command(arguments);
-        command.args(["--from", &format!("s3://{BUCKET}/vault"), "--keys", "keys.yaml"]);
-        command.envs(s3.environment()).env("AWS_ENDPOINT_URL", proxy.url());
-        let run = measure(&mut command, &vault.path("far.log"))?;
+        let run = measure(&mut command(vault, (s3, proxy), arguments), &vault.path("far.log"))?;
         times.push(run.took);
         processor.push(run.processor);
         requests = proxy.take_requests();

@@ -4,7 +4,8 @@
 //! restores (compared with etcdutl), the growth of the vault (compared with the new records alone
 //! and with restic), a day of hourly backups, the bundled server under load (compared with etcd
 //! 3.6), incremental backups (compared with whole streams), restores with a long revision log, and
-//! the cost of an hour of protection. The parts `far` and `kubernetes` have data of their own.
+//! the cost of an hour of protection. The parts `far`, `kubernetes` and `objects` have data of
+//! their own.
 //!
 //! The benchmark prints results and their bounds. A result outside its bound is no failure; a
 //! program that fails is. Compared programs run alternately, and the medians count. All processes
@@ -22,6 +23,7 @@ mod kubernetes;
 mod load;
 mod log;
 mod member;
+mod objects;
 mod process;
 mod protection;
 mod proxy;
@@ -81,6 +83,9 @@ struct Arguments {
     /// The clusters for the requests of Kubernetes
     #[arg(long, value_enum, value_delimiter = ',', default_value = "one,three,apart")]
     layouts: Vec<kubernetes::Layout>,
+    /// The numbers of Kubernetes objects for the commands that read them
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "15000,150000")]
+    objects: Vec<u64>,
     /// Working folder, removed at the end; a folder of an earlier run is replaced
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
@@ -111,6 +116,8 @@ enum Part {
     Log,
     /// Commands on a store that is far away, with an hour of log and with --hours of it.
     Far,
+    /// `holdfast kube` and a drill on Kubernetes objects, against etcdutl, etcd and kube-apiserver.
+    Objects,
     /// Restores with one hour of log and with ten, against etcdutl.
     Replay,
     /// The processor time of an hour of protection, against `etcdctl snapshot save`.
@@ -162,15 +169,18 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     let wanted = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     let setup = Setup::new(&arguments.dir, &arguments.holdfast)?;
     print_machine();
+    let window = Window { objects_per_hour: arguments.log_objects, hours: arguments.hours };
     if !arguments.huge && wanted(Part::Far) {
-        let window = Window { objects_per_hour: arguments.log_objects, hours: arguments.hours };
         far::compare(&setup, window, arguments.runs).await?;
+    }
+    if !arguments.huge && wanted(Part::Objects) {
+        objects::compare(&setup, &arguments.objects, window, arguments.runs).await?;
     }
     if !arguments.huge && wanted(Part::Kubernetes) {
         let scale = Scale { runs: arguments.runs, share: arguments.share };
         kubernetes::compare(&setup, 150 * arguments.size_mb, &arguments.layouts, scale).await?;
     }
-    let needs_no_store = |part: &Part| matches!(part, Part::Far | Part::Kubernetes);
+    let needs_no_store = |part: &Part| matches!(part, Part::Far | Part::Kubernetes | Part::Objects);
     if !arguments.only.is_empty() && arguments.only.iter().all(needs_no_store) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }

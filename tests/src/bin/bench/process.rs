@@ -41,10 +41,39 @@ pub(crate) struct Beside {
 
 /// Runs a program to its end and writes its output to `log`.
 pub(crate) fn measure(command: &mut Command, log: &Path) -> Result<Run> {
-    measured(command, log, || Ok(()))
+    measured(command, log, |_| Ok(()))
 }
 
-/// The same, and also measures the process `other` meanwhile.
+/// The time in milliseconds since 1970, the processor time and the anonymous memory of a process.
+pub(crate) struct Samples(Vec<(i64, Duration, u64)>);
+
+impl Samples {
+    /// What the process used in a period.
+    pub(crate) fn between(&self, from_ms: i64, to_ms: i64) -> Run {
+        let inside = || self.0.iter().filter(|sample| (from_ms..=to_ms).contains(&sample.0));
+        let ends = inside().next().zip(inside().next_back());
+        Run {
+            took: Duration::from_millis(to_ms.abs_diff(from_ms)),
+            processor: ends.map_or(Duration::ZERO, |(first, last)| last.1.saturating_sub(first.1)),
+            peak_anonymous: inside().map(|sample| sample.2).max().unwrap_or(0),
+            read_bytes: 0,
+        }
+    }
+}
+
+/// The same as [`measure`], and keeps each sample.
+pub(crate) fn measure_over_time(command: &mut Command, log: &Path) -> Result<(Run, Samples)> {
+    let mut samples = Vec::new();
+    let run = measured(command, log, |process| {
+        let memory = anonymous(&std::fs::read_to_string(format!("/proc/{process}/status"))?);
+        let now_ms = jiff::Timestamp::now().as_millisecond();
+        samples.push((now_ms, processor_time_of(process)?, memory));
+        Ok(())
+    })?;
+    Ok((run, Samples(samples)))
+}
+
+/// The same as [`measure`], and also measures the process `other` meanwhile.
 pub(crate) fn measure_beside(
     command: &mut Command,
     log: &Path,
@@ -52,7 +81,7 @@ pub(crate) fn measure_beside(
 ) -> Result<(Run, Beside)> {
     let before = processor_time_of(other)?;
     let (mut beside, status) = (Beside::default(), format!("/proc/{other}/status"));
-    let run = measured(command, log, || {
+    let run = measured(command, log, |_| {
         let anonymous = anonymous(&std::fs::read_to_string(&status)?);
         beside.peak_anonymous = beside.peak_anonymous.max(anonymous);
         Ok(())
@@ -64,7 +93,7 @@ pub(crate) fn measure_beside(
 fn measured(
     command: &mut Command,
     log: &Path,
-    mut on_poll: impl FnMut() -> Result<()>,
+    mut on_poll: impl FnMut(u32) -> Result<()>,
 ) -> Result<Run> {
     let output = File::create(log)?;
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
@@ -78,7 +107,7 @@ fn measured(
             break;
         }
         run.peak_anonymous = run.peak_anonymous.max(anonymous(&status));
-        on_poll()?;
+        on_poll(child.id())?;
         std::thread::sleep(POLL_INTERVAL);
     }
     run.took = started.elapsed();
@@ -160,6 +189,14 @@ mod tests {
         let (run, beside) = outcome.expect("it works");
         assert!(beside.processor > Duration::ZERO && beside.peak_anonymous > 0, "{beside:?}");
         assert!(beside.processor > run.processor, "{beside:?}, {run:?}");
+    }
+
+    #[test]
+    fn period_counts_only_its_own_samples() {
+        let sample = |(at, spent, memory)| (at, Duration::from_secs(spent), memory);
+        let all = [(10, 1, 90), (20, 2, 5), (30, 4, 7), (40, 5, 6), (50, 9, 80)];
+        let run = Samples(all.map(sample).into()).between(15, 45);
+        assert_eq!((run.took.as_millis(), run.processor.as_secs(), run.peak_anonymous), (30, 3, 7));
     }
 
     #[test]
