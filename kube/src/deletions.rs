@@ -156,7 +156,11 @@ impl Trace {
         self.relations = Some(Relations {
             uid: object.uid().to_owned(),
             owners: object.owners().iter().map(|it| text(&it["uid"])).collect(),
-            controller: object.controller().map(|it| text(&it["kind"])),
+            controller: object.controller().map(|it| text(&it["kind"])).or_else(|| {
+                let is_automatic =
+                    !object.label("kube-aggregator.kubernetes.io/automanaged").is_empty();
+                is_automatic.then(|| "the API server".to_owned())
+            }),
             release: release_of(object),
             is_record: is_release_record(object),
             is_uninstalled: is_uninstalled(object)

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! scope     what went with the named objects
-//!  └ plan      looks at the cluster, and decides for each object      rules, volumes
+//!  └ plan      looks at the cluster, and decides for each object      rules, volumes, helm
 //!    └ execute    creates in stages, then gives the objects their owners
 //!      └ verify     reads everything again, then gives back the field managers
 //! ```
@@ -13,6 +13,7 @@
 
 mod cluster;
 mod execute;
+mod helm;
 mod plan;
 mod report;
 mod rules;

@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::cluster::{self, collection, get, get_at, member};
 use super::rules::{self, Stage};
 use super::volumes::{self, Binding};
-use super::{AT_ONCE, Options, is_unfinished, scope};
+use super::{AT_ONCE, Options, helm, is_unfinished, scope};
 use crate::client::{ApiError, Client};
 use crate::layout::{DEFINITIONS, NAMESPACES, Place};
 use crate::print::title;
@@ -155,6 +155,7 @@ impl<'a> Plan<'a> {
         plan.follow_deletions();
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
+        plan.check_releases().await;
         plan.bind_claims().await?;
         plan.check_rights().await;
         plan.steps.sort_by_key(|step| step.stage);
@@ -255,6 +256,9 @@ impl<'a> Plan<'a> {
         }
         if is_unfinished(live) {
             return Action::Finish;
+        }
+        if helm::was_uninstalled(old, live) {
+            return Action::Overwrite;
         }
         // A controller makes this account before we can.
         let is_default_account = (&*step.place.folder, &*step.place.name)

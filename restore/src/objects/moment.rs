@@ -70,13 +70,16 @@ pub struct Series {
     pub moment: Option<Moment>,
     /// Those of its objects that were not created again since.
     pub gone: BTreeSet<Place>,
+    /// Whether the backup has every write since.
+    pub is_certain: bool,
     /// Why it may not be the deletion that is meant.
     pub warnings: Vec<String>,
 }
 
 /// The last thing that happened to an object.
 enum Last {
-    Deletion(Box<Trace>),
+    /// With whether the backup lacks writes after it.
+    Deletion(Box<Trace>, bool),
     /// In this revision.
     Write(i64),
 }
@@ -88,6 +91,23 @@ pub fn listed(parts: [&str; 3]) -> Writes {
         folder if is_container(folder) || recorded_release(parts).is_some() => Writes::All,
         _ => Writes::Deletions,
     }
+}
+
+/// A series ends at a pause, and at an object that was deleted again later.
+fn start_of_last_series(deletions: &[Deletion]) -> usize {
+    let (mut seen, mut next) = (BTreeSet::<&Place>::new(), None);
+    for (at, deletion) in deletions.iter().enumerate().rev() {
+        let places = || deletion.roots.iter().map(|it| &it.place).chain(&deletion.others);
+        let last = deletion.roots.last().map_or(deletion.began, |it| it.began);
+        if next.is_some_and(|next| !is_near(last, next, SERIES_MS))
+            || places().any(|it| seen.contains(it))
+        {
+            return at + 1;
+        }
+        seen.extend(places());
+        next = Some(deletion.began);
+    }
+    0
 }
 
 fn before(began: Mark) -> String {
@@ -130,7 +150,8 @@ impl Past<'_> {
                 }
             }
             if let Some((trace, lineage)) = found {
-                return Ok(Some((Last::Deletion(trace.into()), lineage)));
+                let has_gap = history.unknown().iter().any(|it| it.last > trace.ended.revision);
+                return Ok(Some((Last::Deletion(trace.into(), has_gap), lineage)));
             }
         }
         Ok(None)
@@ -218,13 +239,17 @@ impl Past<'_> {
     /// See [`MomentError`].
     pub async fn before_deletion_of(&self, places: &[Place]) -> Result<Moment, MomentError> {
         let (mut traces, mut others, mut lineages) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut doubtful = None;
         for place in places {
             let (last, lineage) = self
                 .last_deletion(place)
                 .await?
                 .ok_or_else(|| MomentError::Unknown(title(place)))?;
             match last {
-                Last::Deletion(trace) => traces.push(*trace),
+                Last::Deletion(trace, has_gap) => {
+                    doubtful = doubtful.or(has_gap.then_some(place));
+                    traces.push(*trace);
+                }
                 Last::Write(revision) => drop(others.insert(place.clone(), Some(revision))),
             }
             lineages.push(lineage);
@@ -251,6 +276,9 @@ impl Past<'_> {
             (None, []) => return Err(MomentError::Unknown("such an object".to_owned())),
         };
         moment.roots.append(&mut others);
+        moment.selected.notes.extend(doubtful.map(|place| {
+ format!("{WARNING}the backup has only snapshots for a time after this deletion; {} may have been created and deleted again in there", title(place))
+ }));
         if lineage != self.lineage() {
             moment.selected.notes.push(format!(
                 "{WARNING}this state is from before the cluster's history was replaced"
@@ -290,12 +318,12 @@ impl Past<'_> {
         if deletions.iter().any(|it| !it.is_routine) {
             deletions.retain(|it| !it.is_routine);
         }
-        let last = |it: &Deletion| it.roots.last().map_or(it.began, |it| it.began);
-        let mut all = deletions.chunk_by(|a, b| is_near(last(a), b.began, SERIES_MS));
-        let series = all.next_back().unwrap_or_default();
+
+        let (earlier, series) = deletions.split_at(start_of_last_series(&deletions));
         let mut warnings = found.warnings(series.first().map_or(0, |it| it.began.revision));
+        let is_certain = warnings.is_empty();
         let is_missing = |it: &&Deletion| it.roots.iter().any(|it| !it.is_back);
-        warnings.extend(all.flatten().rfind(is_missing).map(|earlier| {
+        warnings.extend(earlier.iter().rfind(is_missing).map(|earlier| {
             format!(
                 "an earlier deletion also matches and is not in this plan: revision {}. \
                  `holdfast kube deleted` lists all",
@@ -304,7 +332,7 @@ impl Past<'_> {
         }));
         let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
         let gone = roots.iter().filter(|it| !it.is_back).map(|it| it.place.clone()).collect();
-        Ok(Series { moment: self.moment(roots, self.lineage()).await?, gone, warnings })
+        Ok(Series { moment: self.moment(roots, self.lineage()).await?, gone, is_certain, warnings })
     }
 
     /// All objects at that moment. A root that was written between it and its own deletion has that

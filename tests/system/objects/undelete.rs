@@ -192,6 +192,22 @@ async fn helm_release(cluster: &mut Cluster<'_>) {
     cluster.kubectl("get clusterrole/blog deploy/blog");
     // A server-side apply would conflict with a manager of ours.
     helm(cluster, &format!("upgrade blog {DATA}/chart"));
+
+    // Within a minute of the first uninstall.
+    let before = helm(cluster, "history blog");
+    helm(cluster, "uninstall blog --keep-history");
+    out(cluster.undelete("--helm-release blog --wait 1s").await);
+    assert_eq!(helm(cluster, "history blog"), before);
+    helm(cluster, "uninstall blog");
+    out(cluster.undelete("--helm-release blog --wait 1s").await);
+    assert_eq!(helm(cluster, "history blog"), before);
+
+    helm(cluster, "uninstall blog");
+    helm(cluster, &format!("install blog {DATA}/chart"));
+    let before = helm(cluster, "history blog");
+    let refused = failure(&cluster.undelete("--helm-release blog --wait 1s").await);
+    assert_has(&refused, &["Helm has another release of this name"]);
+    assert_eq!(helm(cluster, "history blog"), before);
 }
 
 async fn volume_and_address(cluster: &mut Cluster<'_>) {

@@ -72,13 +72,21 @@ impl Search<'_> {
             }
             newest = Some(moment);
         }
-        let Series { moment, gone, warnings } =
+        let Series { moment, gone, is_certain, warnings } =
             self.past.last_series(self.covers(targets), |it| self.matches(it)).await?;
         drop(progress);
         let (choice, undone) = match (newest, moment) {
             (Some(newest), undone) => (self.before(newest).await?, undone),
             (None, Some(moment)) if !gone.is_empty() => {
-                (Choice { gone, ..self.before(moment).await? }, None)
+                let choice = Choice { gone, ..self.before(moment).await? };
+                ensure!(
+                    is_certain,
+                    "the last matching deletion that the backup has may not be the last one: {}. Add \
+                     --revision {} to take it, or choose a later moment",
+                    warnings.join("; "),
+                    choice.state.revision
+                );
+                (choice, None)
             }
             (None, undone) => {
                 let reason =
