@@ -439,6 +439,8 @@ impl Daemon {
         outage::remember(&self.context.shared);
         let since = self.cycle.running().map(|(_, since)| since);
         self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
+        let last_round = self.cycle.run_history().last_round;
+        self.link.last_round_ms.send_replace(last_round.map_or(0, Timestamp::as_millisecond));
         if since.is_none() {
             if self.worker.as_ref().is_some_and(Worker::has_read_vault) {
                 self.context.metrics.show_no_drill_yet();

@@ -37,6 +37,8 @@ pub struct LogLink {
     /// A command on this machine may have found damage.
     pub(crate) check_wanted: Sender<()>,
     pub(crate) is_in_round: Sender<bool>,
+    /// When the last completed round began, or 0. The state lags while jobs follow each other.
+    pub(crate) last_round_ms: Sender<i64>,
 }
 
 /// Who writes the log.

@@ -120,7 +120,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let Some(mut known) = read(context).await else { return };
     let (mut outage, mut due, mut problem) = (context.outage(PART), Instant::now(), None);
     loop {
-        let round_ms = context.shared.lock().state.last_round_ms;
+        let round_ms = *link.last_round_ms.borrow();
         if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
             let is_recognised = round_ms >= known.taken_ms && link.role() != Role::Standby;
             let stored = store(context, &known, is_recognised).await;

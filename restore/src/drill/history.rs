@@ -9,6 +9,8 @@ use holdfast_vault::vault::Vault;
 pub struct History {
     /// Where the backup is.
     pub source: String,
+    /// The cluster's id in the vault.
+    pub cluster: String,
     /// The reports that the vault keeps.
     pub drills: Vec<Report>,
     /// The time of each snapshot.
@@ -35,7 +37,12 @@ impl History {
     #[holdfast_vault::boxed]
     pub async fn read(vault: &Vault) -> History {
         let source = vault.store().address().to_string();
-        let known = History { source, drills: stored_reports(vault).await, ..History::default() };
+        let known = History {
+            source,
+            cluster: vault.access().cluster().to_string(),
+            drills: stored_reports(vault).await,
+            ..History::default()
+        };
         let found = match Restorable::find(vault.chain()).await {
             Ok(found) => found,
             Err(error) => return History { problem: Some(error.to_string()), ..known },

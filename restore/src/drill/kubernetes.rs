@@ -154,10 +154,13 @@ impl DrillRun<'_> {
         };
         let (sandbox, deadline) = (self.sandbox.path(), self.request.boot_deadline);
         self.began = Instant::now();
-        match program.serve(sandbox, expected, given.unwrap_or_else(of_stored_keys), deadline).await {
+        let configuration = given.unwrap_or_else(of_stored_keys);
+        match program.serve(sandbox, expected, configuration, deadline).await {
             Ok(served) => {
                 self.step("API server", &served.to_string());
-                self.report.kubernetes.iter_mut().for_each(|it| it.api_server = Some(served.clone()));
+                if let Some(objects) = &mut self.report.kubernetes {
+                    objects.api_server = Some(served);
+                }
             }
             Err(NotServed::NoNamespace(reason)) => self.note(&format!(
                 "no API server was started: it may only run in a network namespace of its own, and \
@@ -188,7 +191,12 @@ fn obstacle(census: &Census, file: Option<&Path>) -> LevelResult<Option<String>>
     if let Some(damage) = census.damage() {
         return Err(fail(Level::L7, format!("cannot decode {undecoded}, such as {damage}")));
     }
+    let is_plugins =
+        |it: &(String, Reason)| matches!(it.1, Reason::PluginAway(_) | Reason::PluginRefused(_));
     Ok(match census.undecoded() {
+        _ if is_locked && census.unopened.values().all(is_plugins) => {
+            Some(format!("encrypted values need {unopened}"))
+        }
         _ if is_locked => Some(format!(
             "encrypted values need {unopened}. Give the API server's file with --encryption-config or \
              drill.encryptionConfig, or store it with `controlPlane:`"

@@ -4,7 +4,7 @@
 mod markup;
 mod pictures;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use holdfast_vault::proto::Report;
@@ -34,9 +34,10 @@ pub fn page(report: &DrillReport, history: &History) -> String {
     let mut out = begin(verdict, report.finished_ms);
     summary(&mut out, report, history);
     levels(&mut out, report);
-    report.kubernetes.iter().for_each(|objects| kubernetes(&mut out, objects));
+
     restorable_times(&mut out, report, history);
     past_drills(&mut out, report, history);
+    report.kubernetes.iter().for_each(|objects| kubernetes(&mut out, objects));
     out.add("<h2>Steps of this drill</h2>\n", &[]);
     out.table(&["Step", "#Seconds", "Result"]);
     for step in &report.steps {
@@ -93,10 +94,16 @@ fn summary(out: &mut Markup, report: &DrillReport, history: &History) {
             verdict(out, "good", &title, "The backup was restored in a sandbox and tested there.");
         }
     }
+    for problem in report.control_plane.iter().flat_map(|it| it.problems(report.finished_ms)) {
+        verdict(out, "bad", "A recovery needs attention", &problem);
+    }
     out.add("<dl>\n", &[]);
     let mut fact =
         |name: &str, value: &dyn Display| out.add("<dt>{}</dt><dd>{}</dd>\n", &[&name, value]);
     fact("Backup", &history.source);
+    if report.file.is_none() {
+        fact("Cluster", &history.cluster);
+    }
     let snapshot = history.snapshots.iter().find(|it| it.number == report.snapshot);
     let taken = snapshot.map(|it| format!(" of {}", text::time(it.taken_ms))).unwrap_or_default();
     let revision = (report.revision > 0).then(|| format!("revision {}, from ", report.revision));
@@ -110,7 +117,8 @@ fn summary(out: &mut Markup, report: &DrillReport, history: &History) {
         fact("Data", &format!("{size}, {}, {compared}", text::count(records, "record")));
         fact("Server", &report.server);
     }
-    report.opened_by.iter().for_each(|key| fact("Opened with", key));
+    let keys = report.opened_by.iter().map(|it| it.split_once(" by ").map_or(&**it, |it| it.1));
+    BTreeSet::from_iter(keys).iter().for_each(|key| fact("Opened with", key));
     if let Some(coverage) = &report.control_plane {
         fact("Control plane", &coverage.summary());
         coverage.expiry(report.finished_ms).iter().for_each(|it| fact("Certificates", it));
@@ -185,9 +193,10 @@ fn restorable_times(out: &mut Markup, report: &DrillReport, history: &History) {
         let last_days = (until_ms.saturating_sub(2 * DAY_MS), until_ms);
         pictures::restorable_times(out, history, report.snapshot, last_days);
     }
-    let caption = "<figcaption>{}, the oldest of {}. A stroke is a snapshot, a cross one that has lost \
-        an object, and the ring marks that of this drill. Within a bar, every moment can be restored. \
-        This comes from a listing of the store: the drill has restored one state.</figcaption></figure>\n";
+    let caption = "<figcaption>{} since {}. A stroke is a snapshot, a cross one that has lost an \
+        object, and the ring marks that of this drill. Within a bar, every moment can be restored. \
+        This comes from a listing of the store: the drill has restored one state.\
+        </figcaption></figure>\n";
     out.add(caption, &[&text::count(history.snapshots.len(), "snapshot"), &text::time(from_ms)]);
     if history.logged.is_empty() {
         return;
@@ -211,16 +220,16 @@ fn past_drills(out: &mut Markup, report: &DrillReport, history: &History) {
     drills.sort_by_key(|it| std::cmp::Reverse(it.finished_ms));
     out.add("<h2>Recovery times of drills</h2>\n<figure>", &[]);
     pictures::recovery_times(out, &drills, &own);
-    let caption = "<figcaption>From an empty directory to the first read from the restored etcd, in \
-        this drill (ring) and those that the vault has a report of. A cross is a drill that failed; it \
-        lies at 0 if no server answered.</figcaption></figure>\n";
+    let caption = "<figcaption>From an empty directory to the first read from the restored etcd, \
+        in this drill (ring) and those that the vault has a report of. A cross is a drill that \
+        failed; it lies at 0 if no server answered.</figcaption></figure>\n";
     out.add(caption, &[]);
     out.table(&["Ended", "#Snapshot", "#Seconds", "Machine", "Result"]);
     for drill in drills {
         let took = u64::try_from(drill.recovery_ms).ok().filter(|ms| *ms > 0).map(seconds);
         let (class, result) = match drill.passed {
             true => ("short", format!("passed, L{}", drill.level)),
-            false => ("bad", drill.failure.clone()),
+            false => ("bad reason", drill.failure.clone()),
         };
         let row = "<tr><td class=\"short\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>";
         out.add(row, &[&text::time(drill.finished_ms), &drill.snapshot, &took.unwrap_or_default()]);

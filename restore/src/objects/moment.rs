@@ -93,14 +93,16 @@ pub fn listed(parts: [&str; 3]) -> Writes {
     }
 }
 
-/// A series ends at a pause, and at an object that was deleted again later.
+/// A series ends at a pause, and at an object or a Helm release that was deleted again later.
 fn start_of_last_series(deletions: &[Deletion]) -> usize {
     let (mut seen, mut next) = (BTreeSet::<&Place>::new(), None);
+    let mut releases = BTreeSet::new();
     for (at, deletion) in deletions.iter().enumerate().rev() {
         let places = || deletion.roots.iter().map(|it| &it.place).chain(&deletion.others);
         let last = deletion.roots.last().map_or(deletion.began, |it| it.began);
         if next.is_some_and(|next| !is_near(last, next, SERIES_MS))
             || places().any(|it| seen.contains(it))
+            || deletion.release.as_ref().is_some_and(|it| !releases.insert(it))
         {
             return at + 1;
         }

@@ -67,7 +67,7 @@ fn assert_same(what: &str, ours: &[String], real: &[String]) {
     assert_eq!((first, ours.len()), (None, real.len()), "{what}: ours, and the real one");
 }
 
-/// Compares all objects that the real server has not written itself. Returns their number and kinds.
+/// Compares all objects that the real server has not written. Returns their number and kinds.
 async fn compare_objects(
     real: &ApiServer,
     revision: i64,

@@ -149,9 +149,9 @@ impl Search<'_> {
         match plan.steps.iter().find(|it| it.is_missing() && roots.contains(&it.place)) {
             None => Ok(()),
             Some(step) => bail!(
-                "{} is missing too, and the backup does not have its deletion yet. Add --revision {} \
-                 for what is missing since the backup's last state, or --revision {} to include the \
-                 deletion before that",
+                "{} is missing too, and the backup does not have its deletion yet. Add --revision \
+                 {} for what is missing since the backup's last state, or --revision {} to include \
+                 the deletion before that",
                 title(&step.place),
                 state.revision,
                 series.state.revision
