@@ -61,6 +61,7 @@ packages:
 
 peers:
 	tests/peers/build.sh
+	tests/peers/build.sh kube-apiserver
 
 lint:
 	$(CARGO) fmt --all --check

@@ -65,6 +65,8 @@ pub struct Plan<'a> {
     pub steps: Vec<Step>,
     /// What the plan may lack.
     pub warnings: Vec<String>,
+    /// Whether it should not be begun, since the user lacks the rights for a part of it.
+    pub lacks_rights: bool,
     pub(super) state: &'a State,
     pub(super) client: &'a Client,
     pub(super) options: Options,
@@ -134,6 +136,7 @@ impl<'a> Plan<'a> {
         let mut plan = Plan {
             steps: Vec::new(),
             warnings: Vec::new(),
+            lacks_rights: false,
             state,
             client,
             options,
@@ -487,6 +490,7 @@ impl<'a> Plan<'a> {
                 known.insert(question.clone(), missing);
             }
             if let Some(verb) = known[&question] {
+                self.lacks_rights = !self.options.keep_going;
                 let resource = step.resource.qualified(&step.resource.plural);
                 step.action =
                     Action::Blocked(format!("the kubeconfig's user may not {verb} {resource}"));

@@ -54,7 +54,7 @@ pub(crate) struct UndeleteArguments {
     /// What to do for a claim whose PersistentVolume is gone [default: do not create the claim]
     #[arg(long, value_enum, value_name = "WHAT")]
     lost_volumes: Option<LostVolumes>,
-    /// Create workloads even if other objects of their namespace cannot be created
+    /// Create all that can be created, although rights or other objects are missing
     #[arg(long)]
     keep_going: bool,
     /// Create objects even if this version or the cluster does not know all of their fields
@@ -202,6 +202,8 @@ async fn carry_out(
             (false, _) => "Nothing was changed.",
         });
         is_whole &= plan.is_ready();
+    } else if plan.lacks_rights {
+        arguments.say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
     } else if is_undone {
         is_whole = false;
         arguments.say(format_args!(
