@@ -25,7 +25,7 @@ impl Plan<'_> {
         let mut known = BTreeMap::new();
         for at in 0..self.steps.len() {
             let step = &self.steps[at];
-            let Some(name) = release(step).filter(|_| step.is_missing()) else { continue };
+            let Some(name) = release(step).filter(|_| step.action.writes()) else { continue };
             let query = format!("{}?labelSelector=owner%3Dhelm", step.collection());
             let question = (query, name.to_owned());
             if !known.contains_key(&question) {

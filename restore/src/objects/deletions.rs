@@ -52,6 +52,8 @@ pub struct Found {
     gaps: Vec<Unknown>,
     /// What could not be read.
     obstacles: Vec<String>,
+    /// Whether the period of the search reaches into a history that a restore has replaced.
+    was_restored: bool,
 }
 
 impl Found {
@@ -67,7 +69,12 @@ impl Found {
         });
         let of_obstacles =
             self.obstacles.iter().map(|it| format!("deletions may be missing: {it}"));
-        of_obstacles.chain(of_gaps).collect()
+        let of_restore = (self.was_restored && revision == 0).then(|| {
+            "the cluster was restored, and deletions before that are not seen; name the objects, \
+             or choose a moment"
+                .to_owned()
+        });
+        of_obstacles.chain(of_restore).chain(of_gaps).collect()
     }
 }
 
@@ -147,7 +154,15 @@ impl<'a> Past<'a> {
             self.follow_states(&mut traces, &gaps).await?;
         }
         let obstacles = Vec::from_iter(history.obstacles().iter().map(ToString::to_string));
-        Ok(Found { traces: traces.into_values().flatten().collect(), gaps, obstacles })
+        let mut spans = self.points.restorable.spans.iter();
+        let was_restored = spans
+            .any(|it| it.base.lineage_id != self.lineage() && it.end().time_ms >= since.time_ms);
+        Ok(Found {
+            traces: traces.into_values().flatten().collect(),
+            gaps,
+            obstacles,
+            was_restored,
+        })
     }
 
     /// Gives each trace the writes before it, back to the oldest deletion.

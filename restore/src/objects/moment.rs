@@ -350,10 +350,16 @@ impl Past<'_> {
         let mut late = moment.roots.clone();
         late.retain(|_, last| last.is_some_and(|it| it >= revision));
         let mut history = self.history_of(late.keys().cloned().collect());
+        // The moment may be in a history that a restore has replaced.
+        let lineage = entry.map_or(self.lineage(), |it| &it.lineage_id);
+        history.skip_below(lineage, revision);
         while !late.is_empty()
-            && let Some((place, change)) =
-                self.next(&mut history, Since { time_ms: 0, revision }).await?
+            && let Some(change) = history.next().await?
         {
+            if change.lineage == lineage && change.entry.mod_revision < revision {
+                break;
+            }
+            let Some(place) = self.reader.layout.place(&change.entry.key) else { continue };
             if late.get(&place) == Some(&Some(change.entry.mod_revision)) {
                 draft.put(&change.entry.key, change.entry.mod_revision, &change.entry.value)?;
                 late.remove(&place);

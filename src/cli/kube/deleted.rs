@@ -13,6 +13,7 @@ use holdfast_restore::plan::shell_line;
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -57,6 +58,13 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     drop(progress);
     let warnings = found.warnings(0);
     let mut deletions = group(found.traces);
+    // A release that was uninstalled again had come back, although perhaps with other records.
+    let mut later = BTreeSet::new();
+    for deletion in deletions.iter_mut().rev() {
+        if deletion.release.clone().is_some_and(|it| !later.insert(it)) {
+            deletion.roots.iter_mut().for_each(|it| it.is_back = true);
+        }
+    }
     if let Some(namespace) = &arguments.namespace {
         let is_own = |it: &Place| {
             it.namespace == *namespace || it.folder == NAMESPACES && it.name == *namespace

@@ -180,20 +180,28 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         text::time(state.time_ms),
         doubt.unwrap_or("is the cluster of this backup")
     ));
-    carry_out(arguments, &plan, &server, state.revision, earlier.is_some()).await
+    carry_out(arguments, &plan, &server, state.revision, earlier.is_some(), choice.is_blind).await
 }
 
 /// `is_undone`: the objects were created again after their deletion, so the plan is only shown.
+/// `is_blind`: the backup may lack the deletion, so an empty plan proves nothing.
 async fn carry_out(
     arguments: &UndeleteArguments,
     plan: &Plan<'_>,
     server: &str,
     revision: i64,
     is_undone: bool,
+    is_blind: bool,
 ) -> anyhow::Result<ExitCode> {
     let mut result = json!({"revision": revision, "server": server, "warnings": plan.warnings, "plan": plan.to_json()});
     let mut is_whole = !plan.is_blocked();
-    if !plan.writes() {
+    if !plan.writes() && is_whole && is_blind {
+        is_whole = false;
+        arguments.say(
+            "Nothing of this state is missing, but the backup may lack the deletion that you mean. \
+             Choose a moment before it with --time or --revision.",
+        );
+    } else if !plan.writes() {
         arguments.say(match (is_whole, plan.is_ready()) {
             (true, true) => "Nothing is missing, so nothing was changed.",
             (true, false) => {

@@ -208,6 +208,11 @@ async fn helm_release(cluster: &mut Cluster<'_>) {
     let refused = failure(&cluster.undelete("--helm-release blog --wait 1s").await);
     assert_has(&refused, &["Helm has another release of this name"]);
     assert_eq!(helm(cluster, "history blog"), before);
+    helm(cluster, &format!("upgrade blog {DATA}/chart"));
+    let revision = cluster.stored().await;
+    helm(cluster, &format!("upgrade blog {DATA}/chart"));
+    let line = format!("--helm-release blog --revision {revision} --overwrite --dry-run");
+    assert_has(&failure(&cluster.undelete(&line).await), &["Helm has another release"]);
 }
 
 async fn volume_and_address(cluster: &mut Cluster<'_>) {

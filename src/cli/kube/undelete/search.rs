@@ -31,13 +31,23 @@ pub(super) struct Choice {
     pub(super) warnings: Vec<String>,
     /// If it is the newest state: the last deletion of these objects, which were created again.
     pub(super) undone: Option<Moment>,
+    /// Whether the backup may lack the deletion that is meant.
+    pub(super) is_blind: bool,
     /// If it is before the last deletions of a selection: the objects that these have taken.
     gone: BTreeSet<Place>,
 }
 
 impl Choice {
     fn new(state: State, roots: Vec<Place>, reason: String) -> Choice {
-        Choice { state, roots, reason, warnings: Vec::new(), undone: None, gone: BTreeSet::new() }
+        Choice {
+            state,
+            roots,
+            reason,
+            warnings: Vec::new(),
+            undone: None,
+            is_blind: false,
+            gone: BTreeSet::new(),
+        }
     }
 
     fn unless_empty(self) -> anyhow::Result<Choice> {
@@ -96,12 +106,19 @@ impl Search<'_> {
                 (choice.inspect_err(tell)?, undone)
             }
         };
-        Ok(Choice { warnings, undone, ..choice })
+        Ok(Choice { warnings, undone, is_blind: !is_certain, ..choice })
     }
 
     pub(super) async fn before(&self, moment: Moment) -> anyhow::Result<Choice> {
         print_warnings(&moment.selected);
         let state = self.past.state(&moment).await?;
+        if let Some(absent) = moment.roots.keys().find(|it| state.get(it).is_none()) {
+            bail!(
+                "{} and the other objects were deleted at different times; undelete them one after \
+                 the other",
+                title(absent)
+            );
+        }
         let (roots, reason) = (moment.roots.into_keys().collect(), moment.reason);
         Ok(Choice::new(state, roots, reason))
     }
