@@ -112,7 +112,7 @@ for stage in tools build "${regular[@]}" "${slow[@]}"; do
   printf '  %-11s %s\n' "$stage" "${results[$stage]:-        not run}"
 done
 for stage in "${!results[@]}"; do
-  [[ ${results[$stage]} != *FAILED* ]] || { echo "check: $stage ended with"; tail -n 12 "$logs/$stage"; }
+  [[ ${results[$stage]} != *FAILED* ]] || { echo "check: $stage ended with"; tail -n 30 "$logs/$stage"; }
 done
 # After some errors Bash leaves a loop and goes on with the script.
 (($# > 0)) || status=1

@@ -50,6 +50,7 @@ run() { # log already_skipped arguments_of_the_tests...
   cat "$log.system" >>"$log"
   rm "$log.system"
   passed=$(total passed "$log") ignored=$(total ignored "$log")
+  grep -a -A 6 "^thread '.* panicked at " "$log" | cut -c 1-300 | tail -n 21 || true
   grep -a ' \.\.\. FAILED$' "$log" | sort -u || true
   echo "$passed passed, $((listed - passed - ignored)) failed, $(($2 + ignored)) skipped"
   ((status == 0 && passed + ignored == listed)) || fail "failed; the output is in $log"
