@@ -4,12 +4,15 @@
 //! belongs to it, and its key goes last. A [`Trace`] follows one object back through these writes.
 //! [`group`] puts each object with the namespace, definition, owner or Helm release that took it.
 
+mod merge;
 mod watch;
 
 use std::collections::{BTreeMap, HashMap};
+use std::iter::successors;
 
 use serde_json::{Value, json};
 
+pub use merge::merge;
 pub use watch::Watch;
 
 use crate::Object;
@@ -20,6 +23,8 @@ use crate::undelete::is_unfinished;
 const SERIES_MS: i64 = 2_000;
 /// How long a collector may need to notice that an owner is gone.
 const COLLECTED_MS: i64 = 60_000;
+/// How far a chain of owners is followed.
+const MOST_OWNERS: usize = 8;
 /// How the names of Helm's records begin.
 const RECORD: &str = "sh.helm.release.v1.";
 /// Folders whose objects come and go by themselves.
@@ -62,10 +67,14 @@ pub(crate) fn is_release_record(object: &Object) -> bool {
 }
 
 /// The Helm release of which a key names a version.
-pub fn recorded_release([folder, _, name]: [&str; 3]) -> Option<&str> {
+pub fn recorded_release(parts: [&str; 3]) -> Option<&str> {
+    recorded_version(parts).map(|it| it.0)
+}
+
+/// That release, and the version.
+pub fn recorded_version([folder, _, name]: [&str; 3]) -> Option<(&str, u64)> {
     let (release, version) = name.strip_prefix(RECORD)?.rsplit_once(".v")?;
-    (["secrets", "configmaps"].contains(&folder) && version.parse::<u64>().is_ok())
-        .then_some(release)
+    ["secrets", "configmaps"].contains(&folder).then_some((release, version.parse().ok()?))
 }
 
 /// Whether its deletion has begun. Helm notes that in a release's record before it deletes.
@@ -73,13 +82,23 @@ pub fn is_going(object: &Object) -> bool {
     object.is_terminating() || is_uninstalled(object)
 }
 
+/// Whether an owner is the pod that a StatefulSet removes along with this claim. Nothing makes such
+/// a claim again. That of an ephemeral volume begins with the pod's name, and has no lasting files.
+pub(crate) fn is_condemning(object: &Object, owner: &Value) -> bool {
+    let pod = owner["name"].as_str().filter(|_| owner["kind"] == "Pod");
+    object.built_in_kind() == "PersistentVolumeClaim"
+        && pod.is_some_and(|pod| object.name().ends_with(&format!("-{pod}")))
+}
+
 fn is_uninstalled(object: &Object) -> bool {
     is_release_record(object) && object.label("status").starts_with("uninstall")
 }
 
 /// A write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
+    /// The cluster's history that has it. Each restore of the cluster begins the next one.
+    pub history: usize,
     /// Its revision.
     pub revision: i64,
     /// Milliseconds since 1970; `None` if only a snapshot tells of it.
@@ -107,6 +126,17 @@ pub struct Trace {
     pub was_unfinished: bool,
     /// Whether an object of its name was created later.
     pub is_back: bool,
+    /// Set if no write tells of it, but only a state with the object and a later one without.
+    pub unseen: Option<Unseen>,
+}
+
+/// Where an object has gone unseen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unseen {
+    /// In revisions that the backup lacks.
+    Gap,
+    /// At a restore of the cluster.
+    Restore,
 }
 
 /// What ties an object to others.
@@ -138,7 +168,31 @@ impl Trace {
             relations,
             was_unfinished,
             is_back,
+            unseen: None,
         }
+    }
+
+    /// An object that was last seen just before `ended`, as it was written in `revision`.
+    /// `has_successor`: it is a record of Helm, and its release goes on in others.
+    pub fn unseen(
+        place: Place,
+        (ended, cause): (Mark, Unseen),
+        (revision, object): (i64, Option<&Object>),
+        has_successor: bool,
+    ) -> Trace {
+        let mut trace = Trace::new(place, ended, true);
+        trace.go_back(Mark { revision, ..ended }, object, false);
+        trace.unseen = trace.is_complete.then_some(cause);
+        if let (Some(relations), Some(object)) = (&mut trace.relations, object) {
+            let is_last = object.label("status") != "superseded" && !has_successor;
+            relations.is_uninstalled |= relations.is_record && is_last;
+        }
+        trace
+    }
+
+    /// The object's UID, if a value of it could be read.
+    pub fn uid(&self) -> Option<&str> {
+        self.relations.as_ref().map(|it| &*it.uid)
     }
 
     /// Takes the write before those that it has; `None` if it cannot be read. `is_first` says that
@@ -152,15 +206,18 @@ impl Trace {
         self.last_active = (!is_going && object.is_some()).then_some(mark.revision);
         let Some(object) = object else { return };
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let is_usual = |owner: &&Value| !is_condemning(object, owner);
         self.was_unfinished = is_unfinished(object);
         self.relations = Some(Relations {
             uid: object.uid().to_owned(),
-            owners: object.owners().iter().map(|it| text(&it["uid"])).collect(),
-            controller: object.controller().map(|it| text(&it["kind"])).or_else(|| {
-                let is_automatic =
-                    !object.label("kube-aggregator.kubernetes.io/automanaged").is_empty();
-                is_automatic.then(|| "the API server".to_owned())
-            }),
+            owners: object.owners().iter().filter(is_usual).map(|it| text(&it["uid"])).collect(),
+            controller: object.controller().filter(is_usual).map(|it| text(&it["kind"])).or_else(
+                || {
+                    let is_automatic =
+                        !object.label("kube-aggregator.kubernetes.io/automanaged").is_empty();
+                    is_automatic.then(|| "the API server".to_owned())
+                },
+            ),
             release: release_of(object),
             is_record: is_release_record(object),
             is_uninstalled: is_uninstalled(object)
@@ -175,7 +232,7 @@ impl Trace {
     }
 
     /// Whether its controller, or Helm, removes such objects in the normal course of things.
-    fn is_routine(&self) -> bool {
+    pub fn is_routine(&self) -> bool {
         let is_derived = ["services/endpoints", "endpointslices"].contains(&&*self.place.folder);
         let is_managed =
             |it: &Relations| it.controller.is_some() || it.is_record && !it.is_uninstalled;
@@ -194,13 +251,23 @@ pub struct Deletion {
     pub others: Vec<Place>,
     /// Set if it is one `helm uninstall`: the release's namespace and name.
     pub release: Option<(String, String)>,
+    /// Whether one of that release's older records was created again.
+    pub has_record_back: bool,
     /// Whether a controller removed one of its own objects.
     pub is_routine: bool,
 }
 
-/// Whether `later` is at most `limit_ms` after `earlier`, as far as that can be told.
+impl Deletion {
+    /// See [`Trace::unseen`].
+    pub fn unseen(&self) -> Option<Unseen> {
+        self.roots.first()?.unseen
+    }
+}
+
+/// Whether `later` is at most `limit_ms` after `earlier`. Without times, a revision counts as 100 ms.
 pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     match (earlier.time_ms, later.time_ms) {
+        _ if earlier.history != later.history => earlier.history > later.history,
         (Some(earlier), Some(later)) => later - earlier <= limit_ms,
         _ => later.revision - earlier.revision <= limit_ms / 100,
     }
@@ -228,7 +295,7 @@ fn causes(traces: &[Trace]) -> Vec<Option<usize>> {
             }
         };
         let during =
-            |all: Option<&Vec<usize>>, slack_ms| all?.iter().find(is_during(slack_ms)).copied();
+            |all: Option<&Vec<usize>>, slack_ms| all?.iter().rfind(is_during(slack_ms)).copied();
         let definition = folder.split_once('/').map(|(group, plural)| format!("{plural}.{group}"));
         let relations = trace.relations.as_ref();
         let mut owners =
@@ -239,14 +306,27 @@ fn causes(traces: &[Trace]) -> Vec<Option<usize>> {
             .or_else(|| during(by_place.get(&Place::new(DEFINITIONS, "", &definition?)), -1))
             .or_else(|| owners.find(|at| **at != own && traces[**at].began <= trace.began).copied())
             .or_else(|| during(by_place.get(&service?), COLLECTED_MS))
-            .or_else(|| during(uninstalls.get(&relations?.release), SERIES_MS))
+            .or_else(|| {
+                let uninstall = during(uninstalls.get(&relations?.release), SERIES_MS);
+                uninstall.filter(|at| !trace.is_uninstall() || traces[*at].began == trace.began)
+            })
     };
     traces.iter().enumerate().map(cause).collect()
 }
 
-/// The deletions that these traces belong to, oldest first.
-pub fn group(mut traces: Vec<Trace>) -> Vec<Deletion> {
+/// Oldest first. Of those that began at once, causes come before what they took.
+fn in_order(mut traces: Vec<Trace>) -> Vec<Trace> {
     traces.sort_by_key(|trace| trace.began);
+    let causes = causes(&traces);
+    let depth = |at: usize| successors(causes[at], |at| causes[*at]).take(MOST_OWNERS).count();
+    let mut all = Vec::from_iter(traces.into_iter().enumerate());
+    all.sort_by_cached_key(|(at, trace)| (trace.began, depth(*at)));
+    all.into_iter().map(|it| it.1).collect()
+}
+
+/// The deletions that these traces belong to, oldest first.
+pub fn group(traces: Vec<Trace>) -> Vec<Deletion> {
+    let traces = in_order(traces);
     let causes = causes(&traces);
     // A cause comes first, so references in a circle end here too.
     let mut roots: Vec<usize> = Vec::with_capacity(traces.len());
@@ -258,6 +338,8 @@ pub fn group(mut traces: Vec<Trace>) -> Vec<Deletion> {
     for (at, trace) in traces.into_iter().enumerate() {
         if roots[at] != at {
             let home: usize = placed[roots[at]];
+            let is_record = trace.relations.as_ref().is_some_and(|it| it.is_record);
+            deletions[home].has_record_back |= is_record && trace.is_back;
             deletions[home].others.push(trace.place);
             placed.push(home);
             continue;
@@ -267,14 +349,15 @@ pub fn group(mut traces: Vec<Trace>) -> Vec<Deletion> {
             (uninstalled.and_then(|it| it.release.clone()), trace.is_routine());
         let can_join = release.is_none() && !is_routine && !is_container(&trace.place.folder);
         let continues = |home: &usize| {
-            let last = deletions[*home].roots.last();
+            let last = deletions[*home].roots.last().filter(|it| it.unseen == trace.unseen);
             can_join && last.is_some_and(|last| is_near(last.began, trace.began, SERIES_MS))
         };
         let home =
             open.get(&trace.place.namespace).copied().filter(continues).unwrap_or(deletions.len());
         if home == deletions.len() {
-            let (roots, others) = (Vec::new(), Vec::new());
-            deletions.push(Deletion { began: trace.began, roots, others, release, is_routine });
+            let (began, roots, others, has_record_back) =
+                (trace.began, Vec::new(), Vec::new(), false);
+            deletions.push(Deletion { began, roots, others, release, has_record_back, is_routine });
         }
         if can_join {
             open.insert(trace.place.namespace.clone(), home);
@@ -291,7 +374,7 @@ mod tests {
 
     /// One revision a second.
     fn trace(path: &str, (began, ended): (i64, i64), metadata: Value) -> Trace {
-        let mark = |revision| Mark { revision, time_ms: Some(revision * 1000) };
+        let mark = |revision| Mark { history: 0, revision, time_ms: Some(revision * 1000) };
         let place =
             crate::layout::Layout::default().place(format!("/registry/{path}").as_bytes()).unwrap();
         let mut object = Object::from(Value::from_iter([("metadata", metadata)]));
@@ -349,6 +432,18 @@ mod tests {
         ];
         let expected = ["1 replaced +0 routine", "10 web,web +3", "15 later +0", "50 a +1 routine"];
         assert_eq!(summary(traces), expected);
+    }
+
+    #[test]
+    fn what_went_at_once_is_grouped_whatever_the_order_of_its_keys() {
+        let traces = vec![
+            trace("configmaps/gone/a", (5, 5), json!({"uid": "a"})),
+            trace("pods/shop/web-1-a", (5, 5), owned_by("r", "p")),
+            trace("replicasets/shop/web-1", (5, 5), owned_by("d", "r")),
+            trace("deployments/shop/web", (5, 5), json!({"uid": "d"})),
+            trace("namespaces/gone", (5, 5), json!({"uid": "n"})),
+        ];
+        assert_eq!(summary(traces), ["5 web +2", "5 gone +1"]);
     }
 
     #[test]

@@ -183,7 +183,12 @@ pub fn with_keys(content: &[u8], more: &[Key]) -> Option<Zeroizing<String>> {
         let group = name.split_once('.').map_or("", |(_, group)| group);
         pattern == name || pattern == "*.*" || *pattern == format!("*.{group}")
     };
-    for key in more {
+    for (at, key) in more.iter().enumerate() {
+        // A plugin's name may stand only once in the file, and each node's file has given it.
+        let is_plugin = key.id.starts_with("kms:");
+        if is_plugin && more[..at].iter().any(|it| it.id == key.id) {
+            continue;
+        }
         let is_new =
             |name: &&String| entries.iter().flat_map(|it| &it.0).all(|it| !covers(it, name));
         let new: Vec<_> = key.resources.iter().filter(is_new).cloned().collect();
@@ -193,9 +198,9 @@ pub fn with_keys(content: &[u8], more: &[Key]) -> Option<Zeroizing<String>> {
         let overlaps =
             |it: &String| key.resources.iter().any(|own| covers(it, own) || covers(own, it));
         let concerned = entries.iter_mut().filter(|(resources, _)| resources.iter().any(overlaps));
-        // A plugin's name may stand only once in the file.
-        let most = if key.id.starts_with("kms:") { 1 } else { usize::MAX };
-        concerned.take(most).for_each(|(_, providers)| providers.push(key.provider.clone()));
+        for (_, providers) in concerned.take(if is_plugin { 1 } else { usize::MAX }) {
+            providers.extend((!providers.contains(&key.provider)).then(|| key.provider.clone()));
+        }
     }
     let mut out = Zeroizing::new(String::with_capacity(content.len() * 2 + more.len() * 4096));
     out.push_str("apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n");

@@ -12,6 +12,8 @@ const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
 
 /// The folder of namespaces.
 pub const NAMESPACES: &str = "namespaces";
+/// The folder of PersistentVolumeClaims.
+pub const CLAIMS: &str = "persistentvolumeclaims";
 /// The folder of CustomResourceDefinitions.
 pub const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! scope     what went with the named objects
-//!  └ plan      looks at the cluster, and decides for each object      rules, volumes, helm
+//!  └ plan      looks at the cluster, and decides for each object      rules, volumes, stateful, helm
 //!    └ execute    creates in stages, then gives the objects their owners
 //!      └ verify     reads everything again, then gives back the field managers
 //! ```
@@ -18,6 +18,7 @@ mod plan;
 mod report;
 mod rules;
 mod scope;
+mod stateful;
 mod verify;
 mod volumes;
 
@@ -32,6 +33,8 @@ use crate::Object;
 
 /// The field manager of the objects that are not complete.
 pub const MANAGER: &str = "holdfast-undelete";
+/// The same for objects that existed and were overwritten, which keep their status.
+const OVERWRITER: &str = "holdfast-overwrite";
 /// The number of requests at a time.
 const AT_ONCE: usize = 8;
 
@@ -47,6 +50,8 @@ pub enum LostVolumes {
 /// What the operator has allowed.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
+    /// The roots were named one by one, so none of them may be skipped.
+    pub has_names: bool,
     /// Objects that exist get their old content.
     pub overwrite: bool,
     /// `None`: such a claim is not created.
@@ -63,5 +68,9 @@ pub struct Options {
 
 /// Whether an undelete has begun with this object and not finished.
 pub fn is_unfinished(object: &Object) -> bool {
-    object.list("/metadata/managedFields").iter().any(|it| it["manager"] == MANAGER)
+    has_manager(object, MANAGER) || has_manager(object, OVERWRITER)
+}
+
+fn has_manager(object: &Object, name: &str) -> bool {
+    object.list("/metadata/managedFields").iter().any(|it| it["manager"] == name)
 }

@@ -10,7 +10,7 @@ use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
 use holdfast_vault::proto::{CatalogueEntry, HighWater};
-use holdfast_vault::restorable::{Restorable, open_newest_seeds};
+use holdfast_vault::restorable::{Restorable, Span, open_newest_seeds};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
 use crate::browse::BrowseError;
@@ -90,6 +90,11 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
                 chain.catalogue().get(selected.number).map_or(0, CatalogueEntry::moment_ms);
             Ok(selected.with_warnings(Vec::from_iter(shortfall(known_ms, time_ms))))
         }
+        Some(own @ Selector::Revision(revision)) if chain.head().log_epochs().is_empty() => {
+            let mut selected = select_in(chain, own)?;
+            selected.notes.extend(doubt_of_history(chain, &[], &selected, revision));
+            Ok(selected)
+        }
         _ if chain.head().log_epochs().is_empty() => {
             Ok(select_in(chain, selector.unwrap_or_default())?)
         }
@@ -102,6 +107,34 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
         }
         Some(Selector::Time(time_ms)) => Points::find(chain).await?.at_time(time_ms).await,
     }
+}
+
+/// Warns if a revision was taken from an earlier history, or if the last one has another of its number.
+fn doubt_of_history(
+    chain: &Chain,
+    spans: &[Span],
+    selected: &Selected,
+    revision: i64,
+) -> Option<String> {
+    let catalogue = chain.catalogue();
+    if catalogue.get(selected.number)?.lineage_id != catalogue.latest()?.lineage_id {
+        return Some(format!(
+            "{WARNING}this is revision {revision} of an earlier history; the cluster's present one \
+             does not give it"
+        ));
+    }
+    let own = chain.head().lineage.as_ref().filter(|it| revision > it.fork_revision)?;
+    let ends = spans.iter().map(|it| (&it.base, it.route.through));
+    let mut ends = ends.chain(catalogue.entries().map(|it| (it, it.revision)));
+    let has_it = |(base, last): (&CatalogueEntry, i64)| {
+        base.lineage_id == own.parent_id && (base.compact_revision..=last).contains(&revision)
+    };
+    ends.any(has_it).then(|| {
+        format!(
+            "{WARNING}the history before the cluster's last restore has another revision \
+             {revision}; choose that one with --time"
+        )
+    })
 }
 
 /// Opens what was selected, with all records of the log.
@@ -239,12 +272,12 @@ impl<'a> Points<'a> {
                 },
                 None => snapshots.into(),
             })?;
-        let lineage = |number| chain.catalogue().get(number).map(|entry| &entry.lineage_id);
-        let newest = chain.catalogue().latest().map(|entry| &entry.lineage_id);
-        if only.is_none() && lineage(selected.number) != newest {
-            selected.notes.push(format!(
-                "{WARNING}this is revision {revision} of an earlier history; the cluster's \
-                 present one does not give it"
+        if only.is_none() {
+            selected.notes.extend(doubt_of_history(
+                chain,
+                &self.restorable.spans,
+                &selected,
+                revision,
             ));
         }
         Ok(selected)

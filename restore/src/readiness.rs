@@ -396,6 +396,9 @@ impl Findings {
             !report.passed && report.finished_ms > passed_ms
         };
         self.failed = reports.iter().find(stands).cloned();
+        if let Some((coverage, drill)) = self.control_plane.as_mut().zip(of_newest) {
+            coverage.add_findings(drill);
+        }
     }
 
     /// The last failed drill, unless a later one passed.

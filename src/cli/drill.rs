@@ -22,6 +22,7 @@ use holdfast_vault::hidden::LogSearch;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Arguments of `holdfast drill`.
 #[derive(Args)]
@@ -94,69 +95,82 @@ pub(super) fn configured(config: Option<&Config>) -> KubernetesOptions {
 pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     // If this process is killed, the page of an earlier drill must not stand for this one.
     arguments.write_page(&page_of_error("It has begun and has not ended.", super::now_ms()))?;
-    prove(arguments).inspect_err(|error| {
+    let runtime = runtime()?;
+    let result = runtime.block_on(prove_unless_stopped(arguments));
+    // Nothing that a stopped drill still computes is of use.
+    runtime.shutdown_background();
+    result.inspect_err(|error| {
         // The drill's error is the one to tell.
         let _ = arguments.write_page(&page_of_error(&super::describe(error), super::now_ms()));
     })
 }
 
-fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
-    runtime()?.block_on(async {
-        let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
-        let Backup { mut vault, place } = arguments.backup.open_in(&parent).await?;
-        let config = place.as_ref().and_then(|place| place.config.as_ref());
-        let agent = config.map(|config| config.state_directory.clone());
-        let is_replica = match &place {
-            Some(place) => place.is_replica(&vault).await?,
-            None => false,
-        };
-        let is_present = place.as_ref().is_some_and(|place| !place.is_past());
-        let (selected, is_hiding) = tokio::join!(
-            arguments.which.select(vault.chain()),
-            VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
-        );
-        if selected.is_err() {
-            report_damage(&mut vault, None, agent.as_deref()).await;
-        }
-        let selected = selected?;
-        let is_newest = arguments.which.is_default()
-            || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(&selected));
-        let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
-        let number = selected.number;
-        let request = DrillRequest {
-            selected,
-            sample: arguments.sample,
-            boot_deadline: Duration::from_secs(arguments.boot_deadline),
-            record: !arguments.no_record && !is_replica && is_present && !is_hiding,
-            is_of_older_state: !is_newest,
-            kubernetes: arguments.kubernetes(config),
-            ..DrillRequest::new(number, server, &parent)
-        };
-        let total = point::open(&mut vault, &request.selected)
-            .await
-            .map_or(0, |reader| reader.fetch_bytes());
-        let progress = Progress::reading("Restoring", vault.store(), total);
-        let mut report = drill(&mut vault, &request).await?;
-        report.notes.extend(
-            is_replica.then(|| "this store is a replica, to which nothing is written".to_owned()),
-        );
-        drop(progress);
-        if !report.passed() {
-            report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref()).await;
-        }
-        if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
-            // Without this, the agent notices the report a little later.
-            notify_of_findings(&directory).await;
-        }
-        match arguments.output {
-            Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
-            Output::Table => println!("{report}"),
-        }
-        if arguments.report.is_some() {
-            arguments.write_page(&page(&report, &History::read(&vault).await))?;
-        }
-        Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-    })
+/// Dropping a drill removes its sandbox, which holds the database unencrypted.
+async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
+    let (mut interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    tokio::select! {
+        result = Box::pin(prove(arguments)) => return result,
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    anyhow::bail!("the drill was stopped by a signal, and has proven nothing")
+}
+
+async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
+    let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
+    let Backup { mut vault, place } = arguments.backup.open_in(&parent).await?;
+    let config = place.as_ref().and_then(|place| place.config.as_ref());
+    let agent = config.map(|config| config.state_directory.clone());
+    let is_replica = match &place {
+        Some(place) => place.is_replica(&vault).await?,
+        None => false,
+    };
+    let is_present = place.as_ref().is_some_and(|place| !place.is_past());
+    let (selected, is_hiding) = tokio::join!(
+        arguments.which.select(vault.chain()),
+        VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
+    );
+    if selected.is_err() {
+        report_damage(&mut vault, None, agent.as_deref()).await;
+    }
+    let selected = selected?;
+    let is_newest = arguments.which.is_default()
+        || Points::find(vault.chain()).await.is_ok_and(|points| points.is_newest(&selected));
+    let server = ServerProgram::named_or_bundled(arguments.server.as_deref());
+    let number = selected.number;
+    let request = DrillRequest {
+        selected,
+        sample: arguments.sample,
+        boot_deadline: Duration::from_secs(arguments.boot_deadline),
+        record: !arguments.no_record && !is_replica && is_present && !is_hiding,
+        is_of_older_state: !is_newest,
+        kubernetes: arguments.kubernetes(config),
+        ..DrillRequest::new(number, server, &parent)
+    };
+    let total =
+        point::open(&mut vault, &request.selected).await.map_or(0, |reader| reader.fetch_bytes());
+    let progress = Progress::reading("Restoring", vault.store(), total);
+    let mut report = drill(&mut vault, &request).await?;
+    report.notes.extend(
+        is_replica.then(|| "this store is a replica, to which nothing is written".to_owned()),
+    );
+    drop(progress);
+    if !report.passed() {
+        report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref()).await;
+    }
+    if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
+        // Without this, the agent notices the report a little later.
+        notify_of_findings(&directory).await;
+    }
+    match arguments.output {
+        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        Output::Table => println!("{report}"),
+    }
+    if arguments.report.is_some() {
+        arguments.write_page(&page(&report, &History::read(&vault).await))?;
+    }
+    Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Tells this node's agent of damage in `snapshot` and in the log of the newest state. The drill's

@@ -128,6 +128,7 @@ impl PointArguments {
         print_warnings(&selected);
         if self.time.is_some() || self.deleted_keys().is_some() {
             eprintln!("  selected snapshot {}: {}", selected.number, selected.reason);
+            warn_of_earlier_history(chain, &selected);
         }
         Ok(selected)
     }
@@ -140,6 +141,14 @@ pub(crate) fn print_warnings(selected: &Selected) {
         .iter()
         .filter(|note| note.starts_with(point::WARNING))
         .for_each(|note| eprintln!("{note}"));
+}
+
+/// Warns if the cluster was restored since a state.
+pub(crate) fn warn_of_earlier_history(chain: &Chain, selected: &Selected) {
+    let [own, newest] = [chain.catalogue().get(selected.number), chain.catalogue().latest()];
+    if own.map(|it| &it.lineage_id) != newest.map(|it| &it.lineage_id) {
+        eprintln!("{}this state is from before the cluster's history was replaced", point::WARNING);
+    }
 }
 
 /// Parses a time in the past, in this machine's time zone.

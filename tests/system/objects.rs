@@ -5,7 +5,7 @@ mod history;
 mod reading;
 mod undelete;
 
-use crate::daemon::logged::{active, prepare};
+use crate::daemon::logged::{active, prepare, put, write};
 use crate::daemon::recorded::{messages, on_vault};
 use crate::daemon::running::Agent;
 use holdfast_tests::etcd::{BUNDLED, Etcd, free_ports, run};
@@ -138,6 +138,25 @@ impl<'s> Cluster<'s> {
     async fn kube(&self, line: &str) -> CommandOutput {
         on_vault(self.site, &self.line(line)).await
     }
+}
+
+/// Puts a state of the vault in the place of etcd's data, and backs up.
+async fn restore_in_place(site: &Site, etcd: &mut Etcd, options: &str) {
+    etcd.kill().await;
+    let options = format!("--peer-url {} {options}", etcd.peer_url());
+    let restored = site.restore("restored", "3.6", &words(options.trim())).await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    run(std::process::Command::new("mv").arg(restored).arg(etcd.data_dir()));
+    etcd.boot().await;
+    site.back_up().await;
+}
+
+/// Backs up, after etcd has forgotten all writes that the vault lacks.
+async fn back_up_after_a_gap(site: &Site, etcd: &Etcd) {
+    write(&etcd.client(), [put("later", "", 0)]).await;
+    let revision = write(&etcd.client(), [put("later", "", 0)]).await;
+    holdfast_tests::contents::compact(&etcd.client(), revision).await.unwrap();
+    site.back_up().await;
 }
 
 /// The standard output of a command that must succeed.

@@ -13,10 +13,10 @@ use super::plan::{Action, Plan, Step};
 use super::report::{Outcome, Report};
 use super::rules::{self, Stage};
 use super::volumes::{self, Binding};
-use super::{AT_ONCE, MANAGER};
+use super::{AT_ONCE, MANAGER, OVERWRITER, has_manager};
 use crate::Object;
 use crate::client::{ApiError, Method};
-use crate::layout::Place;
+use crate::layout::{CLAIMS, Place};
 use crate::print::title;
 
 /// Why an object is not done.
@@ -149,7 +149,7 @@ impl Plan<'_> {
                 if *stage <= Stage::ReplicaSet {
                     missing.needed.entry(&place.namespace).or_insert(place);
                 }
-                if place.folder == "persistentvolumeclaims" {
+                if place.folder == CLAIMS {
                     missing.claims.entry(&place.namespace).or_insert(place);
                 }
             }
@@ -202,8 +202,9 @@ impl Plan<'_> {
                 progress.notes.retain(|_| !step.action.writes());
                 return Ok(());
             }
-            (Action::Overwrite, Some(live)) => {
-                self.write(Method::PUT, &step.path(), &rules::for_replacement(&old, &live)).await?
+            (Action::Overwrite, Some(live)) => self.overwrite(step, &old, &live).await?,
+            (_, Some(live)) if self.needs_content(step, &old, &live) => {
+                self.overwrite(step, &old, &live).await?
             }
             (_, Some(live)) => live,
             (_, None) => self.create(step, &old, &mut progress.notes).await?,
@@ -214,15 +215,30 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// A field that the cluster does not know fails the request, unless it may be lost.
-    pub(super) async fn write(
+    async fn overwrite(
         &self,
+        step: &Step,
+        old: &Object,
+        live: &Object,
+    ) -> Result<Object, ApiError> {
+        let manager = if has_manager(live, MANAGER) { MANAGER } else { OVERWRITER };
+        self.write_as(manager, Method::PUT, &step.path(), &rules::for_replacement(old, live)).await
+    }
+
+    async fn write(&self, method: Method, path: &str, body: &Value) -> Result<Object, ApiError> {
+        self.write_as(MANAGER, method, path, body).await
+    }
+
+    /// A field that the cluster does not know fails the request, unless it may be lost.
+    async fn write_as(
+        &self,
+        manager: &str,
         method: Method,
         path: &str,
         body: &Value,
     ) -> Result<Object, ApiError> {
         let validation = if self.options.drop_unknown_fields { "Ignore" } else { "Strict" };
-        let path = format!("{path}?fieldManager={MANAGER}&fieldValidation={validation}");
+        let path = format!("{path}?fieldManager={manager}&fieldValidation={validation}");
         Ok(self.client.call(method, &path, Some(body)).await?.into())
     }
 
@@ -295,10 +311,7 @@ impl Plan<'_> {
             "CustomResourceDefinition" if !live.has_condition("Established") => {
                 return Err(Setback::Passing("it is not established yet".to_owned()));
             }
-            "" if lacks_status
-                && step.action != Action::Overwrite
-                && old.json["status"].is_object() =>
-            {
+            "" if lacks_status && has_manager(live, MANAGER) && old.json["status"].is_object() => {
                 match self.write(Method::PATCH, &format!("{path}/status"), &status).await {
                     Err(error) if error.code != 404 => return Err(error.into()),
                     _ => {}
@@ -325,7 +338,7 @@ impl Plan<'_> {
             }
             "PersistentVolume" if !live.text("/spec/claimRef/name").is_empty() => {
                 let part = |name: &str| live.text(&format!("/spec/claimRef/{name}"));
-                let place = Place::new("persistentvolumeclaims", part("namespace"), part("name"));
+                let place = Place::new(CLAIMS, part("namespace"), part("name"));
                 self.rebind(
                     Some(live),
                     get_at(self.client, self.state, &place).await?.as_ref(),

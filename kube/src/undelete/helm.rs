@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::plan::{Action, Plan, Step};
 use crate::Object;
-use crate::client::Method;
+use crate::client::{ApiError, Method};
 use crate::deletions::{is_going, is_release_record, recorded_release};
 use crate::layout::Place;
 
@@ -31,23 +31,27 @@ impl Plan<'_> {
             if !known.contains_key(&question) {
                 known.insert(question.clone(), self.is_replaced(step, &question.0).await);
             }
-            if known[&question] {
-                let reason = "Helm has another release of this name; uninstall that first";
-                self.steps[at].action = Action::Blocked(reason.to_owned());
-            }
+            let reason = match &known[&question] {
+                Ok(false) => continue,
+                Ok(true) => {
+                    "Helm has another release of this name; uninstall that first".to_owned()
+                }
+                Err(error) => format!("Helm may have another release of this name: {error}"),
+            };
+            self.steps[at].action = Action::Blocked(reason);
         }
     }
 
-    async fn is_replaced(&self, step: &Step, query: &str) -> bool {
-        let Ok(list) = self.client.call(Method::GET, query, None).await else { return false };
+    async fn is_replaced(&self, step: &Step, query: &str) -> Result<bool, ApiError> {
+        let list = self.client.call(Method::GET, query, None).await?;
         let Place { folder, namespace, .. } = &step.place;
-        list["items"].as_array().into_iter().flatten().map(|it| Object::from(it.clone())).any(
+        Ok(list["items"].as_array().into_iter().flatten().map(|it| Object::from(it.clone())).any(
             |live| {
                 let old = self.state.object(&Place::new(folder, namespace, live.name()));
                 recorded_release([folder, namespace, live.name()]) == release(step)
                     && !is_going(&live)
                     && old.is_none_or(|old| old.json["data"] != live.json["data"])
             },
-        )
+        ))
     }
 }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt};
 
 use super::cluster::{self, collection, get, get_at, member};
-use super::rules::{self, Stage};
+use super::rules::{self, Stage, Untouched};
 use super::volumes::{self, Binding};
-use super::{AT_ONCE, Options, helm, is_unfinished, scope};
+use super::{AT_ONCE, LostVolumes, Options, helm, is_unfinished, scope};
 use crate::client::{ApiError, Client};
-use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::print::title;
 use crate::resources::Resource;
 use crate::{Object, State, Unknown};
@@ -153,14 +153,24 @@ impl<'a> Plan<'a> {
         let roots = HashSet::<&Place>::from_iter(roots);
         let steps = scope.places.into_iter().map(|place| plan.step(roots.contains(&place), place));
         let mut steps = Vec::from_iter(steps);
+        for step in &mut steps {
+            let Action::Skip(reason) = step.action else { continue };
+            if scope.claims.contains(&step.place) {
+                step.action =
+                    Action::Blocked(format!("{reason}; undelete it before its StatefulSet"));
+            } else if plan.options.has_names && roots.contains(&step.place) {
+                step.action = Action::Blocked(reason.to_owned());
+            }
+        }
         plan.choose_versions(&mut steps).await;
         plan.steps = plan.look_at(steps).await?;
         plan.follow_deletions();
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
-        plan.check_releases().await;
         plan.bind_claims().await?;
         plan.check_rights().await;
+        plan.check_releases().await;
+        plan.check_scaling().await;
         plan.steps.sort_by_key(|step| step.stage);
         Ok(plan)
     }
@@ -267,13 +277,34 @@ impl<'a> Plan<'a> {
         let is_default_account = (&*step.place.folder, &*step.place.name)
             == ("serviceaccounts", "default")
             && self.new_namespaces.contains(&step.place.namespace);
-        let may_overwrite =
-            self.options.overwrite && rules::reason_not_to_overwrite(old, live).is_none();
         match self.differences(step, old, live) {
-            fields if !fields.is_empty() && (is_default_account || may_overwrite) => {
+            fields
+                if !fields.is_empty() && (is_default_account || self.may_overwrite(old, live)) =>
+            {
                 Action::Overwrite
             }
             fields => Action::Keep(fields),
+        }
+    }
+
+    fn may_overwrite(&self, old: &Object, live: &Object) -> bool {
+        self.options.overwrite && rules::reason_not_to_overwrite(old, live).is_none()
+    }
+
+    /// Whether an object that an earlier run has left unfinished also needs its old content.
+    pub(super) fn needs_content(&self, step: &Step, old: &Object, live: &Object) -> bool {
+        self.may_overwrite(old, live) && !self.differences(step, old, live).is_empty()
+    }
+
+    /// Says what `--overwrite` does with an object that is kept or finished.
+    fn explain_overwrite(&self, step: &mut Step, old: &Object, live: &Object) {
+        if !self.options.overwrite || self.differences(step, old, live).is_empty() {
+            return;
+        }
+        match rules::reason_not_to_overwrite(old, live) {
+            None => step.notes.push("it gets its old content".to_owned()),
+            Some(Untouched::Exempt(reason)) => step.notes.push(reason.to_owned()),
+            Some(Untouched::Refused(reason)) => step.action = Action::Blocked(reason.to_owned()),
         }
     }
 
@@ -284,6 +315,22 @@ impl<'a> Plan<'a> {
             self.state.get(&step.place).filter(|_| step.resource.is_custom && !fields.is_empty());
         let served = entry.and_then(|it| self.state.view(&step.resource, None)(&it).ok());
         served.map_or(fields, |old| rules::differences(&old, live))
+    }
+
+    /// Why an object that has replaced the old one does not do its work.
+    pub(super) fn shortfall(&self, old: &Object, live: &Object) -> Option<String> {
+        let may_be_empty = self.options.lost_volumes == Some(LostVolumes::Empty);
+        match volumes::volume_of(old) {
+            _ if live.uid() == old.uid() => None,
+            Some(volume) if !may_be_empty && volumes::volume_of(live).as_ref() != Some(&volume) => {
+                Some(format!(
+                    "it is a new claim, and the old files are on volume {}; stop what makes it, \
+                     delete it, and undelete the old one with --revision {}",
+                    volume.name, self.state.revision
+                ))
+            }
+            _ => rules::unready(old, live),
+        }
     }
 
     fn is_orphaned(&self, owners: Vec<&str>) -> bool {
@@ -332,11 +379,12 @@ impl<'a> Plan<'a> {
             }
             (Action::Create, Ok(old), live) => {
                 step.action = self.decide(&step, &old, live.as_ref());
-                if let (Action::Keep(fields), Some(live)) = (&step.action, live) {
-                    let reason = rules::reason_not_to_overwrite(&old, live);
-                    let reason = reason.filter(|_| self.options.overwrite && !fields.is_empty());
-                    step.notes = Vec::from_iter(reason.map(str::to_owned));
-                    step.unready = rules::unready(&old, live).filter(|_| live.uid() != old.uid());
+                if let (Action::Keep(_), Some(live)) = (&step.action, live) {
+                    step.notes.clear();
+                    step.unready = self.shortfall(&old, live);
+                }
+                if let (Action::Keep(_) | Action::Finish, Some(live)) = (&step.action, live) {
+                    self.explain_overwrite(&mut step, &old, live);
                 }
             }
             _ => {}
@@ -385,6 +433,12 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// The old object of a step, if it is missing and belongs in this folder.
+    pub(super) fn missing(&self, at: usize, folder: &str) -> Option<Object> {
+        let step = Some(&self.steps[at]).filter(|it| it.is_missing() && it.place.folder == folder);
+        self.old(step?).ok()
+    }
+
     /// A Deployment that stays has pods of its own. It scales up the ReplicaSet that it needs.
     fn leave_scaling_to_controllers(&mut self) {
         let stays = |it: &&Step| matches!(it.action, Action::Keep(_) | Action::Overwrite);
@@ -392,10 +446,8 @@ impl<'a> Plan<'a> {
             self.steps.iter().filter(stays).map(|it| it.old_uid.clone()),
         );
         for at in 0..self.steps.len() {
-            let step = &self.steps[at];
-            let old = (step.is_missing() && step.place.folder == "replicasets")
-                .then(|| self.old(step).ok());
-            let Some(old) = old.flatten().filter(|it| it.json["spec"]["replicas"] != 0) else {
+            let old = self.missing(at, "replicasets");
+            let Some(old) = old.filter(|it| it.json["spec"]["replicas"] != 0) else {
                 continue;
             };
             if old
@@ -439,11 +491,8 @@ impl<'a> Plan<'a> {
 
     async fn bind_claims(&mut self) -> Result<(), ApiError> {
         for at in 0..self.steps.len() {
-            let step = &self.steps[at];
-            let old = (step.is_missing() && step.place.folder == "persistentvolumeclaims")
-                .then(|| self.old(step).ok());
-            let Some((place, old)) =
-                old.flatten().and_then(|old| Some((volumes::volume_of(&old)?, old)))
+            let old = self.missing(at, CLAIMS);
+            let Some((place, old)) = old.and_then(|old| Some((volumes::volume_of(&old)?, old)))
             else {
                 continue;
             };

@@ -4,6 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use super::Options;
+use crate::deletions::is_condemning;
 use crate::layout::Place;
 use crate::{Object, State};
 
@@ -94,8 +95,9 @@ pub(super) fn reason_to_skip(
         }
         "ConfigMap" if old.name() == "kube-root-ca.crt" => MADE,
         "Endpoints" if has_selector() => MADE,
-        _ if old.owners().iter().any(|it| it["kind"] == "Pod" && it["apiVersion"] == "v1")
-            && is_of_lost_pod(old, state) =>
+        _ if old.owners().iter().any(|it| {
+            it["kind"] == "Pod" && it["apiVersion"] == "v1" && !is_condemning(old, it)
+        }) && is_of_lost_pod(old, state) =>
         {
             MADE
         }
@@ -250,23 +252,38 @@ pub(super) fn differences(old: &Object, live: &Object) -> Vec<String> {
     found
 }
 
+/// Why `--overwrite` leaves an object as it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Untouched {
+    /// It is not meant for such objects.
+    Exempt(&'static str),
+    /// It was asked for, and needs the operator's hand.
+    Refused(&'static str),
+}
+
 /// Why an object that exists keeps its content even with `--overwrite`.
-pub(super) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<&'static str> {
+pub(super) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<Untouched> {
     let policy = old.text("/spec/persistentVolumeClaimRetentionPolicy/whenScaled");
     let replicas =
         |it: &Object| (it.json["spec"]["replicas"].as_i64(), it.json["spec"]["ordinals"].clone());
+    let is_headless = |it: &Object| it.text("/spec/clusterIP") == "None";
     match old.built_in_kind() {
         "PersistentVolume" | "PersistentVolumeClaim" => {
-            Some("volumes and claims are never overwritten")
+            Some(Untouched::Exempt("volumes and claims are never overwritten"))
         }
         "StatefulSet" if policy == "Delete" && replicas(old) != replicas(live) => {
-            Some("its old number of replicas could have claims deleted")
+            Some(Untouched::Refused("its old number of replicas could have claims deleted"))
         }
-        "Pod" | "Job" => Some("pods and Jobs cannot be changed"),
+        "Pod" | "Job" => Some(Untouched::Exempt("pods and Jobs cannot be changed")),
         "ConfigMap" | "Secret" if live.json["immutable"] == true => {
-            Some("it is immutable; delete it, and run the command again")
+            Some(Untouched::Refused("it is immutable; delete it, and run the command again"))
         }
-        "Secret" if is_token(old) => Some("its token belongs to the present account"),
+        "Secret" if is_token(old) => {
+            Some(Untouched::Exempt("its token belongs to the present account"))
+        }
+        "Service" if is_headless(old) != is_headless(live) => Some(Untouched::Refused(
+            "a Service cannot become headless, or stop being so; delete it, and run the command again",
+        )),
         _ => None,
     }
 }

@@ -1,15 +1,19 @@
 //! Finds what goes when some objects are deleted: the contents of a namespace, the objects of a
-//! definition, the dependents of an owner, and the objects of a Helm release.
+//! definition, the dependents of an owner, the objects of a Helm release, and the claims that a
+//! StatefulSet cannot do without.
 
 use std::collections::{BTreeSet, HashMap};
 
+use super::stateful::needs_claim;
 use crate::State;
 use crate::deletions::{is_release_record, release_of};
-use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::resources::Resource;
 
 pub(super) struct Scope {
     pub(super) places: BTreeSet<Place>,
+    /// The claims of its StatefulSets.
+    pub(super) claims: BTreeSet<Place>,
     /// The objects outside of it that cannot be read, so that their owners are unknown.
     pub(super) unreadable: Vec<Place>,
 }
@@ -29,7 +33,7 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
             released.entry(release).or_default().push(entry);
         }
     }
-    let named = BTreeSet::from_iter(roots);
+    let (named, mut claims) = (BTreeSet::from_iter(roots), BTreeSet::new());
     let (mut places, mut open) =
         (BTreeSet::new(), Vec::from_iter(roots.iter().filter_map(|it| state.get(it))));
     while let Some(entry) = open.pop() {
@@ -43,6 +47,13 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
             (entry.folder == DEFINITIONS).then(|| entry.object().ok()).flatten()
         {
             open.extend(state.entries(&Resource::of_definition(&definition).folder, None));
+        }
+        if let Some(set) = (entry.folder == "statefulsets").then(|| entry.object().ok()).flatten() {
+            let near = state.entries(CLAIMS, Some(entry.namespace));
+            for claim in near.filter(|it| needs_claim(&set, it.name)) {
+                claims.insert(claim.place());
+                open.push(claim);
+            }
         }
         let Ok(object) = entry.metadata() else { continue };
         open.extend(dependents.remove(object.uid()).unwrap_or_default());
@@ -58,5 +69,5 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
     let namespaces = BTreeSet::from_iter(owners.map(|it| it.namespace.clone()));
     let may_depend = |it: &Place| namespaces.contains("") || namespaces.contains(&it.namespace);
     unreadable.retain(|it| !places.contains(it) && may_depend(it));
-    Scope { places, unreadable }
+    Scope { places, claims, unreadable }
 }

@@ -99,11 +99,11 @@ impl Plan<'_> {
         Ok(match live {
             None if progress.is_ours => Outcome::Failed("it was deleted again".to_owned()),
             None => Outcome::Failed("it was deleted meanwhile; run the command again".to_owned()),
-            Some(live) if !progress.is_ours => {
-                let old = self.old(step).ok().filter(|old| old.uid() != live.uid());
-                old.and_then(|old| rules::unready(&old, &live))
-                    .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady)
-            }
+            Some(live) if !progress.is_ours => self
+                .old(step)
+                .ok()
+                .and_then(|old| self.shortfall(&old, &live))
+                .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady),
             Some(live) => {
                 let old = self.old(step)?;
                 rules::unready(&old, &live).map_or_else(
@@ -123,7 +123,7 @@ impl Plan<'_> {
     ) -> Result<(), Setback> {
         let old = self.old(step)?;
         let mut managers = old.list("/metadata/managedFields").to_vec();
-        managers.retain(|it| it["manager"] != super::MANAGER);
+        managers.retain(|it| it["manager"] != super::MANAGER && it["manager"] != super::OVERWRITER);
         let mut text = Value::from(managers).to_string();
         for uid in old.owners().iter().filter_map(|it| it["uid"].as_str()) {
             if let Some(Some(new)) = uids.get(uid) {

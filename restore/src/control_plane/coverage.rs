@@ -1,7 +1,7 @@
 //! Whether a control plane can be recovered from the vault alone, and if not, what is missing.
 
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::proto::{Facts, NodeFiles};
+use holdfast_vault::proto::{Facts, NodeFiles, Report};
 use serde::Serialize;
 
 use super::certificate;
@@ -127,6 +127,9 @@ pub struct Coverage {
     pub missing: Vec<String>,
     /// The certificates that have expired, or will within 30 days.
     pub expiring: Vec<Expiry>,
+    /// The ids of the API server's keys among what is missing.
+    #[serde(skip)]
+    pub lacking_keys: Vec<String>,
 }
 
 /// A certificate that ends.
@@ -214,10 +217,23 @@ impl Coverage {
         // k3s and rke2 keep these keys in etcd, under the token.
         if !all.iter().any(has_token) && !all.iter().any(uses_vault_key) {
             found.missing.extend(key_ids.iter().map(|id| format!("the API server's key {id}")));
+            found.lacking_keys = key_ids.to_vec();
         }
         found.nodes.sort();
         found.expiring.sort();
         Coverage { recoverable: found.missing.is_empty(), ..found }
+    }
+
+    /// Adds what a drill has found by trying the keys. A stored key of the right name may have
+    /// another secret.
+    pub fn add_findings(&mut self, drill: &Report) {
+        let is_new = |id: &&String| self.stores_files && !self.lacking_keys.contains(id);
+        for id in drill.lacking_key_ids.iter().filter(is_new) {
+            self.missing.push(format!(
+                "the API server's key {id}, as the last drill has found (`holdfast drill` tries again)"
+            ));
+            self.recoverable = false;
+        }
     }
 
     /// The answer as a sentence.

@@ -61,6 +61,16 @@ fn k3s_brings_its_token_but_no_credentials_of_the_store() {
 }
 
 #[test]
+fn a_key_that_several_nodes_have_is_added_once() {
+    let file = "resources: [{resources: [secrets], providers: [\
+        {kms: {apiVersion: v2, name: plugin, endpoint: 'unix:///kms'}}, \
+        {aescbc: {keys: [{name: a, secret: c2VjcmV0}]}}]}]";
+    let of_nodes = [keys_in(file.as_bytes()), keys_in(file.as_bytes())].concat();
+    let merged = with_keys(b"resources: []", &of_nodes).unwrap();
+    assert_eq!([merged.matches("plugin").count(), merged.matches("c2VjcmV0").count()], [1, 1]);
+}
+
+#[test]
 fn an_older_key_is_added_for_reading_only() {
     let file = |resource: &str, name: &str| {
         let keys = format!("{{aescbc: {{keys: [{{name: '{name}', secret: c2VjcmV0}}]}}}}");

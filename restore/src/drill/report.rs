@@ -1,5 +1,6 @@
 //! The result of a drill, as text, JSON and protobuf message.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use holdfast_vault::format::{ObjectId, ReportId};
@@ -187,8 +188,18 @@ impl DrillReport {
             record_count: self.records,
             sampled_records: self.sampled,
             host: self.host.clone(),
+            lacking_key_ids: self
+                .control_plane
+                .iter()
+                .flat_map(|it| it.lacking_keys.clone())
+                .collect(),
             ..proto::Report::default()
         }
+    }
+
+    /// The keys that have opened the vault, each once.
+    pub(super) fn keys(&self) -> BTreeSet<&str> {
+        self.opened_by.iter().map(|it| it.split_once(" by ").map_or(&**it, |it| it.1)).collect()
     }
 }
 
@@ -222,7 +233,7 @@ impl fmt::Display for DrillReport {
             self.sampled,
             self.server
         )?;
-        self.opened_by.iter().try_for_each(|opened| writeln!(f, "  opened with: {opened}"))?;
+        self.keys().iter().try_for_each(|key| writeln!(f, "  opened with: {key}"))?;
         if let Some(objects) = self.kubernetes.as_ref().filter(|it| !it.kinds.is_empty()) {
             let mut kinds = Vec::from_iter(&objects.kinds);
             kinds.sort_by_key(|(_, count)| std::cmp::Reverse(**count));

@@ -1,27 +1,30 @@
-//! Finds the deletions of objects in the cluster's present history.
+//! Finds the deletions of objects in all histories of the cluster that the vault has.
 //!
 //! A deletion's record has no value, so there are up to three passes: one for the deletions, one
 //! for the writes before them, and one through a state for the objects that were not written since.
 //! The log's key indexes keep the first two to the log objects that matter.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use holdfast_kube::deletions::{Mark, Trace, is_going};
+use holdfast_kube::State;
+use holdfast_kube::deletions::{Mark, Trace, is_going, merge};
 use holdfast_kube::layout::Place;
 use holdfast_kube::state::Reader;
 use holdfast_kube::undelete::is_unfinished;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::log::Writes;
 
+use super::breaks::Break;
+use super::object;
 use super::state::Draft;
-use super::{mark, object};
 use crate::browse::{BrowseError, KeyChange, KeyHistory, Keys, Unknown};
-use crate::point::Points;
+use crate::point::{PointError, Points};
+use crate::select::Selected;
 use crate::text;
 
 const MOST_DELETIONS: usize = 500_000;
-/// The most states that are read. Each gap in the log needs another.
+/// The most states that are read for one purpose. Each gap in the log needs another.
 const MOST_STATES: usize = 48;
 
 /// Where the search ends.
@@ -29,7 +32,7 @@ const MOST_STATES: usize = 48;
 pub struct Since {
     /// Milliseconds since 1970.
     pub time_ms: i64,
-    /// A revision.
+    /// A revision, in each history.
     pub revision: i64,
 }
 
@@ -48,43 +51,72 @@ pub struct Past<'a> {
 pub struct Found {
     /// Each object's deletion.
     pub traces: Vec<Trace>,
-    /// The periods without a log, newest first.
-    gaps: Vec<Unknown>,
-    /// What could not be read.
-    obstacles: Vec<String>,
-    /// Whether the period of the search reaches into a history that a restore has replaced.
-    was_restored: bool,
+    /// The end of each gap in the log, newest first.
+    gaps: Vec<Mark>,
+    /// Other reasons why deletions may be missing, each up to a write.
+    doubts: Vec<(Mark, String)>,
 }
 
 impl Found {
-    /// Why there may be more deletions from `revision` on.
-    pub fn warnings(&self, revision: i64) -> Vec<String> {
-        let gaps = Vec::from_iter(self.gaps.iter().filter(|it| it.last >= revision));
-        let of_gaps = gaps.first().map(|Unknown { last, .. }| {
+    /// Why there may be more deletions from this write on.
+    pub fn warnings(&self, from: Mark) -> Vec<String> {
+        let gaps = Vec::from_iter(self.gaps.iter().filter(|it| **it >= from));
+        let of_gaps = gaps.first().map(|last| {
             format!(
-                "the backup has only snapshots for {} up to revision {last}, so deletions in there \
-                 are missing; `holdfast kube diff` compares two moments",
-                text::count(gaps.len(), "period")
+                "the backup has only snapshots for {} up to revision {}, and knows nothing of \
+                 objects that came and went in there",
+                text::count(gaps.len(), "period"),
+                last.revision
             )
         });
-        let of_obstacles =
-            self.obstacles.iter().map(|it| format!("deletions may be missing: {it}"));
-        let of_restore = (self.was_restored && revision == 0).then(|| {
-            "the cluster was restored, and deletions before that are not seen; name the objects, \
-             or choose a moment"
-                .to_owned()
-        });
-        of_obstacles.chain(of_restore).chain(of_gaps).collect()
+        of_gaps.into_iter().chain(self.obstacles(from)).collect()
+    }
+
+    /// The same, other than gaps.
+    pub(super) fn obstacles(&self, from: Mark) -> Vec<String> {
+        self.doubts.iter().filter(|it| it.0 >= from).map(|it| it.1.clone()).collect()
     }
 }
 
 /// The deletions of each object, newest first.
 type Traces = BTreeMap<Place, Vec<Trace>>;
 
+/// Chooses writes by folder, namespace and name.
+pub(super) type Wanted = Arc<dyn Fn([&str; 3]) -> Writes + Send + Sync>;
+
 impl<'a> Past<'a> {
-    /// The present history.
-    pub(super) fn lineage(&self) -> &[u8] {
-        self.points.restorable.spans.last().map_or(&[], |span| &span.base.lineage_id)
+    /// The ids of the histories, oldest first.
+    pub(super) fn lineages(&self) -> Vec<&'a [u8]> {
+        let spans = self.points.restorable.spans.iter();
+        let mut all = Vec::from_iter(spans.map(|span| &span.base.lineage_id[..]));
+        all.dedup();
+        all
+    }
+
+    pub(super) fn lineage(&self, history: usize) -> &'a [u8] {
+        self.lineages().get(history).copied().unwrap_or_default()
+    }
+
+    pub(super) fn mark_in(&self, lineage: &[u8], revision: i64, time_ms: Option<i64>) -> Mark {
+        let history = self.lineages().iter().rposition(|it| *it == lineage).unwrap_or(0);
+        Mark { history, revision, time_ms }
+    }
+
+    pub(super) fn mark(&self, change: &KeyChange) -> Mark {
+        self.mark_in(&change.lineage, change.entry.mod_revision, change.time_ms)
+    }
+
+    pub(super) async fn state_before(&self, write: Mark) -> Result<Selected, PointError> {
+        self.points.at_revision(write.revision - 1, Some(self.lineage(write.history))).await
+    }
+
+    pub(super) async fn read_among(
+        &self,
+        selected: &Selected,
+        places: BTreeSet<Place>,
+    ) -> Result<State, BrowseError> {
+        let draft = Draft::read(self.chain, selected, self.reader, Box::new(among(places))).await?;
+        draft.finish(self.chain, selected, self.reader)
     }
 
     /// The writes that `wanted` chooses by folder, namespace and name.
@@ -103,14 +135,15 @@ impl<'a> Past<'a> {
         self.history(move |parts| if is_one(parts) { Writes::All } else { Writes::None })
     }
 
-    /// The next change, unless it is older than `since` or of an earlier history.
+    /// The next change in one lineage, unless it is older than `since`.
     pub(super) async fn next(
         &self,
         history: &mut KeyHistory<'_>,
+        lineage: &[u8],
         since: Since,
     ) -> Result<Option<(Place, KeyChange)>, BrowseError> {
         history.skip_before(since.time_ms);
-        history.skip_below(self.lineage(), since.revision);
+        history.skip_below(lineage, since.revision);
         let is_inside = |it: &KeyChange| {
             it.served_ms.1 >= since.time_ms && it.entry.mod_revision >= since.revision
         };
@@ -119,65 +152,158 @@ impl<'a> Past<'a> {
     }
 
     /// The deletions among the wanted writes. Where all writes are wanted, an object that is still
-    /// terminating counts too.
+    /// terminating counts too. Breaks before a deletion that `is_enough` are not looked into.
     ///
     /// # Errors
-    /// See [`BrowseError`].
+    /// See [`PointError`].
     pub async fn deletions(
         &self,
         since: Since,
         wanted: impl Fn([&str; 3]) -> Writes + Send + Sync + 'static,
-    ) -> Result<Found, BrowseError> {
-        let (mut history, mut traces) = (self.history(wanted), Traces::new());
+        is_enough: impl Fn(&Trace) -> bool,
+    ) -> Result<Found, PointError> {
+        let wanted: Wanted = Arc::new(wanted);
+        let (mut found, mut traces) = (Found::default(), Traces::new());
+        for history in (0..self.lineages().len()).rev() {
+            for (place, own) in self.recorded(history, since, &wanted, &mut found).await? {
+                traces.entry(place).or_default().extend(own);
+            }
+        }
+        let breaks = self.breaks(since);
+        let mut enough =
+            traces.values().flatten().filter(|it| is_enough(it)).map(|it| it.began).max();
+        for (count, one) in breaks.iter().enumerate() {
+            found.gaps.extend(one.last_lacking);
+            if enough.is_some_and(|it| it >= one.from) {
+                continue;
+            }
+            let doubt = |why: String| (one.to, format!("deletions may be missing: {why}"));
+            if count >= MOST_STATES {
+                let why = format!("only the last {MOST_STATES} gaps in the log were looked into");
+                found.doubts.extend((count == MOST_STATES).then(|| doubt(why)));
+                continue;
+            }
+            match self.gone_in(one, &wanted).await {
+                Ok(gone) => {
+                    enough = enough.max(gone.iter().any(&is_enough).then_some(one.from));
+                    self.add_unseen(&mut traces, gone, one).await?;
+                }
+                Err(error) => found.doubts.push(doubt(error.to_string())),
+            }
+        }
+        found.traces = self.merged(traces, breaks.first()).await?;
+        Ok(found)
+    }
+
+    /// Adds the objects that have gone in a break, unless the snapshot after it tells how.
+    async fn add_unseen(
+        &self,
+        traces: &mut Traces,
+        mut gone: Vec<Trace>,
+        Break { from, to, .. }: &Break,
+    ) -> Result<(), BrowseError> {
+        let is_inside = |it: &Trace| it.is_gone && (*from..=*to).contains(&it.ended);
+        gone.retain(|trace| {
+            let Some(own) = traces.get_mut(&trace.place) else { return true };
+            own.retain(|it| !is_inside(it) || it.is_complete);
+            let is_same = |it: &Trace| it.uid().zip(trace.uid()).is_none_or(|(a, b)| a == b);
+            !own.iter().any(|it| is_inside(it) && is_same(it))
+        });
+        self.follow_states(gone.iter_mut().collect(), &[]).await?;
+        for trace in gone {
+            traces.entry(trace.place.clone()).or_default().push(trace);
+        }
+        check_count(traces.len())
+    }
+
+    /// After a break, only the newest state tells whether an object is back.
+    async fn merged(&self, traces: Traces, last: Option<&Break>) -> Result<Vec<Trace>, PointError> {
+        let is_before =
+            |own: &[Trace]| last.is_some_and(|last| own.iter().all(|it| it.ended <= last.from));
+        let before =
+            BTreeSet::from_iter(traces.iter().filter(|it| is_before(it.1)).map(|it| it.0.clone()));
+        let newest = match before.is_empty() {
+            true => None,
+            false => Some(self.read_among(&self.points.newest().await?, before).await?),
+        };
+        let merged = traces.into_iter().flat_map(|(place, own)| {
+            let newest = newest.as_ref().filter(|_| is_before(&own));
+            merge(own, newest.map(|state| state.get(&place).map(|it| it.object().ok())))
+        });
+        Ok(merged.collect())
+    }
+
+    /// The deletions of which one history has writes.
+    async fn recorded(
+        &self,
+        number: usize,
+        since: Since,
+        wanted: &Wanted,
+        found: &mut Found,
+    ) -> Result<Traces, BrowseError> {
+        let (lineage, wanted) = (self.lineage(number), Arc::clone(wanted));
+        let (mut history, mut traces) = (self.history(move |parts| wanted(parts)), Traces::new());
         let (mut seen, mut count, mut oldest) = (HashSet::new(), 0, i64::MAX);
-        while let Some((place, change)) = self.next(&mut history, since).await? {
+        while let Some((place, change)) = self.next(&mut history, lineage, since).await? {
             let is_newest = seen.insert(place.clone());
             if change.deleted
                 || is_newest && object(self.reader, &change.entry).is_ok_and(|it| is_going(&it))
             {
-                let trace = Trace::new(place.clone(), mark(&change), change.deleted);
+                let trace = Trace::new(place.clone(), self.mark(&change), change.deleted);
                 let own = traces.entry(place).or_default();
                 own.push(Trace { is_back: !own.is_empty(), ..trace });
                 (count, oldest) = (count + 1, change.entry.mod_revision);
             }
-            if count.max(seen.len()) > MOST_DELETIONS {
-                return Err(BrowseError::TooMany(
-                    "500,000 objects were changed or deleted in that time",
-                ));
-            }
+            check_count(count.max(seen.len()))?;
         }
         let gaps = Vec::from_iter(
             history.unknown().iter().filter(|it| it.last >= since.revision).cloned(),
         );
         if count > 0 {
-            self.follow_writes(&mut traces, oldest, &gaps).await?;
-            self.follow_states(&mut traces, &gaps).await?;
+            self.follow_writes(&mut traces, (lineage, oldest), &gaps).await?;
+            self.follow_states(traces.values_mut().flatten().collect(), &gaps).await?;
         }
-        let obstacles = Vec::from_iter(history.obstacles().iter().map(ToString::to_string));
-        let mut spans = self.points.restorable.spans.iter();
-        let was_restored = spans
-            .any(|it| it.base.lineage_id != self.lineage() && it.end().time_ms >= since.time_ms);
-        Ok(Found {
-            traces: traces.into_values().flatten().collect(),
-            gaps,
-            obstacles,
-            was_restored,
-        })
+        let end = self.mark_in(lineage, i64::MAX, None);
+        let obstacles =
+            history.obstacles().iter().map(|it| format!("deletions may be missing: {it}"));
+        for obstacle in obstacles {
+            if found.doubts.iter().all(|it| it.1 != obstacle) {
+                found.doubts.push((end, obstacle));
+            }
+        }
+        let first = self.points.restorable.spans.first().map_or(0, |it| it.base.revision);
+        if let Some(gap) = gaps.last().filter(|it| number == 0 && it.last < first) {
+            let text = format!(
+                "the backup begins with revision {}, and knows no deletion before it",
+                gap.last + 1
+            );
+            found.doubts.push((Mark { revision: gap.last, ..end }, text));
+        }
+        Ok(traces)
     }
 
-    /// Gives each trace the writes before it, back to the oldest deletion.
+    /// Gives each trace the writes before it, back to the oldest deletion. The earlier writes of
+    /// an object whose traces are complete are not fetched.
     async fn follow_writes(
         &self,
         traces: &mut Traces,
-        oldest: i64,
+        (lineage, oldest): (&[u8], i64),
         gaps: &[Unknown],
     ) -> Result<(), BrowseError> {
-        let mut history = self.history_of(traces.keys().cloned().collect());
+        let open = Arc::new(Mutex::new(HashSet::<Place>::from_iter(traces.keys().cloned())));
+        let (is_one, shared) = (among(traces.keys().cloned().collect()), Arc::clone(&open));
+        let mut history = self.history(move |parts @ [folder, namespace, name]| {
+            let open = || shared.lock().unwrap_or_else(PoisonError::into_inner);
+            match is_one(parts) && open().contains(&Place::new(folder, namespace, name)) {
+                true => Writes::All,
+                false => Writes::None,
+            }
+        });
         while let Some((place, change)) =
-            self.next(&mut history, Since { time_ms: 0, revision: oldest }).await?
+            self.next(&mut history, lineage, Since { time_ms: 0, revision: oldest }).await?
         {
             let Some(own) = traces.get_mut(&place).filter(|_| !change.deleted) else { continue };
-            let (at, read) = (mark(&change), || object(self.reader, &change.entry).ok());
+            let (at, read) = (self.mark(&change), || object(self.reader, &change.entry).ok());
             match own.iter().rposition(|it| it.ended >= at) {
                 Some(next)
                     if !own[next].is_complete && is_unbroken(gaps, at.revision, &own[next]) =>
@@ -189,6 +315,9 @@ impl<'a> Past<'a> {
                 }
                 _ => {}
             }
+            if own.last().is_some_and(|oldest| oldest.is_complete) {
+                open.lock().unwrap_or_else(PoisonError::into_inner).remove(&place);
+            }
         }
         Ok(())
     }
@@ -197,32 +326,37 @@ impl<'a> Past<'a> {
     /// one again, which leads to an earlier state.
     async fn follow_states(
         &self,
-        traces: &mut Traces,
+        mut open: Vec<&mut Trace>,
         gaps: &[Unknown],
     ) -> Result<(), BrowseError> {
-        let mut open = Vec::from_iter(traces.values_mut().flatten().filter(|it| !it.is_complete));
+        open.retain(|it| !it.is_complete);
         for _ in 0..MOST_STATES {
-            let Some(revision) = open.iter().map(|it| it.began.revision - 1).min() else { break };
+            let Some(oldest) = open.iter().map(|it| it.began).min() else { break };
+            let revision = oldest.revision - 1;
             let (due, later): (Vec<_>, _) =
                 open.into_iter().partition(|it| is_unbroken(gaps, revision, it));
             open = later;
-            let Ok(selected) = self.points.at_revision(revision, Some(self.lineage())).await else {
+            let Ok(selected) = self.state_before(oldest).await else {
                 open.extend(due.into_iter().filter(|it| it.began.revision - 1 > revision));
                 continue;
             };
-            let places = Box::new(among(due.iter().map(|it| it.place.clone()).collect()));
-            let draft = Draft::read(self.chain, &selected, self.reader, places).await?;
-            let state = draft.finish(self.chain, &selected, self.reader)?;
+            let places = due.iter().map(|it| it.place.clone()).collect();
+            let state = self.read_among(&selected, places).await?;
             for trace in due {
                 let Some(entry) = state.get(&trace.place) else { continue };
                 // The state does not tell when a write was made. The next one is close to it.
-                let at = Mark { revision: entry.revision(), time_ms: trace.began.time_ms };
+                let at = Mark { revision: entry.revision(), ..trace.began };
                 trace.go_back(at, entry.object().ok().as_ref(), false);
                 open.extend((!trace.is_complete).then_some(trace));
             }
         }
         Ok(())
     }
+}
+
+fn check_count(count: usize) -> Result<(), BrowseError> {
+    let many = BrowseError::TooMany("500,000 objects were changed or deleted in that time");
+    (count <= MOST_DELETIONS).then_some(()).ok_or(many)
 }
 
 /// Whether the vault has all revisions between this one and the beginning of a trace.

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_kube::State;
 use holdfast_kube::deletions::{
-    Deletion, Mark, Trace, group, is_container, is_going, is_near, is_short_lived, recorded_release,
+    Deletion, Mark, Trace, Unseen, group, is_container, is_going, is_near, is_short_lived,
+    recorded_release,
 };
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
@@ -15,8 +16,8 @@ use holdfast_kube::undelete::is_unfinished;
 use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since, among};
+use super::object;
 use super::state::{Draft, find};
-use super::{mark, object};
 use crate::browse::{BrowseError, KeyHistory, Keys};
 use crate::point::{PointError, WARNING};
 use crate::select::Selected;
@@ -24,6 +25,13 @@ use crate::text;
 
 /// Objects are returned together if their deletions are at most this far apart.
 const SERIES_MS: i64 = 60_000;
+
+/// The warning for [`is_guessed`].
+pub const GUESSED: &str = "a snapshot has no times, so deletions that are few revisions apart count \
+    as one there, although they may have nothing to do with each other";
+const BEFORE_GAP: &str =
+    "the last state that has it: the vault lacks the beginning of its deletion";
+const BEFORE_RESTORE: &str = "the last state that has it: the cluster was restored without it";
 
 /// No state can be chosen.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +80,8 @@ pub struct Series {
     pub gone: BTreeSet<Place>,
     /// Whether the backup has every write since.
     pub is_certain: bool,
+    /// Set if no write tells of it.
+    pub unseen: Option<Unseen>,
     /// Why it may not be the deletion that is meant.
     pub warnings: Vec<String>,
 }
@@ -80,8 +90,8 @@ pub struct Series {
 enum Last {
     /// With whether the backup lacks writes after it.
     Deletion(Box<Trace>, bool),
-    /// In this revision.
-    Write(i64),
+    /// This one.
+    Write(Mark),
 }
 
 /// The writes from which a list of deletions is made.
@@ -93,57 +103,77 @@ pub fn listed(parts: [&str; 3]) -> Writes {
     }
 }
 
-/// A series ends at a pause, and at an object or a Helm release that was deleted again later.
+/// Whether these deletions count as one only because few revisions lie between them.
+pub fn is_guessed(roots: &[Trace]) -> bool {
+    roots.len() > 1 && roots.iter().any(|it| it.began.time_ms.is_none())
+}
+
+/// Leaves out the controllers' deletions, if there are others.
+fn keep_deliberate(deletions: &mut Vec<Deletion>) {
+    if deletions.iter().any(|it| !it.is_routine) {
+        deletions.retain(|it| !it.is_routine);
+    }
+}
+
+/// A series ends at a pause or a break, and at an object or a Helm release that was deleted again later.
 fn start_of_last_series(deletions: &[Deletion]) -> usize {
     let (mut seen, mut next) = (BTreeSet::<&Place>::new(), None);
     let mut releases = BTreeSet::new();
     for (at, deletion) in deletions.iter().enumerate().rev() {
         let places = || deletion.roots.iter().map(|it| &it.place).chain(&deletion.others);
         let last = deletion.roots.last().map_or(deletion.began, |it| it.began);
-        if next.is_some_and(|next| !is_near(last, next, SERIES_MS))
+        let is_apart = |next: &Deletion| {
+            !is_near(last, next.began, SERIES_MS) || next.unseen() != deletion.unseen()
+        };
+        if next.is_some_and(is_apart)
             || places().any(|it| seen.contains(it))
             || deletion.release.as_ref().is_some_and(|it| !releases.insert(it))
         {
             return at + 1;
         }
         seen.extend(places());
-        next = Some(deletion.began);
+        next = Some(deletion);
     }
     0
 }
 
-fn before(began: Mark) -> String {
+fn before(began: Mark, unseen: Option<Unseen>) -> String {
+    match unseen {
+        Some(Unseen::Gap) => return BEFORE_GAP.to_owned(),
+        Some(Unseen::Restore) => return BEFORE_RESTORE.to_owned(),
+        None => {}
+    }
     let time = began.time_ms.map(|it| format!(" ({})", text::time(it))).unwrap_or_default();
     format!("the last moment before the deletion began in revision {}{time}", began.revision)
 }
 
 impl Past<'_> {
-    /// The newest deletion of an object, or else its newest write; and their history. What an
-    /// unfinished undelete has written does not count.
-    async fn last_deletion(&self, place: &Place) -> Result<Option<(Last, Vec<u8>)>, BrowseError> {
+    /// The newest deletion of an object, or else its newest write. What an unfinished undelete has
+    /// written does not count.
+    async fn last_deletion(&self, place: &Place) -> Result<Option<Last>, BrowseError> {
         for key in self.reader.layout.keys(place) {
             let mut history =
                 KeyHistory::new(self.chain, &self.points.restorable, Keys::Exact(key))
                     .with_values();
-            let mut found: Option<(Trace, Vec<u8>)> = None;
+            let mut found: Option<Trace> = None;
             while let Some(change) = history.next().await? {
-                let (at, read) = (mark(&change), object(self.reader, &change.entry).ok());
+                let (at, read) = (self.mark(&change), object(self.reader, &change.entry).ok());
                 if read.as_ref().is_some_and(is_unfinished) {
                     found = None;
                     continue;
                 }
                 let is_of_deletion = change.deleted || read.as_ref().is_some_and(is_going);
-                let (trace, _) = match &mut found {
-                    None if !is_of_deletion => {
-                        return Ok(Some((Last::Write(at.revision), change.lineage)));
-                    }
-                    None => found.insert((
-                        Trace::new(place.clone(), at, change.deleted),
-                        change.lineage.clone(),
-                    )),
-                    Some((_, lineage)) if change.deleted || *lineage != change.lineage => break,
-                    Some(found) => found,
+                let trace = match &mut found {
+                    None if !is_of_deletion => return Ok(Some(Last::Write(at))),
+                    None => found.insert(Trace::new(place.clone(), at, change.deleted)),
+                    // The history before a restore may go on with writes that were abandoned.
+                    Some(trace) if at.revision > trace.began.revision => continue,
+                    Some(trace) if change.deleted && at.revision < trace.began.revision => break,
+                    Some(trace) => trace,
                 };
+                if at.revision == trace.began.revision {
+                    trace.began = at;
+                }
                 if !change.deleted {
                     trace.go_back(at, read.as_ref(), change.entry.version == 1);
                 }
@@ -151,38 +181,38 @@ impl Past<'_> {
                     break;
                 }
             }
-            if let Some((trace, lineage)) = found {
-                let has_gap = history.unknown().iter().any(|it| it.last > trace.ended.revision);
-                return Ok(Some((Last::Deletion(trace.into(), has_gap), lineage)));
+            if let Some(trace) = found {
+                let mut gaps =
+                    self.breaks(Since::default()).into_iter().filter_map(|it| it.last_lacking);
+                let has_gap = gaps.any(|it| it > trace.ended);
+                return Ok(Some(Last::Deletion(trace.into(), has_gap)));
             }
         }
         Ok(None)
     }
 
-    /// The last state before `began` in which an object is whole.
+    /// The last state of a history in which an object is whole, before its deletion if it has one.
     async fn last_state(
         &self,
         place: &Place,
-        began: Option<Mark>,
-        lineage: &[u8],
+        deletion: Option<&Trace>,
+        history: usize,
     ) -> Result<(Selected, String), MomentError> {
-        let spans = &self.points.restorable.spans;
-        let limit = began.map_or(i64::MAX, |it| it.revision);
-        let ends = spans
-            .iter()
-            .rev()
-            .filter(|it| it.base.lineage_id == lineage && it.route.through < limit);
-        let gap = "the last state that has it: the vault lacks the beginning of its deletion";
-        let ends = ends.map(|span| match began.is_none() && spans.last() == Some(span) {
-            true => (
-                span.route.through,
-                "the newest state: the backup has no deletion of it since its creation".to_owned(),
-            ),
-            false => (span.route.through, gap.to_owned()),
+        let (spans, lineage) = (&self.points.restorable.spans, self.lineage(history));
+        let limit = deletion.map_or(i64::MAX, |it| it.began.revision);
+        let own = spans.iter().rev().filter(|it| it.base.lineage_id == lineage);
+        let ends = own.enumerate().filter(|it| it.1.route.through < limit).map(|(later, span)| {
+            let reason = match deletion {
+                None if spans.last() == Some(span) => {
+                    "the newest state: the backup has no deletion of it since its creation"
+                }
+                None if later == 0 => BEFORE_RESTORE,
+                _ => BEFORE_GAP,
+            };
+            (span.route.through, reason.to_owned())
         });
-        for (revision, reason) in
-            began.map(|it| (it.revision - 1, before(it))).into_iter().chain(ends)
-        {
+        let exact = deletion.map(|it| (it.began.revision - 1, before(it.began, it.unseen)));
+        for (revision, reason) in exact.into_iter().chain(ends) {
             let selected = match self.points.at_revision(revision, Some(lineage)).await {
                 Err(PointError::Select(_) | PointError::Unreached { .. }) => continue,
                 other => other?,
@@ -196,15 +226,11 @@ impl Past<'_> {
     }
 
     /// `None`: there are no traces.
-    async fn moment(
-        &self,
-        mut traces: Vec<Trace>,
-        lineage: &[u8],
-    ) -> Result<Option<Moment>, MomentError> {
+    async fn moment(&self, mut traces: Vec<Trace>) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
         let Some(first) = traces.first() else { return Ok(None) };
         let (mut selected, reason) =
-            self.last_state(&first.place, Some(first.began), lineage).await?;
+            self.last_state(&first.place, Some(first), first.began.history).await?;
         if first.last_active.is_none() {
             let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
             selected.notes.push(format!("{WARNING}{} {doubt}", title(&first.place)));
@@ -217,15 +243,15 @@ impl Past<'_> {
     async fn add_those_that_are_back(
         &self,
         traces: &mut Vec<Trace>,
-        others: &mut BTreeMap<Place, Option<i64>>,
-    ) -> Result<(), BrowseError> {
+        others: &mut BTreeMap<Place, Mark>,
+    ) -> Result<(), PointError> {
         let (Some(first), Some(last)) = (traces.first(), traces.last()) else { return Ok(()) };
         let (first, last) = (first.began, last.began);
         let since = Since { time_ms: first.time_ms.map_or(0, |it| it - SERIES_MS), revision: 0 };
         let is_one = among(others.keys().cloned().collect());
         let wanted =
             move |parts: [&str; 3]| if is_one(parts) { listed(parts) } else { Writes::None };
-        for trace in self.deletions(since, wanted).await?.traces {
+        for trace in self.deletions(since, wanted, |_| true).await?.traces {
             let is_along =
                 is_near(trace.began, first, SERIES_MS) && is_near(last, trace.began, SERIES_MS);
             if is_along && others.remove(&trace.place).is_some() {
@@ -240,24 +266,19 @@ impl Past<'_> {
     /// # Errors
     /// See [`MomentError`].
     pub async fn before_deletion_of(&self, places: &[Place]) -> Result<Moment, MomentError> {
-        let (mut traces, mut others, mut lineages) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let mut doubtful = None;
+        let (mut traces, mut others, mut doubtful) = (Vec::new(), BTreeMap::new(), None);
         for place in places {
-            let (last, lineage) = self
+            match self
                 .last_deletion(place)
                 .await?
-                .ok_or_else(|| MomentError::Unknown(title(place)))?;
-            match last {
+                .ok_or_else(|| MomentError::Unknown(title(place)))?
+            {
                 Last::Deletion(trace, has_gap) => {
                     doubtful = doubtful.or(has_gap.then_some(place));
                     traces.push(*trace);
                 }
-                Last::Write(revision) => drop(others.insert(place.clone(), Some(revision))),
+                Last::Write(mark) => drop(others.insert(place.clone(), mark)),
             }
-            lineages.push(lineage);
-        }
-        if let Some(at) = lineages.iter().position(|it| *it != lineages[0]) {
-            return Err(MomentError::Apart(title(&places[0]), title(&places[at])));
         }
         traces.sort_by_key(|it| it.began);
         if let Some([a, b]) =
@@ -265,27 +286,30 @@ impl Past<'_> {
         {
             return Err(MomentError::Apart(title(&a.place), title(&b.place)));
         }
-        let lineage = lineages.first().map_or(self.lineage(), Vec::as_slice);
-        if !traces.is_empty() && !others.is_empty() && lineage == self.lineage() {
+        if !traces.is_empty() && !others.is_empty() {
             self.add_those_that_are_back(&mut traces, &mut others).await?;
         }
-        let mut moment = match (self.moment(traces, lineage).await?, places) {
+        let oldest = others.iter().min_by_key(|it| it.1.history);
+        let mut moment = match (self.moment(traces).await?, oldest) {
             (Some(moment), _) => moment,
-            (None, [first, ..]) => {
-                let (selected, reason) = self.last_state(first, None, lineage).await?;
+            (None, Some((place, write))) => {
+                let (selected, reason) = self.last_state(place, None, write.history).await?;
                 Moment { selected, reason, roots: BTreeMap::new(), is_before_deletion: false }
             }
-            (None, []) => return Err(MomentError::Unknown("such an object".to_owned())),
+            (None, None) => return Err(MomentError::Unknown("such an object".to_owned())),
         };
-        moment.roots.append(&mut others);
-        moment.selected.notes.extend(doubtful.map(|place| {
- format!("{WARNING}the backup has only snapshots for a time after this deletion; {} may have been created and deleted again in there", title(place))
- }));
-        if lineage != self.lineage() {
-            moment.selected.notes.push(format!(
-                "{WARNING}this state is from before the cluster's history was replaced"
-            ));
+        let own = self.chain.catalogue().get(moment.selected.number).map(|it| &it.lineage_id[..]);
+        for (place, write) in others {
+            let is_own = own == Some(self.lineage(write.history));
+            moment.roots.insert(place, is_own.then_some(write.revision));
         }
+        moment.selected.notes.extend(doubtful.map(|place| {
+            format!(
+                "{WARNING}the backup has only snapshots for a time after this deletion; {} may \
+                 have been created and deleted again in there",
+                title(place)
+            )
+        }));
         Ok(moment)
     }
 
@@ -294,12 +318,25 @@ impl Past<'_> {
     /// # Errors
     /// See [`MomentError`].
     pub async fn before_deletion(&self, revision: i64) -> Result<Moment, MomentError> {
-        let found = self.deletions(Since { time_ms: 0, revision }, listed).await?;
-        let unread = found.warnings(i64::MAX);
-        let own = group(found.traces).into_iter().filter(|it| it.began.revision == revision);
-        let moment = self.moment(own.flat_map(|it| it.roots).collect(), self.lineage()).await?;
+        let is_it = |it: &Trace| it.began.revision == revision;
+        let mut found = self.deletions(Since { time_ms: 0, revision }, listed, is_it).await?;
+        let mut own = group(std::mem::take(&mut found.traces));
+        own.retain(|it| it.began.revision == revision);
+        let last = own.last().ok_or(MomentError::NoDeletion(revision))?.began;
+        let mut warnings = found.obstacles(last);
+        if own.iter().any(|it| it.began.history != last.history) {
+            warnings.push(format!(
+                "revision {revision} also began a deletion before the cluster's history was \
+                 replaced; choose that one with --time"
+            ));
+        }
+        own.retain(|it| it.began.history == last.history);
+        keep_deliberate(&mut own);
+        let is_guess = own.iter().any(|it| is_guessed(&it.roots));
+        let moment = self.moment(own.into_iter().flat_map(|it| it.roots).collect()).await?;
         let mut moment = moment.ok_or(MomentError::NoDeletion(revision))?;
-        moment.selected.notes.extend(unread.iter().map(|it| format!("{WARNING}{it}")));
+        warnings.extend(is_guess.then(|| GUESSED.to_owned()));
+        moment.selected.notes.extend(warnings.iter().map(|it| format!("{WARNING}{it}")));
         Ok(moment)
     }
 
@@ -314,16 +351,18 @@ impl Past<'_> {
     ) -> Result<Series, MomentError> {
         let wanted =
             move |parts: [&str; 3]| if covers(parts) { listed(parts) } else { Writes::None };
-        let mut found = self.deletions(Since::default(), wanted).await?;
-        found.traces.retain(|it| !it.was_unfinished && matches(it));
+        let counts = |it: &Trace| !it.was_unfinished && matches(it);
+        let is_enough = |it: &Trace| counts(it) && !it.is_routine();
+        let mut found = self.deletions(Since::default(), wanted, is_enough).await?;
+        found.traces.retain(counts);
         let mut deletions = group(std::mem::take(&mut found.traces));
-        if deletions.iter().any(|it| !it.is_routine) {
-            deletions.retain(|it| !it.is_routine);
-        }
+        keep_deliberate(&mut deletions);
 
         let (earlier, series) = deletions.split_at(start_of_last_series(&deletions));
-        let mut warnings = found.warnings(series.first().map_or(0, |it| it.began.revision));
+        let mut warnings = found.warnings(series.first().map(|it| it.began).unwrap_or_default());
         let is_certain = warnings.is_empty();
+        let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
+        warnings.extend(is_guessed(&roots).then(|| GUESSED.to_owned()));
         let is_missing = |it: &&Deletion| it.roots.iter().any(|it| !it.is_back);
         warnings.extend(earlier.iter().rfind(is_missing).map(|earlier| {
             format!(
@@ -332,9 +371,9 @@ impl Past<'_> {
                 earlier.began.revision
             )
         }));
-        let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
         let gone = roots.iter().filter(|it| !it.is_back).map(|it| it.place.clone()).collect();
-        Ok(Series { moment: self.moment(roots, self.lineage()).await?, gone, is_certain, warnings })
+        let unseen = series.first().and_then(Deletion::unseen);
+        Ok(Series { moment: self.moment(roots).await?, gone, is_certain, unseen, warnings })
     }
 
     /// All objects at that moment. A root that was written between it and its own deletion has that
@@ -350,16 +389,11 @@ impl Past<'_> {
         let mut late = moment.roots.clone();
         late.retain(|_, last| last.is_some_and(|it| it >= revision));
         let mut history = self.history_of(late.keys().cloned().collect());
-        // The moment may be in a history that a restore has replaced.
-        let lineage = entry.map_or(self.lineage(), |it| &it.lineage_id);
-        history.skip_below(lineage, revision);
+        let lineage = entry.map_or(&[][..], |it| &it.lineage_id);
         while !late.is_empty()
-            && let Some(change) = history.next().await?
+            && let Some((place, change)) =
+                self.next(&mut history, lineage, Since { time_ms: 0, revision }).await?
         {
-            if change.lineage == lineage && change.entry.mod_revision < revision {
-                break;
-            }
-            let Some(place) = self.reader.layout.place(&change.entry.key) else { continue };
             if late.get(&place) == Some(&Some(change.entry.mod_revision)) {
                 draft.put(&change.entry.key, change.entry.mod_revision, &change.entry.value)?;
                 late.remove(&place);

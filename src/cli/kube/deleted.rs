@@ -4,11 +4,11 @@ use super::super::browse::{output, written};
 use super::super::store::Output;
 use super::{SourceArguments, parse_since};
 use clap::Args;
-use holdfast_kube::deletions::{Deletion, group};
+use holdfast_kube::deletions::{Deletion, Mark, Unseen, group};
 use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::print::{plain, title, type_name};
 use holdfast_restore::objects::deletions::{Past, Since};
-use holdfast_restore::objects::moment::listed;
+use holdfast_restore::objects::moment::{GUESSED, is_guessed, listed};
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
@@ -52,16 +52,16 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     let (chain, progress) = (source.vault.chain(), source.progress());
     let points = Points::find(chain).await?;
     let past = Past { chain, points: &points, reader: &source.reader };
-    let found = past
-        .deletions(Since { time_ms: arguments.since.unwrap_or(0), revision: 0 }, listed)
-        .await?;
+    let since = Since { time_ms: arguments.since.unwrap_or(0), revision: 0 };
+    let found = past.deletions(since, listed, |_| false).await?;
     drop(progress);
-    let warnings = found.warnings(0);
+    let mut warnings = found.warnings(Mark::default());
     let mut deletions = group(found.traces);
-    // A release that was uninstalled again had come back, although perhaps with other records.
+    // A release that is back may have fewer records, or other ones.
     let mut later = BTreeSet::new();
     for deletion in deletions.iter_mut().rev() {
-        if deletion.release.clone().is_some_and(|it| !later.insert(it)) {
+        let Some(release) = deletion.release.clone() else { continue };
+        if !later.insert(release) || deletion.has_record_back {
             deletion.roots.iter_mut().for_each(|it| it.is_back = true);
         }
     }
@@ -74,6 +74,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     let (shown, routine): (Vec<_>, Vec<_>) =
         deletions.iter().partition(|it| arguments.all || !it.is_routine);
     written(print(arguments, &shown))?;
+    warnings.extend(shown.iter().any(|it| is_guessed(&it.roots)).then(|| GUESSED.to_owned()));
     let end = points.restorable.spans.last().map(|it| it.end());
     if shown.is_empty() {
         source.check_is_kubernetes(&points.newest().await?).await?;
@@ -127,6 +128,11 @@ fn summary(deletion: &Deletion) -> String {
     if rest > 0 {
         text += &format!(" and {}", text::count(rest, "object"));
     }
+    text += match deletion.unseen() {
+        Some(Unseen::Gap) => " (after this time, in a gap of the log)",
+        Some(Unseen::Restore) => " (lost when the cluster was restored)",
+        None => "",
+    };
     match &deletion.roots {
         roots if roots.iter().all(|it| it.is_back) => text + " (exists again)",
         roots if roots.iter().any(|it| !it.is_gone) && deletion.release.is_none() => {
@@ -136,7 +142,8 @@ fn summary(deletion: &Deletion) -> String {
     }
 }
 
-/// A name means its newest deletion, so an older one is named by its revision.
+/// A name means its newest deletion, so an older one is named by its revision. All that went in one
+/// gap has the same revision, and is named along with the state before it.
 fn command(deletion: &Deletion, flags: &[String]) -> String {
     let is_newest = deletion.roots.iter().all(|it| !it.is_back && !it.was_unfinished);
     let in_namespace = |namespace: &str| {
@@ -146,15 +153,21 @@ fn command(deletion: &Deletion, flags: &[String]) -> String {
             .filter(|_| !namespace.is_empty())
             .collect::<Vec<_>>()
     };
-    let words = match (&deletion.release, &deletion.roots[..]) {
-        (Some((namespace, name)), _) if is_newest => {
+    let names = match &deletion.release {
+        Some((namespace, name)) => {
             [vec!["--helm-release".to_owned(), name.clone()], in_namespace(namespace)].concat()
         }
-        (None, [root]) if is_newest => {
-            let Place { folder, namespace, name } = &root.place;
-            [vec![format!("{}/{name}", type_name(folder))], in_namespace(namespace)].concat()
+        None => {
+            let places = || deletion.roots.iter().map(|it| &it.place);
+            let names = places().map(|it| format!("{}/{}", type_name(&it.folder), it.name));
+            names.chain(places().take(1).flat_map(|it| in_namespace(&it.namespace))).collect()
         }
-        _ => vec!["--deletion".to_owned(), deletion.began.revision.to_string()],
+    };
+    let revision = deletion.began.revision;
+    let words = match deletion.unseen() {
+        Some(_) => [names, vec!["--revision".to_owned(), (revision - 1).to_string()]].concat(),
+        None if is_newest && deletion.roots.len() == 1 => names,
+        None => vec!["--deletion".to_owned(), revision.to_string()],
     };
     format!("holdfast kube undelete {}", shell_line(&[&words, flags].concat()))
 }
@@ -166,6 +179,7 @@ fn as_json(deletion: &Deletion, flags: &[String]) -> Value {
         "time_ms": deletion.began.time_ms,
         "summary": summary(deletion),
         "by_controller": deletion.is_routine,
+        "unseen": deletion.unseen().map(|it| if it == Unseen::Gap { "gap" } else { "restore" }),
         "deleted": Value::from_iter(deletion.roots.iter().map(|it| object(&it.place))),
         "deleted_with_them": Value::from_iter(deletion.others.iter().map(object)),
         "command": command(deletion, flags),

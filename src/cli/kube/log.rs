@@ -49,6 +49,16 @@ pub(crate) struct LogArguments {
 /// A change, and the object after it if that exists and can be read.
 type Version = (KeyChange, Option<Object>);
 
+/// Where a change stands in the list.
+#[derive(Clone, Copy)]
+struct Position {
+    count: usize,
+    /// The cluster was restored since.
+    is_earlier: bool,
+    /// A restore lies between it and the line above.
+    is_last_of_history: bool,
+}
+
 pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
     let selection = Selection::parse(&arguments.object, Some(arguments.namespace.clone()))?;
     let source = arguments.source.open().await?;
@@ -66,13 +76,22 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
         };
         let Some(first) = next().await? else { continue };
         let (mut current, mut count) = (Some(first), 0);
+        let present =
+            chain.catalogue().latest().map(|it| it.lineage_id.to_vec()).unwrap_or_default();
+        let mut later = present.clone();
         while let Some(version) =
             current.filter(|it| it.0.served_ms.1 >= arguments.since.unwrap_or(0))
             && count < arguments.limit.map_or(usize::MAX, NonZeroUsize::get)
         {
             current = next().await?;
-            written(print(arguments, count, &version, current.as_ref()))?;
-            count += 1;
+            let lineage = &version.0.lineage;
+            let at = Position {
+                count,
+                is_earlier: *lineage != present,
+                is_last_of_history: *lineage != later,
+            };
+            written(print(arguments, at, &version, current.as_ref()))?;
+            (count, later) = (count + 1, version.0.lineage);
         }
         if arguments.output == Output::Json {
             written(writeln!(stdout(), "{}]", if count > 0 { "\n" } else { "[" }))?;
@@ -86,7 +105,7 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
 
 fn print(
     arguments: &LogArguments,
-    count: usize,
+    Position { count, is_earlier, is_last_of_history }: Position,
     (change, after): &Version,
     earlier: Option<&Version>,
 ) -> std::io::Result<()> {
@@ -110,11 +129,15 @@ fn print(
     let (mut out, revision) = (stdout().lock(), change.entry.mod_revision);
     if arguments.output == Output::Json {
         let entry = json!({"revision": revision, "time_ms": change.time_ms, "change": kind,
-            "managers": writers, "follows_previous": follows, "diff": diff});
+            "managers": writers, "follows_previous": follows, "before_restore": is_earlier,
+            "diff": diff});
         return write!(out, "{}\n{entry}", if count == 0 { "[" } else { "," });
     }
     if count == 0 {
         writeln!(out, "{:>10}  {:<20}  {:<9}  MANAGER", "REVISION", "TIME", "CHANGE")?;
+    }
+    if is_last_of_history {
+        writeln!(out, "before the cluster's history was replaced:")?;
     }
     let time = change.time_ms.map_or_else(|| "-".to_owned(), text::time);
     let writers = if writers.is_empty() { "-".to_owned() } else { writers.join(", ") };

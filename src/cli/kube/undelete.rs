@@ -12,11 +12,12 @@ use clap::{Args, ValueEnum};
 
 use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::print::plain;
-use holdfast_kube::undelete::{self, Identity, Options, Plan};
+use holdfast_kube::selection::Selection;
+use holdfast_kube::undelete::{self, Identity, Options, Plan, Step};
 use holdfast_restore::objects::deletions::Past;
 
 use holdfast_restore::point::Points;
-use holdfast_restore::text;
+
 use search::{Choice, Search};
 use serde_json::json;
 use std::path::PathBuf;
@@ -108,8 +109,9 @@ impl UndeleteArguments {
         Ok(Client::new(Kubeconfig::load(&files, self.context.as_deref())?)?)
     }
 
-    fn options(&self) -> Options {
+    fn options(&self, selection: &Selection) -> Options {
         Options {
+            has_names: selection.has_names(),
             overwrite: self.overwrite,
             lost_volumes: self.lost_volumes.map(|it| match it {
                 LostVolumes::Recreate => undelete::LostVolumes::Recreate,
@@ -163,43 +165,61 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     }
     search.check_is_newest(&choice, &client).await?;
     let undone = std::mem::take(&mut choice.undone);
-    let mut plan = Plan::make(&choice.state, &choice.roots, &client, arguments.options()).await?;
+    let mut plan =
+        Plan::make(&choice.state, &choice.roots, &client, arguments.options(&selection)).await?;
     // Objects of these names exist, but they may be empty shells of the deleted ones.
     let earlier = match undone.filter(|_| !plan.writes() && !plan.is_blocked()) {
         Some(moment) => Some(search.before(moment).await?),
         None => None,
     };
     if let Some(Choice { state, roots, .. }) = &earlier {
-        plan = Plan::make(state, roots, &client, arguments.options()).await?;
+        plan = Plan::make(state, roots, &client, arguments.options(&selection)).await?;
     }
-    let Choice { state, reason, .. } = earlier.as_ref().unwrap_or(&choice);
+    let Choice { state, time, reason, .. } = earlier.as_ref().unwrap_or(&choice);
     plan.warnings.extend(choice.warnings.iter().cloned());
+    let is_newest = arguments.which.is_default() && !choice.is_before_deletion && earlier.is_none();
+    if is_newest && plan.steps.iter().any(Step::is_missing) {
+        plan.warnings.push(format!(
+            "the backup does not have this deletion, so it may lack what was changed or created \
+             after {time}"
+        ));
+    }
     arguments.say(format_args!(
-        "From revision {} ({}), {reason}.\nInto {server} (context {context}), which {}.\n{plan}",
+        "From revision {} ({time}), {reason}.\nInto {server} (context {context}), which {}.\n{plan}",
         state.revision,
-        text::time(state.time_ms),
+
         doubt.unwrap_or("is the cluster of this backup")
     ));
-    carry_out(arguments, &plan, &server, state.revision, earlier.is_some(), choice.is_blind).await
+    let caveat = match earlier {
+        Some(_) if plan.writes() => Some(Caveat::Undone),
+        _ => choice.is_blind.then_some(Caveat::Blind),
+    };
+    carry_out(arguments, &plan, &server, state.revision, caveat).await
 }
 
-/// `is_undone`: the objects were created again after their deletion, so the plan is only shown.
-/// `is_blind`: the backup may lack the deletion, so an empty plan proves nothing.
+/// Why a plan is not taken at its word.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caveat {
+    /// The objects were created again after their deletion, so it is only shown.
+    Undone,
+    /// The backup may lack the deletion, so an empty plan proves nothing.
+    Blind,
+}
+
 async fn carry_out(
     arguments: &UndeleteArguments,
     plan: &Plan<'_>,
     server: &str,
     revision: i64,
-    is_undone: bool,
-    is_blind: bool,
+    caveat: Option<Caveat>,
 ) -> anyhow::Result<ExitCode> {
     let mut result = json!({"revision": revision, "server": server, "warnings": plan.warnings, "plan": plan.to_json()});
     let mut is_whole = !plan.is_blocked();
-    if !plan.writes() && is_whole && is_blind {
+    if !plan.writes() && is_whole && caveat == Some(Caveat::Blind) {
         is_whole = false;
         arguments.say(
             "Nothing of this state is missing, but the backup may lack the deletion that you mean. \
-             Choose a moment before it with --time or --revision.",
+             If it has a moment before that, choose it with --time or --revision.",
         );
     } else if !plan.writes() {
         arguments.say(match (is_whole, plan.is_ready()) {
@@ -212,7 +232,7 @@ async fn carry_out(
         is_whole &= plan.is_ready();
     } else if plan.lacks_rights {
         arguments.say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
-    } else if is_undone {
+    } else if caveat == Some(Caveat::Undone) {
         is_whole = false;
         arguments.say(format_args!(
             "Nothing was changed: what you named was created again after that deletion. To carry \

@@ -306,6 +306,15 @@ async fn an_api_server_runs_only_in_its_own_network_and_ends_with_the_drill() {
     running.wait().unwrap();
     until("it ends", || !runs()).await;
 
+    std::fs::remove_file(site.path("seen")).unwrap();
+    let mut running = command.spawn().unwrap();
+    let runs = isolated(&site).await;
+    until("it runs", &runs).await;
+    holdfast_tests::etcd::run(Command::new("kill").arg(running.id().to_string()));
+    assert_eq!(running.wait().unwrap().code(), Some(1));
+    assert_eq!(std::fs::read_dir(&sandboxes).unwrap().count(), 0);
+    until("it ends", || !runs()).await;
+
     let report =
         drill(&site, &["--api-server", &watched(&site, "sh -c 'echo bad flag >&2; exit 3'")]).await;
     assert_eq!(levels(&report), ("L6", Some("L7")));

@@ -77,6 +77,13 @@ async fn status_and_drills_say_what_a_recovery_would_lack() {
     assert!(printed(&site, "drill").await.contains("can be recovered from the vault alone"));
     printed(&site, "status").await;
 
+    let of_other_secret = format!("k8s:enc:aescbc:v1:api:{}", "x".repeat(48));
+    write(&etcd.client(), [put("/registry/secrets/a/b", &of_other_secret, 0)]).await;
+    site.back_up().await;
+    assert!(printed(&site, "drill").await.contains("It lacks the API server's key aescbc:v1:api"));
+    let tried = status(&site).await;
+    assert!(tried["ok"] == false && tried["control_plane"]["recoverable"] == false, "{tried}");
+
     write(&etcd.client(), [put("/registry/secrets/a/b", "k8s:enc:aescbc:v1:gone:x", 0)]).await;
     save(&site, &format!("{PKI}/apiserver.crt"), certificate(2020));
     save(

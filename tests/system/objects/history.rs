@@ -1,20 +1,22 @@
 //! `kube log`, `kube diff`, `kube deleted` and the hook, on objects that the test writes as JSON.
 
 use super::*;
-use crate::daemon::logged::{delete, put, write};
+use crate::daemon::logged::delete;
 use crate::daemon::recorded::{Recorded, json as printed_json, warnings};
 use crate::daemon::running::configure;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
 
-/// A write of `FOLDER/[NAMESPACE/]NAME`, whose UID is its name.
+/// A write of `FOLDER/[NAMESPACE/]NAME`, whose UID is its name unless it has one.
 fn object(path: &str, kind: &str, fields: Value) -> Request {
     let (mut object, mut parts) = (fields, path.rsplit('/'));
     let (name, namespace) = (parts.next(), parts.next().filter(|_| kind != "Namespace"));
     (object["apiVersion"], object["kind"]) = (json!("v1"), json!(kind));
     let metadata = &mut object["metadata"];
-    (metadata["name"], metadata["uid"], metadata["namespace"]) =
-        (json!(name), json!(name), json!(namespace));
+    (metadata["name"], metadata["namespace"]) = (json!(name), json!(namespace));
+    if metadata["uid"].is_null() {
+        metadata["uid"] = json!(name);
+    }
     put(&format!("/registry/{path}"), &object.to_string(), 0)
 }
 
@@ -68,8 +70,28 @@ async fn deletions_are_grouped_with_owners_that_only_a_snapshot_knows() {
     );
 }
 
+fn config_map(path: &str) -> Request {
+    object(&format!("configmaps/{path}"), "ConfigMap", json!({}))
+}
+
+fn record(name: &str, status: &str, uid: &str) -> Request {
+    let labels = json!({"owner": "helm", "name": name.split('.').next(), "status": status});
+    let path = format!("secrets/h/sh.helm.release.v1.{name}");
+    object(&path, "Secret", json!({"metadata": {"labels": labels, "uid": uid}}))
+}
+
+/// Each line of `kube deleted`, with the words of its command.
+async fn deletions(site: &Site) -> Vec<String> {
+    let line = |it: &Value| {
+        let command = it["command"].as_str().unwrap().split(" --from").next().unwrap();
+        let words = command.trim_start_matches("holdfast kube undelete ");
+        format!("{}: {words}", it["summary"].as_str().unwrap())
+    };
+    printed_json(site, "kube deleted").await.as_array().unwrap().iter().map(line).collect()
+}
+
 #[tokio::test]
-async fn a_list_of_deletions_says_where_it_is_blind() {
+async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     let client = etcd.client();
     prepare(&site, &etcd).await;
@@ -77,23 +99,82 @@ async fn a_list_of_deletions_says_where_it_is_blind() {
         &failure(&on_vault(&site, "kube get pods").await),
         &["no Kubernetes objects below /registry/"],
     );
-    write(
-        &client,
-        [
-            object("configmaps/a/b", "ConfigMap", json!({})),
-            object("namespaces/default", "Namespace", json!({})),
-        ],
-    )
-    .await;
+    let shop = |uid| object("namespaces/shop", "Namespace", json!({"metadata": {"uid": uid}}));
+    let records = [record("gone.v1", "deployed", "g"), record("upgraded.v1", "deployed", "u")];
+    let maps = ["a/b", "a/changed", "shop/c", "x/early"].map(config_map);
+    write(&client, maps.into_iter().chain(records).chain([shop("old")])).await;
+    let early = write(&client, [gone("configmaps/x/early")]).await;
     site.back_up().await;
-    write(&client, [gone("configmaps/a/b")]).await;
-    write(&client, [put("later", "", 0)]).await;
-    let revision = write(&client, [put("later", "", 0)]).await;
-    holdfast_tests::contents::compact(&client, revision).await.unwrap();
-    site.back_up().await;
-    let listed = on_vault(&site, "kube deleted").await;
-    assert_has(&warnings(&listed), &["only snapshots", "kube diff"]);
-    assert_eq!(out(listed), "");
+    let names =
+        ["secrets/h/sh.helm.release.v1.gone.v1", "secrets/h/sh.helm.release.v1.upgraded.v1"];
+    write(&client, ["configmaps/a/b", "configmaps/shop/c", "namespaces/shop"].map(gone)).await;
+    write(&client, names.map(gone).into_iter().chain([record("upgraded.v12", "deployed", "n")]))
+        .await;
+    let again = object("configmaps/x/early", "ConfigMap", json!({"metadata": {"uid": "new"}}));
+    write(&client, [shop("new"), config_map("a/changed"), again]).await;
+    back_up_after_a_gap(&site, &etcd).await;
+
+    let gap = "(after this time, in a gap of the log)";
+    let expected = [
+        format!("configmap x/early (exists again): --deletion {early}"),
+        format!("configmap a/b {gap}: configmap/b -n a --revision {early}"),
+        format!(
+            "namespace shop and 1 object {gap} (exists again): namespace/shop --revision {early}"
+        ),
+        format!(
+            "Helm release h/gone and 1 object {gap}: --helm-release gone -n h --revision {early}"
+        ),
+    ];
+    assert_eq!(deletions(&site).await, expected);
+    assert_has(&warnings(&on_vault(&site, "kube deleted").await), &["only snapshots for 1 period"]);
+}
+
+#[tokio::test]
+async fn deletions_are_followed_across_a_restore() {
+    for bump in ["", "--bump none"] {
+        let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+        prepare(&site, &etcd).await;
+        let client = etcd.client();
+        write(&client, ["a/before", "b/undone", "c/twice"].map(config_map)).await;
+        let fork = write(&client, [gone("configmaps/a/before")]).await;
+        write(&client, [gone("configmaps/b/undone"), gone("configmaps/c/twice")]).await;
+        let end = write(&client, [config_map("d/lost")]).await;
+        site.back_up().await;
+        restore_in_place(&site, &mut etcd, &format!("--revision {fork} {bump}")).await;
+        write(&etcd.client(), [gone("configmaps/c/twice")]).await;
+        site.back_up().await;
+
+        let restored = "(lost when the cluster was restored)";
+        let expected = [
+            "configmap a/before: configmap/before -n a".to_owned(),
+            format!("configmap d/lost {restored}: configmap/lost -n d --revision {end}"),
+            "configmap c/twice: configmap/twice -n c".to_owned(),
+        ];
+        assert_eq!(deletions(&site).await, expected, "{bump}");
+        assert_eq!(warnings(&on_vault(&site, "kube deleted").await), "");
+        let log = out(on_vault(&site, "kube log cm/lost -n d").await);
+        assert_has(&log, &["before the cluster's history was replaced:"]);
+        let line = "kube get cm -A --before-delete /registry/configmaps/b/undone";
+        assert_has(&warnings(&on_vault(&site, line).await), &["history was replaced"]);
+        let same_number = on_vault(&site, &format!("kube get cm -A --revision {}", fork + 1)).await;
+        let warning = if bump.is_empty() { "earlier history" } else { "has another revision" };
+        assert_has(&warnings(&same_number), &[warning]);
+    }
+}
+
+#[tokio::test]
+async fn each_uninstall_of_a_release_has_its_own_command() {
+    let mut log = Recorded::start().await;
+    let key = |version: u8| gone(&format!("secrets/h/sh.helm.release.v1.blog.v{version}"));
+    log.write([record("blog.v1", "superseded", "a"), record("blog.v2", "deployed", "b")]).await;
+    let (began, _) = log.write([record("blog.v2", "uninstalling", "b")]).await;
+    log.write([key(1), key(2)]).await;
+    log.write([record("blog.v1", "deployed", "c")]).await;
+    let first = format!("Helm release h/blog and 2 objects (exists again): --deletion {began}");
+    assert_eq!(deletions(&log.site).await, [&*first]);
+    log.write([record("blog.v1", "uninstalled", "c")]).await;
+    let second = "Helm release h/blog and 1 object: --helm-release blog -n h";
+    assert_eq!(deletions(&log.site).await, [&first, second]);
 }
 
 #[tokio::test]

@@ -63,8 +63,7 @@ impl Cluster<'_> {
             "admissionReviewVersions": ["v1"], "clientConfig": {"service": {"namespace": "none", "name": "none"}}});
         let object = json!({"apiVersion": "admissionregistration.k8s.io/v1",
             "kind": "ValidatingWebhookConfiguration", "metadata": {"name": "dead"}, "webhooks": [webhook]});
-        std::fs::write(self.site.path("webhook.json"), object.to_string()).unwrap();
-        self.kubectl(&format!("create -f {}", self.site.path("webhook.json").display()));
+        self.create(&object);
         let fails = || {
             !self
                 .api
@@ -213,6 +212,13 @@ async fn helm_release(cluster: &mut Cluster<'_>) {
     helm(cluster, &format!("upgrade blog {DATA}/chart"));
     let line = format!("--helm-release blog --revision {revision} --overwrite --dry-run");
     assert_has(&failure(&cluster.undelete(&line).await), &["Helm has another release"]);
+
+    let guest = cluster.guest();
+    cluster.kubectl("create clusterrole writer --verb create,patch,update --resource *.*,*");
+    cluster.kubectl("create clusterrolebinding writer --clusterrole writer --user guest");
+    cluster.until("auth can-i update secrets --as guest", "yes").await;
+    let unlisted = failure(&cluster.undelete(&format!("{line} --kubeconfig {guest}")).await);
+    assert_has(&unlisted, &["Helm may have another release"]);
 }
 
 async fn volume_and_address(cluster: &mut Cluster<'_>) {
@@ -295,6 +301,9 @@ async fn deletion_after_the_backup(mut cluster: Cluster<'_>) {
     run(&mut cluster.api.kubectl(&words("delete cm b -n kube-public")));
     let refused = failure(&on_vault(cluster.site, &line).await);
     assert_has(&refused, &["configmap kube-public/b is missing too"]);
+    let named =
+        out(on_vault(cluster.site, &(line.replace("cm --all", "cm/b") + " --dry-run")).await);
+    assert_has(&named, &["WARNING: the backup does not have this deletion"]);
     out(on_vault(cluster.site, &format!("{line} --revision {revision} --wait 1s")).await);
     run(&mut cluster.api.kubectl(&words("get cm b -n kube-public")));
 }
@@ -329,6 +338,17 @@ async fn existing_objects(cluster: &mut Cluster<'_>) {
     out(cluster.undelete(&format!("{line} --overwrite --wait 1s")).await);
     assert_eq!(cluster.get("cm/settings -n shop")["data"]["a"], "yes");
 
+    // An earlier run has left its mark.
+    cluster.kubectl(
+        r#"patch -n shop cm/settings --field-manager holdfast-undelete -p {"data":{"a":"no"}}"#,
+    );
+    let finished = out(cluster.undelete(&format!("{line} --overwrite --wait 1s")).await);
+    assert_has(&finished, &["finish     configmap shop/settings"]);
+    assert_eq!(cluster.get("cm/settings -n shop")["data"]["a"], "yes");
+    cluster.patch("cm/settings", &json!({"data": {"a": "bad"}, "immutable": true}));
+    let refused = failure(&cluster.undelete(&format!("{line} --overwrite --wait 1s")).await);
+    assert_has(&refused, &["BLOCKED    configmap shop/settings: it is immutable"]);
+
     let etcd = Etcd::start(BUNDLED).await;
     let other = start_api_server(cluster.site, &etcd, &cluster.pki);
     let refused =
@@ -355,5 +375,146 @@ async fn what_happened_since_a_deletion_is_not_taken_for_its_undoing() {
     created_again(&mut cluster).await;
     replaced_deployment(&mut cluster).await;
     selections(&mut cluster).await;
+    interrupted_overwrite(&mut cluster).await;
     deletion_after_the_backup(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn deletions_in_a_gap_and_before_a_restore_come_back() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    let lines = ["create ns team", "create cm kept -n team", "create ns gap", "create cm x -n gap"];
+    for line in
+        lines.into_iter().chain(["create cm y", "create cm a", "create cm b", "delete cm a"])
+    {
+        cluster.kubectl(line);
+    }
+    for line in ["label cm b late=yes", "delete cm b", "delete ns team", "create ns team"] {
+        cluster.kubectl(line);
+    }
+    cluster.stored().await;
+    let Cluster { api, agent, mut etcd, pki, .. } = cluster;
+    drop(agent);
+    run(&mut api.kubectl(&words("delete cm x -n gap")));
+    run(&mut api.kubectl(&words("delete cm y")));
+    drop(api);
+    back_up_after_a_gap(&site, &etcd).await;
+    restore_in_place(&site, &mut etcd, "").await;
+    let (api, agent) = (start_api_server(&site, &etcd, &pki), active(&site).await);
+    let mut cluster = Cluster { api, agent, site: &site, etcd, pki };
+
+    let shell = failure(&cluster.undelete("ns/team").await);
+    assert_has(&shell, &["create     configmap team/kept", "was created again after"]);
+    let both = cluster.undelete("cm/a cm/b --wait 1s").await;
+    assert_has(&messages(&both), &["before the cluster's history was replaced"]);
+    out(both);
+    assert_eq!(cluster.kubectl("get cm -l late=yes -o name"), "configmap/b\n");
+
+    let unseen = failure(&cluster.undelete("cm --all -n gap").await);
+    assert_has(&unseen, &["the backup has no deletion of configmap gap/x"]);
+    let revision = unseen.split("Add --revision ").nth(1).unwrap().split(' ').next().unwrap();
+    out(cluster.undelete(&format!("cm --all -n gap --revision {revision} --wait 1s")).await);
+    cluster.kubectl("get cm x -n gap");
+
+    cluster.kubectl("create cm new");
+    cluster.kubectl("delete cm new");
+
+    let apart = failure(&cluster.undelete("cm/new cm/y").await);
+    assert_has(&apart, &["deleted at different times"]);
+}
+
+impl Cluster<'_> {
+    fn create(&self, object: &Value) {
+        std::fs::write(self.site.path("object.json"), object.to_string()).unwrap();
+        self.kubectl(&format!("create -f {}", self.site.path("object.json").display()));
+    }
+}
+
+async fn interrupted_overwrite(cluster: &mut Cluster<'_>) {
+    cluster.kubectl(&format!("apply -f {DATA}/namespace.yaml"));
+    cluster.until("get db -n shop", "").await;
+    let create = |cluster: &Cluster<'_>, id: &str| {
+        let metadata = json!({"name": "orders", "namespace": "shop", "labels": {"id": id}});
+        cluster.create(
+            &json!({"apiVersion": "example.com/v1", "kind": "Database", "metadata": metadata}),
+        );
+        cluster.patch("db/orders --subresource status", &json!({"status": {"externalId": id}}));
+    };
+    create(cluster, "old");
+    let revision = cluster.stored().await;
+    cluster.kubectl("delete db/orders -n shop");
+    create(cluster, "live");
+    let line = format!("db/orders -n shop --revision {revision} --overwrite");
+    let whole = cluster.line(&cluster.undelete_line(&line));
+    let mut command = cluster.site.command(&cluster.site.on_vault(&words(&whole)));
+    let mut killed = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    cluster.until("get db -n shop -l id=old -o name", "orders").await;
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    out(cluster.undelete(&format!("{line} --wait 1s")).await);
+    let found = cluster.get("db/orders -n shop");
+    assert_eq!(found["status"]["externalId"], "live");
+    assert!(!found.to_string().contains("holdfast-"), "{found}");
+}
+
+/// A StatefulSet `db` with two replicas, whose claims go when it is scaled down.
+async fn start_stateful_set(cluster: &Cluster<'_>) {
+    let storage = json!({"storage": "1Gi"});
+    for name in ["one", "two", "spare"] {
+        let spec = json!({"capacity": storage, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/none"}});
+        cluster.create(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}));
+    }
+    let labels = json!({"app": "db"});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": storage}});
+    let spec = json!({"replicas": 2, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "example"}]}},
+        "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"},
+        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]});
+    cluster.create(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec}));
+    for ordinal in [0, 1] {
+        cluster.until(&format!("get pvc/data-db-{ordinal}"), "Bound").await;
+        cluster.until(&format!("get pod/db-{ordinal}"), "db").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    start_stateful_set(&cluster).await;
+    let volumes = |it: &Cluster<'_>| it.kubectl("get pvc -o jsonpath={..volumeName}");
+    let before = volumes(&cluster);
+
+    cluster.kubectl("scale sts/db --replicas 1");
+    cluster.until("wait pvc/data-db-1 --for delete --timeout 5s", "").await;
+    let small = cluster.stored().await;
+    assert_has(&out(cluster.kube("deleted").await), &["undelete persistentvolumeclaim/data-db-1"]);
+    out(cluster.undelete("pvc/data-db-1 --wait 30s").await);
+    assert_eq!(volumes(&cluster), before);
+
+    cluster.kubectl("scale sts/db --replicas 2");
+    cluster.until("get pod/db-1", "db").await;
+    let whole = cluster.stored().await;
+    cluster.kubectl("delete sts/db --cascade=orphan");
+    let refused = failure(&cluster.undelete(&format!("sts/db --revision {small} --dry-run")).await);
+    assert_has(&refused, &["it would delete the claims of pod db-1"]);
+
+    cluster.kubectl("delete pods,pvc --all");
+    out(cluster.undelete("sts/db --wait 30s").await);
+    assert_eq!(volumes(&cluster), before);
+
+    cluster.kubectl("delete pvc/data-db-0 --wait=false");
+    eventually(async || {
+        cluster.kubectl("delete pod/db-0 --ignore-not-found");
+        let claim =
+            cluster.kubectl("get pvc/data-db-0 --ignore-not-found -o jsonpath={..volumeName}");
+        (!claim.is_empty() && !before.contains(&claim)).then_some(()).ok_or(claim)
+    })
+    .await;
+    assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is a new claim"]);
+    cluster.kubectl("delete sts/db --cascade=foreground");
+    let made = failure(&cluster.undelete(&format!("pod/db-1 --revision {whole}")).await);
+    assert_has(&made, &["BLOCKED    pod default/db-1: a controller makes it"]);
 }

@@ -187,7 +187,9 @@ impl Access {
 
     fn record_opened(&self, opened: &OpenedSeed) {
         let seed = opened.seed.id();
-        if !opened.by_first {
+        let mut all = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let by = format!(" by {}", opened.by);
+        if !opened.by_first && !all.values().any(|it| it.ends_with(&by)) {
             tracing::warn!(
                 %seed,
                 by = %opened.by,
@@ -199,8 +201,7 @@ impl Access {
             crate::proto::SeedKind::Index => "index",
             _ => "data",
         };
-        let description = format!("{kind} seed {seed} by {}", opened.by);
-        self.opened.lock().unwrap_or_else(PoisonError::into_inner).insert(seed, description);
+        all.insert(seed, format!("{kind} seed {seed}{by}"));
     }
 
     /// Reads the wraps in use of these seeds. Wraps that cannot be read under either name are left

@@ -6,6 +6,7 @@ use super::route::Route;
 use crate::access::AccessError;
 use crate::chain::ChainError;
 use crate::format::{BLOCK_OBJECTS, OpenedLog, OwnedRecord, SeedId, block_bit};
+use crate::proto::IndexedKey;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
@@ -23,11 +24,13 @@ pub enum Writes {
     All,
 }
 
-/// Says that for each key.
+/// Says that for each key. It may come to want less during a search, but never more.
 pub type KeyFilter = Arc<dyn Fn(&[u8]) -> Writes + Send + Sync>;
 
 /// The most blocks whose key indexes are read in one step.
 const BLOCKS_AHEAD: usize = 128;
+/// The most wanted keys of a block that are kept, to ask the filter again.
+const KEYS_KEPT: usize = 512;
 
 type Object = (OpenedLog, Vec<OwnedRecord>);
 
@@ -76,14 +79,16 @@ impl Log {
                 found => drop(changed.insert(place, found?)),
             }
         }
-        let mut places = Vec::new();
-        for part in parts.iter().rev() {
-            let changed = changed.get(&part.index()).copied().unwrap_or(u64::MAX);
-            let numbers = part.numbers.clone().rev().filter(|at| changed & block_bit(*at) != 0);
-            places.extend(numbers.map(|number| ((part.epoch, number), part.after)));
-        }
-        let (places, afters): (Vec<Place>, Vec<i64>) = places.into_iter().unzip();
-        let objects = self.records_ahead(places.into_iter()).zip(futures::stream::iter(afters));
+        // The objects of a block are chosen as late as possible, when the filter wants least.
+        let places = parts.into_iter().rev().flat_map(move |part| {
+            let changed = changed.get(&part.index()).map_or(u64::MAX, |it| it.objects(&wanted));
+            let numbers = part.numbers.rev().filter(move |at| changed & block_bit(*at) != 0);
+            numbers.map(move |number| ((part.epoch, number), part.after))
+        });
+        let (sender, afters) = futures::channel::mpsc::unbounded();
+        let places =
+            places.map_while(move |(at, after)| sender.unbounded_send(after).ok().and(Some(at)));
+        let objects = self.records_ahead(places).zip(afters);
         let taken = |(read, after): (Result<Object, ChainError>, i64)| {
             let (object, mut records) = read?;
             records.retain(|record| record.revision.0 > after);
@@ -92,25 +97,24 @@ impl Log {
         Ok(objects.map(taken).boxed())
     }
 
-    /// The objects of a block that change a wanted key, as bits; all if it has no key index.
+    /// The objects of a block that change a wanted key; all if it has no key index.
     async fn changed_in_block(
         &self,
         last: &OpenedLog,
         wanted: &KeyFilter,
-    ) -> Result<u64, ChainError> {
+    ) -> Result<Changed, ChainError> {
         let run = self.runs().iter().find(|run| run.epoch() == last.position.epoch);
         let seed = run.and_then(|run| SeedId::from_bytes(&run.listed.data_seed_id).ok());
         let Some(seed) = seed.filter(|_| !last.message.key_index.is_empty()) else {
-            return Ok(u64::MAX);
+            return Ok(Changed::Objects(u64::MAX));
         };
         self.access.ensure_seed(seed).await?;
         let index = last.key_index(&self.access.keyring()).map_err(AccessError::from)?;
-        let objects = index.keys.iter().map(|entry| match wanted(&entry.key) {
-            Writes::None => 0,
-            Writes::Deletions => entry.deleted,
-            Writes::All => entry.changed,
-        });
-        Ok(objects.fold(0, |all, more| all | more))
+        let mut keys = index.keys;
+        keys.retain(|entry| wanted_objects(entry, wanted) != 0);
+        keys.shrink_to_fit();
+        let (is_few, changed) = (keys.len() <= KEYS_KEPT, Changed::Keys(keys));
+        Ok(if is_few { changed } else { Changed::Objects(changed.objects(wanted)) })
     }
 
     /// Opens everything in an object: its records and its key index.
@@ -151,6 +155,32 @@ impl Log {
         }
         records.reverse();
         Ok(Some(LogEnd { last, records }))
+    }
+}
+
+/// What a block's key index has for a filter.
+enum Changed {
+    /// One bit for each object.
+    Objects(u64),
+    /// The keys that the filter has wanted.
+    Keys(Vec<IndexedKey>),
+}
+
+impl Changed {
+    /// The objects to read, as bits.
+    fn objects(&self, wanted: &KeyFilter) -> u64 {
+        match self {
+            Changed::Objects(bits) => *bits,
+            Changed::Keys(keys) => keys.iter().fold(0, |all, it| all | wanted_objects(it, wanted)),
+        }
+    }
+}
+
+fn wanted_objects(entry: &IndexedKey, wanted: &KeyFilter) -> u64 {
+    match wanted(&entry.key) {
+        Writes::None => 0,
+        Writes::Deletions => entry.deleted,
+        Writes::All => entry.changed,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the state and the objects that the arguments of `holdfast kube undelete` mean.
 
-use super::super::super::point::print_warnings;
+use super::super::super::point::{print_warnings, warn_of_earlier_history};
 use super::super::Source;
 use super::UndeleteArguments;
 use anyhow::{bail, ensure};
@@ -13,6 +13,7 @@ use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::undelete::Plan;
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::moment::{Moment, Series};
+use holdfast_restore::text;
 use std::collections::BTreeSet;
 
 pub(super) struct Search<'a> {
@@ -26,8 +27,12 @@ pub(super) struct Search<'a> {
 pub(super) struct Choice {
     pub(super) state: State,
     pub(super) roots: Vec<Place>,
+    /// When it was.
+    pub(super) time: String,
     /// Why it is this state.
     pub(super) reason: String,
+    /// Whether it was chosen for a deletion that the backup has.
+    pub(super) is_before_deletion: bool,
     pub(super) warnings: Vec<String>,
     /// If it is the newest state: the last deletion of these objects, which were created again.
     pub(super) undone: Option<Moment>,
@@ -38,11 +43,15 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    fn new(state: State, roots: Vec<Place>, reason: String) -> Choice {
+    fn new(state: State, roots: Vec<Place>, moment: Moment) -> Choice {
+        // A snapshot does not tell when its earlier revisions were written.
+        let limit = if moment.selected.trim_to.is_some() { "before " } else { "" };
         Choice {
+            time: format!("{limit}{}", text::time(state.time_ms)),
             state,
             roots,
-            reason,
+            reason: moment.reason,
+            is_before_deletion: moment.is_before_deletion,
             warnings: Vec::new(),
             undone: None,
             is_blind: false,
@@ -82,13 +91,21 @@ impl Search<'_> {
             }
             newest = Some(moment);
         }
-        let Series { moment, gone, is_certain, warnings } =
+        let Series { moment, gone, is_certain, unseen, warnings } =
             self.past.last_series(self.covers(targets), |it| self.matches(it)).await?;
         drop(progress);
         let (choice, undone) = match (newest, moment) {
             (Some(newest), undone) => (self.before(newest).await?, undone),
             (None, Some(moment)) if !gone.is_empty() => {
                 let choice = Choice { gone, ..self.before(moment).await? };
+                ensure!(
+                    unseen.is_none(),
+                    "the backup has no deletion of {}, only {}. Add --revision {} for all that \
+                     matches there, or name the objects; `holdfast kube deleted` lists them",
+                    choice.gone.first().map(title).unwrap_or_default(),
+                    choice.reason,
+                    choice.state.revision
+                );
                 ensure!(
                     is_certain,
                     "the last matching deletion that the backup has may not be the last one: {}. Add \
@@ -111,6 +128,7 @@ impl Search<'_> {
 
     pub(super) async fn before(&self, moment: Moment) -> anyhow::Result<Choice> {
         print_warnings(&moment.selected);
+        warn_of_earlier_history(self.past.chain, &moment.selected);
         let state = self.past.state(&moment).await?;
         if let Some(absent) = moment.roots.keys().find(|it| state.get(it).is_none()) {
             bail!(
@@ -119,8 +137,7 @@ impl Search<'_> {
                 title(absent)
             );
         }
-        let (roots, reason) = (moment.roots.into_keys().collect(), moment.reason);
-        Ok(Choice::new(state, roots, reason))
+        Ok(Choice::new(state, moment.roots.keys().cloned().collect(), moment))
     }
 
     /// All that matches in the state that the options give, or else in the newest.
@@ -142,7 +159,7 @@ impl Search<'_> {
             covers([it.folder, it.namespace, it.name]) && self.selection.may_match(it)
         });
         let roots = Vec::from_iter(roots.map(|it| it.place()));
-        Ok(Choice::new(state, roots, moment.reason))
+        Ok(Choice::new(state, roots, moment))
     }
 
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.
@@ -161,7 +178,8 @@ impl Search<'_> {
                 || state.object(it).is_some_and(|it| it.controller().is_some())
         };
         roots.retain(|it| !series.gone.contains(it) && !is_routine(it));
-        let plan = Plan::make(&state, &roots, client, self.arguments.options()).await?;
+        let plan =
+            Plan::make(&state, &roots, client, self.arguments.options(self.selection)).await?;
         let roots = BTreeSet::from_iter(&roots);
         match plan.steps.iter().find(|it| it.is_missing() && roots.contains(&it.place)) {
             None => Ok(()),

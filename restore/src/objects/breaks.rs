@@ -1,0 +1,103 @@
+//! Finds the objects that went while no write was recorded: in a gap of the log, or with a restore
+//! of the cluster. The states on both sides of such a break are compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_kube::deletions::{Mark, Trace, Unseen, recorded_version};
+use holdfast_kube::layout::Place;
+use holdfast_vault::log::Writes;
+use holdfast_vault::restorable::Span;
+
+use super::deletions::{Past, Since, Wanted};
+use crate::browse::diff::{Change, diff};
+use crate::point::PointError;
+
+/// Where one span does not lead to the next.
+pub(super) struct Break {
+    /// Of a gap. A restore has none.
+    pub(super) last_lacking: Option<Mark>,
+    /// The revision after the last state before it, with that state's time.
+    pub(super) from: Mark,
+    /// The snapshot after it.
+    pub(super) to: Mark,
+}
+
+/// A folder, a namespace and the name of a Helm release.
+type Release<'p> = [&'p str; 3];
+
+fn version(place: &Place) -> Option<(Release<'_>, u64)> {
+    let Place { folder, namespace, name } = place;
+    let (release, version) = recorded_version([folder, namespace, name])?;
+    Some(([folder, namespace, release], version))
+}
+
+impl Past<'_> {
+    /// Newest first.
+    pub(super) fn breaks(&self, since: Since) -> Vec<Break> {
+        let between = |before: &Span, after: &Span| {
+            let (end, base) = (before.end(), &after.base);
+            let from = self.mark_in(&before.base.lineage_id, end.revision + 1, Some(end.time_ms));
+            let to = self.mark_in(&base.lineage_id, base.revision, Some(base.time_ms));
+            let last_lacking = (from.history == to.history)
+                .then_some(Mark { revision: base.compact_revision - 1, ..to });
+            let is_break = last_lacking.is_none_or(|it| it.revision >= from.revision);
+            let is_inside = base.time_ms >= since.time_ms && from.revision >= since.revision;
+            (is_break && is_inside).then_some(Break { last_lacking, from, to })
+        };
+        let pairs = self.points.restorable.spans.windows(2).rev();
+        pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
+    }
+
+    /// The wanted objects that exist before a break, and are gone or replaced after it.
+    pub(super) async fn gone_in(
+        &self,
+        Break { last_lacking, from, to }: &Break,
+        wanted: &Wanted,
+    ) -> Result<Vec<Trace>, PointError> {
+        let before = self.state_before(*from).await?;
+        let after = self.state_before(Mark { revision: to.revision + 1, ..*to }).await?;
+        let (layout, mut changes) = (&self.reader.layout, BTreeMap::new());
+        for (key, change) in diff(&mut self.chain.clone(), (&before, &after), b"").await? {
+            if layout.parts(&key).is_some_and(|parts| wanted(parts) != Writes::None) {
+                changes.extend(layout.place(&key).map(|place| (place, change)));
+            }
+        }
+        let with = |kinds: &[Change]| -> BTreeSet<Place> {
+            changes.iter().filter(|it| kinds.contains(it.1)).map(|it| it.0.clone()).collect()
+        };
+        let (earlier, later) =
+            (with(&[Change::Removed, Change::Changed]), with(&[Change::Changed]));
+        if earlier.is_empty() {
+            return Ok(Vec::new());
+        }
+        let old = self.read_among(&before, earlier).await?;
+        let new = match later.is_empty() {
+            true => None,
+            false => Some(self.read_among(&after, later).await?),
+        };
+        let is_gone = |place: &Place| {
+            let Some(new) = new.as_ref().and_then(|it| it.get(place)) else { return true };
+            let old = old.get(place).and_then(|it| it.metadata().ok());
+            old.zip(new.metadata().ok()).is_some_and(|(old, new)| old.uid() != new.uid())
+        };
+        // An upgrade adds a higher record. One that stays and changes is of the same release too.
+        let mut highest = BTreeMap::<Release<'_>, u64>::new();
+        for (place, change) in &changes {
+            let Some((release, number)) = version(place) else { continue };
+            let number = match change {
+                Change::Added => number,
+                Change::Changed if !is_gone(place) => u64::MAX,
+                _ => continue,
+            };
+            highest.entry(release).and_modify(|it| *it = number.max(*it)).or_insert(number);
+        }
+        let cause = last_lacking.map_or(Unseen::Restore, |_| Unseen::Gap);
+        let traces = old.all().filter(|it| is_gone(&it.place())).map(|entry| {
+            let (place, object) = (entry.place(), entry.metadata().ok());
+            let has_successor = version(&place)
+                .is_some_and(|(release, own)| highest.get(&release).is_some_and(|it| *it > own));
+            Trace::unseen(place, (*from, cause), (entry.revision(), object.as_ref()), has_successor)
+        });
+        Ok(traces.collect())
+    }
+}
