@@ -17,7 +17,7 @@ use holdfast_vault::log::Writes;
 
 use super::breaks::Break;
 use super::object;
-use super::state::Draft;
+use super::state::{among, read_places};
 use crate::browse::{BrowseError, KeyChange, KeyHistory, Keys, Unknown};
 use crate::point::{PointError, Points};
 use crate::select::Selected;
@@ -115,8 +115,7 @@ impl<'a> Past<'a> {
         selected: &Selected,
         places: BTreeSet<Place>,
     ) -> Result<State, BrowseError> {
-        let draft = Draft::read(self.chain, selected, self.reader, Box::new(among(places))).await?;
-        draft.finish(self.chain, selected, self.reader)
+        read_places(self.chain, selected, self.reader, places).await
     }
 
     /// The writes that `wanted` chooses by folder, namespace and name.
@@ -362,12 +361,4 @@ fn check_count(count: usize) -> Result<(), BrowseError> {
 /// Whether the vault has all revisions between this one and the beginning of a trace.
 fn is_unbroken(gaps: &[Unknown], revision: i64, trace: &Trace) -> bool {
     gaps.iter().all(|gap| gap.last <= revision || gap.first >= trace.began.revision)
-}
-
-/// Tests the parts of a key.
-pub(super) fn among(places: BTreeSet<Place>) -> impl Fn([&str; 3]) -> bool + Send + Sync {
-    let names = HashSet::<String>::from_iter(places.iter().map(|it| it.name.clone()));
-    move |[folder, namespace, name]| {
-        names.contains(name) && places.contains(&Place::new(folder, namespace, name))
-    }
 }

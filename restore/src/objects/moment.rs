@@ -15,9 +15,9 @@ use holdfast_kube::print::title;
 use holdfast_kube::undelete::is_unfinished;
 use holdfast_vault::log::Writes;
 
-use super::deletions::{Past, Since, among};
+use super::deletions::{Past, Since};
 use super::object;
-use super::state::{Draft, find};
+use super::state::{Draft, among, find};
 use crate::browse::{BrowseError, KeyHistory, Keys};
 use crate::point::{PointError, WARNING};
 use crate::select::Selected;

@@ -1,6 +1,8 @@
 //! Reads the objects of a selected state in one pass. Their values go into memory, and what does
 //! not fit there into an encrypted temporary file.
 
+use std::collections::{BTreeSet, HashSet};
+
 use holdfast_bolt::PageSource;
 use holdfast_kube::State;
 use holdfast_kube::layout::Place;
@@ -150,17 +152,39 @@ pub async fn read(
     selection: &Selection,
 ) -> Result<State, BrowseError> {
     let targets = selection.targets(Resources::built_in()).ok().filter(|_| selection.is_built_in());
-    let places = targets.and_then(|all| all.iter().map(Target::place).collect::<Option<Vec<_>>>());
+    let places =
+        targets.and_then(|all| all.iter().map(Target::place).collect::<Option<BTreeSet<_>>>());
+    if let Some(places) = places {
+        return read_places(chain, selected, reader, places).await;
+    }
+    let draft = Draft::read(chain, selected, reader, Box::new(selection.needs())).await?;
+    draft.finish(chain, selected, reader)
+}
+
+/// A state with only these objects.
+pub(super) async fn read_places(
+    chain: &Chain,
+    selected: &Selected,
+    reader: &Reader,
+    places: BTreeSet<Place>,
+) -> Result<State, BrowseError> {
+    if places.len() > MOST_LOOKED_UP {
+        let draft = Draft::read(chain, selected, reader, Box::new(among(places))).await?;
+        return draft.finish(chain, selected, reader);
+    }
     let mut draft = Draft::default();
-    match places.filter(|all| all.len() <= MOST_LOOKED_UP) {
-        Some(places) => {
-            for place in places {
-                if let Some(entry) = find(chain, selected, reader, &place).await? {
-                    draft.put(&entry.key, entry.mod_revision, &entry.value)?;
-                }
-            }
+    for place in places {
+        if let Some(entry) = find(chain, selected, reader, &place).await? {
+            draft.put(&entry.key, entry.mod_revision, &entry.value)?;
         }
-        None => draft = Draft::read(chain, selected, reader, Box::new(selection.needs())).await?,
     }
     draft.finish(chain, selected, reader)
+}
+
+/// Tests the parts of a key.
+pub(super) fn among(places: BTreeSet<Place>) -> impl Fn([&str; 3]) -> bool + Send + Sync {
+    let names = HashSet::<String>::from_iter(places.iter().map(|it| it.name.clone()));
+    move |[folder, namespace, name]| {
+        names.contains(name) && places.contains(&Place::new(folder, namespace, name))
+    }
 }

@@ -141,6 +141,7 @@ async fn deletions_are_followed_across_a_restore() {
         let end = write(&client, [config_map("d/lost")]).await;
         site.back_up().await;
         restore_in_place(&site, &mut etcd, &format!("--revision {fork} {bump}")).await;
+        write(&etcd.client(), [put("later", "", 0)]).await;
         write(&etcd.client(), [gone("configmaps/c/twice")]).await;
         site.back_up().await;
 
