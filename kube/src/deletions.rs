@@ -264,7 +264,8 @@ impl Deletion {
     }
 }
 
-/// Whether `later` is at most `limit_ms` after `earlier`. Without times, a revision counts as 100 ms.
+/// Whether `later` is at most `limit_ms` after `earlier`. Without times, each revision counts as
+/// 100 ms.
 pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     match (earlier.time_ms, later.time_ms) {
         _ if earlier.history != later.history => earlier.history > later.history,

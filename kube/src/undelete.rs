@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! scope     what went with the named objects
-//!  └ plan      looks at the cluster, and decides for each object      rules, volumes, stateful, helm
+//!  └ plan      looks at the cluster, and decides for each object: rules, volumes, stateful, helm
 //!    └ execute    creates in stages, then gives the objects their owners
 //!      └ verify     reads everything again, then gives back the field managers
 //! ```

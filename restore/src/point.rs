@@ -109,7 +109,8 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
     }
 }
 
-/// Warns if a revision was taken from an earlier history, or if the last one has another of its number.
+/// Warns if a revision was taken from an earlier history, or if the last one has another of its
+/// number.
 fn doubt_of_history(
     chain: &Chain,
     spans: &[Span],

@@ -19,7 +19,7 @@ pub fn merge(mut traces: Vec<Trace>, newest: Option<Newest>) -> Vec<Trace> {
                 kept.remove(at);
                 kept.push(later);
             }
-            Some(at) if kept[at].is_gone && later.is_gone => {}
+            Some(at) if kept[at].ended.revision == later.ended.revision => {}
             Some(at) => (kept[at].ended, kept[at].is_gone) = (later.ended, later.is_gone),
         }
     }
@@ -101,6 +101,7 @@ mod tests {
         let (begun, ended) = (trace("a", 0, (5, true), None), trace("a", 1, (5, false), Some(90)));
         assert_eq!(merged(&[&ended, &begun], None), [(0, 5, true, false)]);
         assert_eq!(merged(&[&old], Some(Some(Some(object("a", true))))), [(0, 5, false, false)]);
+        assert_eq!(merge(vec![old.clone(), ended], None)[0].ended.revision, 90);
         let other = trace("b", 1, (5, true), Some(6));
         assert_eq!(merged(&[&other, &old], None), [(0, 5, true, true), (1, 5, true, false)]);
     }

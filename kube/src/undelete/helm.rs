@@ -1,12 +1,15 @@
 //! Keeps Helm's records of a release consistent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Action, Plan, Step};
 use crate::Object;
 use crate::client::{ApiError, Method};
-use crate::deletions::{is_going, is_release_record, recorded_release};
+use crate::deletions::{is_going, is_release_record, recorded_release, release_of};
 use crate::layout::Place;
+
+const REPLACED: &str =
+    "Helm has another release of this name; uninstall that first, or use `helm rollback`";
 
 /// Whether `helm uninstall --keep-history` has marked the record since.
 pub(super) fn was_uninstalled(old: &Object, live: &Object) -> bool {
@@ -19,31 +22,34 @@ fn release(step: &Step) -> Option<&str> {
 }
 
 impl Plan<'_> {
-    /// Blocks the records of a release whose name another one has taken. Helm would take them for
+    /// Blocks a release whose name another one has taken. Helm would take its records for
     /// versions of that one, and roll it back with its next upgrade.
     pub(super) async fn check_releases(&mut self) {
-        let mut known = BTreeMap::new();
-        for at in 0..self.steps.len() {
-            let step = &self.steps[at];
-            let Some(name) = release(step).filter(|_| step.action.writes()) else { continue };
-            let query = format!("{}?labelSelector=owner%3Dhelm", step.collection());
-            let question = (query, name.to_owned());
-            if !known.contains_key(&question) {
-                known.insert(question.clone(), self.is_replaced(step, &question.0).await);
-            }
-            let reason = match &known[&question] {
+        let (mut asked, mut blocked) = (BTreeSet::new(), BTreeMap::new());
+        for step in self.steps.iter().filter(|it| it.action.writes()) {
+            let Some(name) = release(step).filter(|it| asked.insert((step.collection(), *it)))
+            else {
+                continue;
+            };
+            let reason = match self.is_replaced(step).await {
                 Ok(false) => continue,
-                Ok(true) => {
-                    "Helm has another release of this name; uninstall that first".to_owned()
-                }
+                Ok(true) => REPLACED.to_owned(),
                 Err(error) => format!("Helm may have another release of this name: {error}"),
             };
-            self.steps[at].action = Action::Blocked(reason);
+            blocked.insert((step.place.namespace.clone(), name.to_owned()), reason);
+        }
+        for at in (0..self.steps.len()).filter(|_| !blocked.is_empty()) {
+            let old = self.old(&self.steps[at]).ok().filter(|_| self.steps[at].action.writes());
+            if let Some(reason) = old.and_then(|it| blocked.get(&release_of(&it)?)) {
+                self.steps[at].action = Action::Blocked(reason.clone());
+                self.steps[at].notes.clear();
+            }
         }
     }
 
-    async fn is_replaced(&self, step: &Step, query: &str) -> Result<bool, ApiError> {
-        let list = self.client.call(Method::GET, query, None).await?;
+    async fn is_replaced(&self, step: &Step) -> Result<bool, ApiError> {
+        let query = format!("{}?labelSelector=owner%3Dhelm", step.collection());
+        let list = self.client.call(Method::GET, &query, None).await?;
         let Place { folder, namespace, .. } = &step.place;
         Ok(list["items"].as_array().into_iter().flatten().map(|it| Object::from(it.clone())).any(
             |live| {

@@ -155,7 +155,9 @@ impl<'a> Plan<'a> {
         let mut steps = Vec::from_iter(steps);
         for step in &mut steps {
             let Action::Skip(reason) = step.action else { continue };
-            if scope.claims.contains(&step.place) {
+            if scope.claims.contains(&step.place)
+                && plan.options.lost_volumes != Some(LostVolumes::Empty)
+            {
                 step.action =
                     Action::Blocked(format!("{reason}; undelete it before its StatefulSet"));
             } else if plan.options.has_names && roots.contains(&step.place) {
@@ -171,6 +173,7 @@ impl<'a> Plan<'a> {
         plan.check_rights().await;
         plan.check_releases().await;
         plan.check_scaling().await;
+        plan.check_claims().await;
         plan.steps.sort_by_key(|step| step.stage);
         Ok(plan)
     }
@@ -373,6 +376,12 @@ impl<'a> Plan<'a> {
         };
         step.live = live.as_ref().map(|it| (it.uid().to_owned(), uids(it)));
         match (&step.action, self.old(&step), &live) {
+            (Action::Blocked(_), Ok(old), Some(live))
+                if old.unknown.is_empty() && !live.is_terminating() =>
+            {
+                (step.unready, step.action) =
+                    (self.shortfall(&old, live), Action::Keep(Vec::new()));
+            }
             (Action::Blocked(reason), _, Some(live)) if !live.is_terminating() => {
                 (step.notes, step.action) =
                     (vec![format!("not compared: {reason}")], Action::Keep(Vec::new()));

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::stateful::needs_claim;
+use super::stateful;
 use crate::State;
 use crate::deletions::{is_release_record, release_of};
-use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{DEFINITIONS, NAMESPACES, Place};
 use crate::resources::Resource;
 
 pub(super) struct Scope {
@@ -49,8 +49,7 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
             open.extend(state.entries(&Resource::of_definition(&definition).folder, None));
         }
         if let Some(set) = (entry.folder == "statefulsets").then(|| entry.object().ok()).flatten() {
-            let near = state.entries(CLAIMS, Some(entry.namespace));
-            for claim in near.filter(|it| needs_claim(&set, it.name)) {
+            for claim in stateful::claims(&set).filter_map(|it| state.get(&it.1)) {
                 claims.insert(claim.place());
                 open.push(claim);
             }

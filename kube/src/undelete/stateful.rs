@@ -3,9 +3,16 @@
 
 use std::ops::Range;
 
+use super::LostVolumes;
+use super::cluster::get_at;
 use super::plan::{Action, Plan};
 use crate::Object;
 use crate::client::Method;
+use crate::layout::{CLAIMS, Place};
+use crate::print::title;
+
+/// A cluster has fewer pods.
+const MOST_REPLICAS: usize = 200_000;
 
 fn ordinals(set: &Object) -> Range<i64> {
     let spec = &set.json["spec"];
@@ -17,16 +24,41 @@ fn ordinal(set: &Object, pod: &str) -> Option<i64> {
     pod.strip_prefix(set.name())?.strip_prefix('-')?.parse::<u32>().ok().map(i64::from)
 }
 
-/// Whether one of a StatefulSet's pods mounts the claim of this name.
-pub(super) fn needs_claim(set: &Object, claim: &str) -> bool {
-    set.list("/spec/volumeClaimTemplates").iter().any(|template| {
-        let prefix = template["metadata"]["name"].as_str().unwrap_or_default();
-        let pod = claim.strip_prefix(prefix).and_then(|it| it.strip_prefix('-'));
-        pod.and_then(|it| ordinal(set, it)).is_some_and(|it| ordinals(set).contains(&it))
+/// The claims that the pods of a StatefulSet mount, each with the number of pods before its own.
+pub(super) fn claims(set: &Object) -> impl Iterator<Item = (i64, Place)> {
+    (0..).zip(ordinals(set)).take(MOST_REPLICAS).flat_map(move |(before, ordinal)| {
+        set.list("/spec/volumeClaimTemplates").iter().map(move |template| {
+            let prefix = template["metadata"]["name"].as_str().unwrap_or_default();
+            let name = format!("{prefix}-{}-{ordinal}", set.name());
+            (before, Place::new(CLAIMS, set.namespace(), &name))
+        })
     })
 }
 
 impl Plan<'_> {
+    /// Blocks a StatefulSet whose pods had lost their claims before it went.
+    pub(super) async fn check_claims(&mut self) {
+        for at in 0..self.steps.len() {
+            let old = self.missing(at, "statefulsets");
+            let Some(old) = old.filter(|_| self.options.lost_volumes != Some(LostVolumes::Empty))
+            else {
+                continue;
+            };
+            let started = old.json["status"]["replicas"].as_i64().unwrap_or(0);
+            for (_, claim) in claims(&old).take_while(|it| it.0 < started) {
+                if self.state.get(&claim).is_none()
+                    && !get_at(self.client, self.state, &claim).await.is_ok_and(|it| it.is_some())
+                {
+                    self.steps[at].action = Action::Blocked(format!(
+                        "{} was deleted before it; undelete that first, or give --lost-volumes empty",
+                        title(&claim)
+                    ));
+                    break;
+                }
+            }
+        }
+    }
+
     /// Blocks a StatefulSet that would adopt pods, remove them and delete their claims.
     pub(super) async fn check_scaling(&mut self) {
         for at in 0..self.steps.len() {

@@ -47,6 +47,12 @@ pub enum MomentError {
     /// One state cannot be right for both.
     #[error("{0} and {1} were deleted at different times; undelete them one after the other")]
     Apart(String, String),
+    /// Only the operator knows whether it was in use, or was a remnant.
+    #[error(
+        "{0} was deleted again after an undelete that had not finished. `holdfast kube deleted` \
+         lists both deletions; choose one with --deletion"
+    )]
+    Unfinished(String),
     /// The number is wrong, or the log no longer reaches it.
     #[error(
         "the vault has no deletion that began in revision {0}; `holdfast kube deleted` lists them"
@@ -115,7 +121,8 @@ fn keep_deliberate(deletions: &mut Vec<Deletion>) {
     }
 }
 
-/// A series ends at a pause or a break, and at an object or a Helm release that was deleted again later.
+/// A series ends at a pause or a break, and at an object or a Helm release that was deleted again
+/// later.
 fn start_of_last_series(deletions: &[Deletion]) -> usize {
     let (mut seen, mut next) = (BTreeSet::<&Place>::new(), None);
     let mut releases = BTreeSet::new();
@@ -148,8 +155,8 @@ fn before(began: Mark, unseen: Option<Unseen>) -> String {
 }
 
 impl Past<'_> {
-    /// The newest deletion of an object, or else its newest write. What an unfinished undelete has
-    /// written does not count.
+    /// The newest deletion of an object, or else its newest write. An object that an unfinished
+    /// undelete has made, and that still exists, does not count.
     async fn last_deletion(&self, place: &Place) -> Result<Option<Last>, BrowseError> {
         for key in self.reader.layout.keys(place) {
             let mut history =
@@ -158,12 +165,10 @@ impl Past<'_> {
             let mut found: Option<Trace> = None;
             while let Some(change) = history.next().await? {
                 let (at, read) = (self.mark(&change), object(self.reader, &change.entry).ok());
-                if read.as_ref().is_some_and(is_unfinished) {
-                    found = None;
-                    continue;
-                }
+
                 let is_of_deletion = change.deleted || read.as_ref().is_some_and(is_going);
                 let trace = match &mut found {
+                    None if !is_of_deletion && read.as_ref().is_some_and(is_unfinished) => continue,
                     None if !is_of_deletion => return Ok(Some(Last::Write(at))),
                     None => found.insert(Trace::new(place.clone(), at, change.deleted)),
                     // The history before a restore may go on with writes that were abandoned.
@@ -273,6 +278,9 @@ impl Past<'_> {
                 .await?
                 .ok_or_else(|| MomentError::Unknown(title(place)))?
             {
+                Last::Deletion(trace, _) if trace.was_unfinished => {
+                    return Err(MomentError::Unfinished(title(place)));
+                }
                 Last::Deletion(trace, has_gap) => {
                     doubtful = doubtful.or(has_gap.then_some(place));
                     traces.push(*trace);
@@ -351,10 +359,10 @@ impl Past<'_> {
     ) -> Result<Series, MomentError> {
         let wanted =
             move |parts: [&str; 3]| if covers(parts) { listed(parts) } else { Writes::None };
-        let counts = |it: &Trace| !it.was_unfinished && matches(it);
-        let is_enough = |it: &Trace| counts(it) && !it.is_routine();
+
+        let is_enough = |it: &Trace| matches(it) && !it.is_routine();
         let mut found = self.deletions(Since::default(), wanted, is_enough).await?;
-        found.traces.retain(counts);
+        found.traces.retain(&matches);
         let mut deletions = group(std::mem::take(&mut found.traces));
         keep_deliberate(&mut deletions);
 
@@ -362,6 +370,9 @@ impl Past<'_> {
         let mut warnings = found.warnings(series.first().map(|it| it.began).unwrap_or_default());
         let is_certain = warnings.is_empty();
         let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
+        if let Some(root) = roots.iter().find(|it| it.was_unfinished && !it.is_back) {
+            return Err(MomentError::Unfinished(title(&root.place)));
+        }
         warnings.extend(is_guessed(&roots).then(|| GUESSED.to_owned()));
         let is_missing = |it: &&Deletion| it.roots.iter().any(|it| !it.is_back);
         warnings.extend(earlier.iter().rfind(is_missing).map(|earlier| {

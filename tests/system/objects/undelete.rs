@@ -211,7 +211,9 @@ async fn helm_release(cluster: &mut Cluster<'_>) {
     let revision = cluster.stored().await;
     helm(cluster, &format!("upgrade blog {DATA}/chart"));
     let line = format!("--helm-release blog --revision {revision} --overwrite --dry-run");
-    assert_has(&failure(&cluster.undelete(&line).await), &["Helm has another release"]);
+    cluster.kubectl("scale deploy/blog --replicas 3");
+    let blocked = ["Helm has another release", "BLOCKED    deployment default/blog"];
+    assert_has(&failure(&cluster.undelete(&line).await), &blocked);
 
     let guest = cluster.guest();
     cluster.kubectl("create clusterrole writer --verb create,patch,update --resource *.*,*");
@@ -456,26 +458,34 @@ async fn interrupted_overwrite(cluster: &mut Cluster<'_>) {
     let found = cluster.get("db/orders -n shop");
     assert_eq!(found["status"]["externalId"], "live");
     assert!(!found.to_string().contains("holdfast-"), "{found}");
+
+    cluster.kubectl("create cm twice");
+    cluster.kubectl("delete cm twice");
+    cluster.kubectl("create cm twice --from-literal v=2 --field-manager holdfast-undelete");
+    cluster.kubectl("delete cm twice");
+    for line in ["cm/twice", "cm --all"] {
+        assert_has(&failure(&cluster.undelete(line).await), &["undelete that had not finished"]);
+    }
 }
 
-/// A StatefulSet `db` with two replicas, whose claims go when it is scaled down.
-async fn start_stateful_set(cluster: &Cluster<'_>) {
+/// A StatefulSet with two replicas, whose claims go when it is scaled down.
+async fn start_stateful_set(cluster: &Cluster<'_>, set: &str) {
     let storage = json!({"storage": "1Gi"});
-    for name in ["one", "two", "spare"] {
+    for name in ["one", "two", "spare"].map(|it| format!("{set}-{it}")) {
         let spec = json!({"capacity": storage, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/none"}});
         cluster.create(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}));
     }
-    let labels = json!({"app": "db"});
+    let labels = json!({"app": set});
     let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": storage}});
     let spec = json!({"replicas": 2, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels},
         "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "example"}]}},
         "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"},
         "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]});
-    cluster.create(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec}));
+    cluster.create(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": set}, "spec": spec}));
     for ordinal in [0, 1] {
-        cluster.until(&format!("get pvc/data-db-{ordinal}"), "Bound").await;
-        cluster.until(&format!("get pod/db-{ordinal}"), "db").await;
+        cluster.until(&format!("get pvc/data-{set}-{ordinal}"), "Bound").await;
     }
+    cluster.until(&format!("get sts/{set} -o jsonpath={{.status.replicas}}"), "2").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -483,7 +493,7 @@ async fn start_stateful_set(cluster: &Cluster<'_>) {
 async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     let site = Site::on_disk();
     let mut cluster = Cluster::empty(&site).await;
-    start_stateful_set(&cluster).await;
+    start_stateful_set(&cluster, "db").await;
     let volumes = |it: &Cluster<'_>| it.kubectl("get pvc -o jsonpath={..volumeName}");
     let before = volumes(&cluster);
 
@@ -517,4 +527,11 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     cluster.kubectl("delete sts/db --cascade=foreground");
     let made = failure(&cluster.undelete(&format!("pod/db-1 --revision {whole}")).await);
     assert_has(&made, &["BLOCKED    pod default/db-1: a controller makes it"]);
+
+    // No kubelet runs its pods, so nothing protects a claim that they name.
+    start_stateful_set(&cluster, "early").await;
+    cluster.kubectl("delete pvc/data-early-1");
+    cluster.kubectl("delete sts/early");
+    let early = failure(&cluster.undelete("sts/early --dry-run").await);
+    assert_has(&early, &["persistentvolumeclaim default/data-early-1 was deleted before it"]);
 }
