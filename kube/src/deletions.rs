@@ -47,6 +47,17 @@ pub fn is_container(folder: &str) -> bool {
     [NAMESPACES, DEFINITIONS].contains(&folder)
 }
 
+/// Whether an object lies in a namespace, or is of a definition.
+pub fn is_inside(container: &Place, [folder, namespace, _]: [&str; 3]) -> bool {
+    match &*container.folder {
+        NAMESPACES => namespace == container.name,
+        DEFINITIONS => folder
+            .split_once('/')
+            .is_some_and(|(group, plural)| container.name.split_once('.') == Some((plural, group))),
+        _ => false,
+    }
+}
+
 /// The Helm release that an object belongs to or records, as its namespace and name.
 pub(crate) fn release_of(object: &Object) -> Option<(String, String)> {
     let names = match is_release_record(object) {
@@ -188,6 +199,11 @@ impl Trace {
             relations.is_uninstalled |= relations.is_record && is_last;
         }
         trace
+    }
+
+    /// Whether its value was found, and cannot be read.
+    pub fn is_unreadable(&self) -> bool {
+        self.is_complete && self.relations.is_none()
     }
 
     /// The object's UID, if a value of it could be read.

@@ -92,6 +92,14 @@ impl Entry<'_> {
         Object::read(self.key, &self.value()?, self.slot.revision, &self.state.reader.keyring)
     }
 
+    /// Its key, and its value as etcd has it.
+    ///
+    /// # Errors
+    /// The temporary file fails.
+    pub fn stored(&self) -> std::io::Result<(&[u8], Vec<u8>)> {
+        Ok((self.key, self.state.values.read(self.slot)?))
+    }
+
     /// Its kind and metadata.
     ///
     /// # Errors

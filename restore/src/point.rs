@@ -109,6 +109,10 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
     }
 }
 
+/// How the warning begins that a revision's number is ambiguous.
+pub const TWO_HISTORIES: &str =
+    "the history before the cluster's last restore has another revision";
+
 /// Warns if a revision was taken from an earlier history, or if the last one has another of its
 /// number.
 fn doubt_of_history(
@@ -130,12 +134,8 @@ fn doubt_of_history(
     let has_it = |(base, last): (&CatalogueEntry, i64)| {
         base.lineage_id == own.parent_id && (base.compact_revision..=last).contains(&revision)
     };
-    ends.any(has_it).then(|| {
-        format!(
-            "{WARNING}the history before the cluster's last restore has another revision \
-             {revision}; choose that one with --time"
-        )
-    })
+    ends.any(has_it)
+        .then(|| format!("{WARNING}{TWO_HISTORIES} {revision}; choose that one with --time"))
 }
 
 /// Opens what was selected, with all records of the log.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_kube::deletions::{Mark, Trace, Unseen, recorded_version};
+use holdfast_kube::deletions::{Mark, Trace, Unseen, is_going, recorded_version};
 use holdfast_kube::layout::Place;
 use holdfast_vault::log::Writes;
 use holdfast_vault::restorable::Span;
@@ -78,7 +78,11 @@ impl Past<'_> {
         let is_gone = |place: &Place| {
             let Some(new) = new.as_ref().and_then(|it| it.get(place)) else { return true };
             let old = old.get(place).and_then(|it| it.metadata().ok());
-            old.zip(new.metadata().ok()).is_some_and(|(old, new)| old.uid() != new.uid())
+            old.zip(new.metadata().ok()).is_some_and(|(old, new)| {
+                // Helm may keep the record of what it has uninstalled.
+                old.uid() != new.uid()
+                    || version(place).is_some() && is_going(&new) && !is_going(&old)
+            })
         };
         // An upgrade adds a higher record. One that stays and changes is of the same release too.
         let mut highest = BTreeMap::<Release<'_>, u64>::new();

@@ -201,7 +201,7 @@ impl<'a> Past<'a> {
         mut gone: Vec<Trace>,
         Break { from, to, .. }: &Break,
     ) -> Result<(), BrowseError> {
-        let is_inside = |it: &Trace| it.is_gone && (*from..=*to).contains(&it.ended);
+        let is_inside = |it: &Trace| (*from..=*to).contains(&it.ended);
         gone.retain(|trace| {
             let Some(own) = traces.get_mut(&trace.place) else { return true };
             own.retain(|it| !is_inside(it) || it.is_complete);
@@ -245,13 +245,14 @@ impl<'a> Past<'a> {
         let (mut seen, mut count, mut oldest) = (HashSet::new(), 0, i64::MAX);
         while let Some((place, change)) = self.next(&mut history, lineage, since).await? {
             let is_newest = seen.insert(place.clone());
-            if change.deleted
-                || is_newest && object(self.reader, &change.entry).is_ok_and(|it| is_going(&it))
-            {
+            let is_going = || object(self.reader, &change.entry).is_ok_and(|it| is_going(&it));
+            if change.deleted || is_newest && is_going() {
                 let trace = Trace::new(place.clone(), self.mark(&change), change.deleted);
                 let own = traces.entry(place).or_default();
                 own.push(Trace { is_back: !own.is_empty(), ..trace });
                 (count, oldest) = (count + 1, change.entry.mod_revision);
+            } else if traces.contains_key(&place) && is_going() {
+                oldest = change.entry.mod_revision;
             }
             check_count(count.max(seen.len()))?;
         }

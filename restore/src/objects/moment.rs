@@ -17,14 +17,14 @@ use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
 use super::object;
-use super::state::{Draft, among, find};
+use super::state::{Draft, KeyTest, among, find};
 use crate::browse::{BrowseError, KeyHistory, Keys};
 use crate::point::{PointError, WARNING};
 use crate::select::Selected;
 use crate::text;
 
 /// Objects are returned together if their deletions are at most this far apart.
-const SERIES_MS: i64 = 60_000;
+pub(super) const SERIES_MS: i64 = 60_000;
 
 /// The warning for [`is_guessed`].
 pub const GUESSED: &str = "a snapshot has no times, so deletions that are few revisions apart count \
@@ -76,6 +76,8 @@ pub struct Moment {
     pub roots: BTreeMap<Place, Option<i64>>,
     /// Whether it was chosen for a deletion that the backup has.
     pub is_before_deletion: bool,
+    /// The objects that its namespaces and definitions had lost just before, and where they are whole.
+    pub emptied: Option<(BTreeSet<Place>, Box<Moment>)>,
 }
 
 /// The newest series of deletions among some objects.
@@ -233,6 +235,25 @@ impl Past<'_> {
     /// `None`: there are no traces.
     async fn moment(&self, mut traces: Vec<Trace>) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
+        let Some(mut moment) = self.before_first(&traces).await? else { return Ok(None) };
+        let (mut places, mut roots) = (BTreeSet::new(), Vec::new());
+        for deletion in self.emptied(&traces, &moment.selected).await? {
+            places.extend(deletion.roots.iter().map(|it| it.place.clone()).chain(deletion.others));
+            // Its record brings what a release has elsewhere.
+            let records = deletion.roots.iter().filter(|_| deletion.release.is_some());
+            moment.roots.extend(records.map(|it| (it.place.clone(), None)));
+            roots.extend(deletion.roots);
+        }
+        roots.sort_by_key(|it| it.began);
+        if let Some(earlier) = self.before_first(&roots).await? {
+            let count = text::count(places.len(), "object");
+            moment.reason += &format!(", and {count} deleted in the minute before");
+            moment.emptied = Some((places, earlier.into()));
+        }
+        Ok(Some(moment))
+    }
+
+    async fn before_first(&self, traces: &[Trace]) -> Result<Option<Moment>, MomentError> {
         let Some(first) = traces.first() else { return Ok(None) };
         let (mut selected, reason) =
             self.last_state(&first.place, Some(first), first.began.history).await?;
@@ -240,8 +261,8 @@ impl Past<'_> {
             let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
             selected.notes.push(format!("{WARNING}{} {doubt}", title(&first.place)));
         }
-        let roots = traces.into_iter().map(|it| (it.place, it.last_active)).collect();
-        Ok(Some(Moment { selected, reason, roots, is_before_deletion: true }))
+        let roots = traces.iter().map(|it| (it.place.clone(), it.last_active)).collect();
+        Ok(Some(Moment { selected, reason, roots, is_before_deletion: true, emptied: None }))
     }
 
     /// Moves those of `others` to the traces that were deleted along with them and exist again.
@@ -302,7 +323,13 @@ impl Past<'_> {
             (Some(moment), _) => moment,
             (None, Some((place, write))) => {
                 let (selected, reason) = self.last_state(place, None, write.history).await?;
-                Moment { selected, reason, roots: BTreeMap::new(), is_before_deletion: false }
+                Moment {
+                    selected,
+                    reason,
+                    roots: BTreeMap::new(),
+                    is_before_deletion: false,
+                    emptied: None,
+                }
             }
             (None, None) => return Err(MomentError::Unknown("such an object".to_owned())),
         };
@@ -394,6 +421,18 @@ impl Past<'_> {
     /// See [`BrowseError`].
     pub async fn state(&self, moment: &Moment) -> Result<State, BrowseError> {
         let is_wanted = Box::new(|[folder, ..]: [&str; 3]| folder != "events");
+        let mut draft = self.draft(moment, is_wanted).await?;
+        if let Some((places, earlier)) = &moment.emptied {
+            let own = self.draft(earlier, Box::new(among(places.clone()))).await?;
+            for entry in own.finish(self.chain, &earlier.selected, self.reader)?.all() {
+                let (key, value) = entry.stored()?;
+                draft.put(key, entry.revision(), &value)?;
+            }
+        }
+        draft.finish(self.chain, &moment.selected, self.reader)
+    }
+
+    async fn draft(&self, moment: &Moment, is_wanted: KeyTest) -> Result<Draft, BrowseError> {
         let mut draft = Draft::read(self.chain, &moment.selected, self.reader, is_wanted).await?;
         let entry = self.chain.catalogue().get(moment.selected.number);
         let revision = moment.selected.revision(entry.map_or(0, |it| it.revision)) + 1;
@@ -410,6 +449,6 @@ impl Past<'_> {
                 late.remove(&place);
             }
         }
-        draft.finish(self.chain, &moment.selected, self.reader)
+        Ok(draft)
     }
 }

@@ -56,6 +56,14 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     let found = past.deletions(since, listed, |_| false).await?;
     drop(progress);
     let mut warnings = found.warnings(Mark::default());
+    let unreadable = found.traces.iter().filter(|it| it.is_unreadable()).count();
+    warnings.extend((unreadable > 0).then(|| {
+        format!(
+            "{} cannot be read, so owners and Helm releases may be unknown; `holdfast kube log` \
+             says why",
+            text::count(unreadable, "deleted object")
+        )
+    }));
     let mut deletions = group(found.traces);
     // A release that is back may have fewer records, or other ones.
     let mut later = BTreeSet::new();
@@ -165,6 +173,7 @@ fn command(deletion: &Deletion, flags: &[String]) -> String {
     };
     let revision = deletion.began.revision;
     let words = match deletion.unseen() {
+        Some(Unseen::Restore) if is_newest && deletion.release.is_none() => names,
         Some(_) => [names, vec!["--revision".to_owned(), (revision - 1).to_string()]].concat(),
         None if is_newest && deletion.roots.len() == 1 => names,
         None => vec!["--deletion".to_owned(), revision.to_string()],

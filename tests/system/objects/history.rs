@@ -100,7 +100,11 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
         &["no Kubernetes objects below /registry/"],
     );
     let shop = |uid| object("namespaces/shop", "Namespace", json!({"metadata": {"uid": uid}}));
-    let records = [record("gone.v1", "deployed", "g"), record("upgraded.v1", "deployed", "u")];
+    let records = [
+        record("gone.v1", "deployed", "g"),
+        record("kept.v1", "deployed", "k"),
+        record("upgraded.v1", "deployed", "u"),
+    ];
     let maps = ["a/b", "a/changed", "shop/c", "x/early"].map(config_map);
     write(&client, maps.into_iter().chain(records).chain([shop("old")])).await;
     let early = write(&client, [gone("configmaps/x/early")]).await;
@@ -111,7 +115,11 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
     write(&client, names.map(gone).into_iter().chain([record("upgraded.v12", "deployed", "n")]))
         .await;
     let again = object("configmaps/x/early", "ConfigMap", json!({"metadata": {"uid": "new"}}));
-    write(&client, [shop("new"), config_map("a/changed"), again]).await;
+    write(
+        &client,
+        [shop("new"), config_map("a/changed"), again, record("kept.v1", "uninstalled", "k")],
+    )
+    .await;
     back_up_after_a_gap(&site, &etcd).await;
 
     let gap = "(after this time, in a gap of the log)";
@@ -123,6 +131,9 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
         ),
         format!(
             "Helm release h/gone and 1 object {gap}: --helm-release gone -n h --revision {early}"
+        ),
+        format!(
+            "Helm release h/kept and 1 object {gap}: --helm-release kept -n h --revision {early}"
         ),
     ];
     assert_eq!(deletions(&site).await, expected);
@@ -138,7 +149,7 @@ async fn deletions_are_followed_across_a_restore() {
         write(&client, ["a/before", "b/undone", "c/twice"].map(config_map)).await;
         let fork = write(&client, [gone("configmaps/a/before")]).await;
         write(&client, [gone("configmaps/b/undone"), gone("configmaps/c/twice")]).await;
-        let end = write(&client, [config_map("d/lost")]).await;
+        write(&client, [config_map("d/lost")]).await;
         site.back_up().await;
         restore_in_place(&site, &mut etcd, &format!("--revision {fork} {bump}")).await;
         write(&etcd.client(), [put("later", "", 0)]).await;
@@ -148,7 +159,7 @@ async fn deletions_are_followed_across_a_restore() {
         let restored = "(lost when the cluster was restored)";
         let expected = [
             "configmap a/before: configmap/before -n a".to_owned(),
-            format!("configmap d/lost {restored}: configmap/lost -n d --revision {end}"),
+            format!("configmap d/lost {restored}: configmap/lost -n d"),
             "configmap c/twice: configmap/twice -n c".to_owned(),
         ];
         assert_eq!(deletions(&site).await, expected, "{bump}");

@@ -378,6 +378,7 @@ async fn what_happened_since_a_deletion_is_not_taken_for_its_undoing() {
     replaced_deployment(&mut cluster).await;
     selections(&mut cluster).await;
     interrupted_overwrite(&mut cluster).await;
+    emptied_namespace(&mut cluster).await;
     deletion_after_the_backup(cluster).await;
 }
 
@@ -534,4 +535,24 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     cluster.kubectl("delete sts/early");
     let early = failure(&cluster.undelete("sts/early --dry-run").await);
     assert_has(&early, &["persistentvolumeclaim default/data-early-1 was deleted before it"]);
+}
+
+async fn emptied_namespace(cluster: &mut Cluster<'_>) {
+    for line in ["create ns dir", "create cm a -n dir", "create cm b -n dir", "create cm c -n dir"]
+    {
+        cluster.kubectl(line);
+    }
+    cluster.kubectl("delete cm a b -n dir");
+    cluster.kubectl("create cm b -n dir --from-literal v=2");
+    cluster.kubectl("delete ns dir");
+    let report = out(cluster.undelete("ns/dir --wait 1s").await);
+    assert_has(&report, &["and 1 object deleted in the minute before"]);
+    assert_eq!(cluster.kubectl("get cm a b c -n dir -o jsonpath={..v}"), "2");
+
+    cluster.kubectl("create secret generic s -n dir --from-literal v=1");
+    cluster.kubectl("label cm/a secret/s app=x -n dir");
+    cluster.kubectl("delete cm,secret -l app=x -n dir");
+    cluster.stored().await;
+    let line = format!("kube {}", cluster.undelete_line("cm,secret -l app=x -n dir --dry-run"));
+    assert_has(&failure(&on_vault(cluster.site, &line).await), &["BLOCKED    secret dir/s"]);
 }

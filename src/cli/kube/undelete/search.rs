@@ -13,6 +13,7 @@ use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::undelete::Plan;
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::moment::{Moment, Series};
+use holdfast_restore::point::TWO_HISTORIES;
 use holdfast_restore::text;
 use std::collections::BTreeSet;
 
@@ -54,7 +55,7 @@ impl Choice {
             is_before_deletion: moment.is_before_deletion,
             warnings: Vec::new(),
             undone: None,
-            is_blind: false,
+            is_blind: moment.selected.notes.iter().any(|it| it.contains(TWO_HISTORIES)),
             gone: BTreeSet::new(),
         }
     }
@@ -147,6 +148,7 @@ impl Search<'_> {
             reason: reason.to_owned(),
             roots: [].into(),
             is_before_deletion: false,
+            emptied: None,
         };
         let state = self.past.state(&moment).await?;
         let targets = self.selection.targets(&state.resources)?;
@@ -205,7 +207,9 @@ impl Search<'_> {
 
     fn matches(&self, trace: &Trace) -> bool {
         let (labels, relations) = (&self.selection.labels, trace.relations.as_ref());
-        (labels.is_empty() || relations.is_some_and(|it| labels.matches_labels(&it.labels)))
-            && (self.arguments.helm_release.is_none() || trace.is_uninstall())
+        // The plan then says which key is missing.
+        trace.is_unreadable()
+            || (labels.is_empty() || relations.is_some_and(|it| labels.matches_labels(&it.labels)))
+                && (self.arguments.helm_release.is_none() || trace.is_uninstall())
     }
 }
