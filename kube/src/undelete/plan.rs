@@ -382,7 +382,9 @@ impl<'a> Plan<'a> {
                 (step.unready, step.action) =
                     (self.shortfall(&old, live), Action::Keep(Vec::new()));
             }
-            (Action::Blocked(reason), _, Some(live)) if !live.is_terminating() => {
+            (Action::Blocked(reason), _, Some(live))
+                if !live.is_terminating() && !self.options.overwrite =>
+            {
                 (step.notes, step.action) =
                     (vec![format!("not compared: {reason}")], Action::Keep(Vec::new()));
             }

@@ -14,7 +14,8 @@ use crate::point::PointError;
 
 /// Where one span does not lead to the next.
 pub(super) struct Break {
-    /// Of a gap. A restore has none.
+    /// The last revision that the vault lacks.
+    /// Before a restore, only the log shows that there is none.
     pub(super) last_lacking: Option<Mark>,
     /// The revision after the last state before it, with that state's time.
     pub(super) from: Mark,
@@ -38,8 +39,10 @@ impl Past<'_> {
             let (end, base) = (before.end(), &after.base);
             let from = self.mark_in(&before.base.lineage_id, end.revision + 1, Some(end.time_ms));
             let to = self.mark_in(&base.lineage_id, base.revision, Some(base.time_ms));
-            let last_lacking = (from.history == to.history)
-                .then_some(Mark { revision: base.compact_revision - 1, ..to });
+            let last_lacking = match from.history == to.history {
+                true => Some(Mark { revision: base.compact_revision - 1, ..to }),
+                false => (before.route.complete_ms == 0).then_some(from),
+            };
             let is_break = last_lacking.is_none_or(|it| it.revision >= from.revision);
             let is_inside = base.time_ms >= since.time_ms && from.revision >= since.revision;
             (is_break && is_inside).then_some(Break { last_lacking, from, to })
@@ -51,7 +54,7 @@ impl Past<'_> {
     /// The wanted objects that exist before a break, and are gone or replaced after it.
     pub(super) async fn gone_in(
         &self,
-        Break { last_lacking, from, to }: &Break,
+        Break { from, to, .. }: &Break,
         wanted: &Wanted,
     ) -> Result<Vec<Trace>, PointError> {
         let before = self.state_before(*from).await?;
@@ -75,14 +78,13 @@ impl Past<'_> {
             true => None,
             false => Some(self.read_among(&after, later).await?),
         };
-        let is_gone = |place: &Place| {
-            let Some(new) = new.as_ref().and_then(|it| it.get(place)) else { return true };
-            let old = old.get(place).and_then(|it| it.metadata().ok());
-            old.zip(new.metadata().ok()).is_some_and(|(old, new)| {
-                // Helm may keep the record of what it has uninstalled.
-                old.uid() != new.uid()
-                    || version(place).is_some() && is_going(&new) && !is_going(&old)
-            })
+        // `Some(false)`: its deletion has begun. Helm may keep such a record for good.
+        let has_gone = |place: &Place| {
+            let Some(new) = new.as_ref().and_then(|it| it.get(place)) else { return Some(true) };
+            let (old, new) = (old.get(place)?.metadata().ok()?, new.metadata().ok()?);
+            let is_watched = wanted([&place.folder, &place.namespace, &place.name]) == Writes::All;
+            let has_begun = is_watched && is_going(&new) && !is_going(&old);
+            (old.uid() != new.uid() || has_begun).then(|| old.uid() != new.uid())
         };
         // An upgrade adds a higher record. One that stays and changes is of the same release too.
         let mut highest = BTreeMap::<Release<'_>, u64>::new();
@@ -90,17 +92,19 @@ impl Past<'_> {
             let Some((release, number)) = version(place) else { continue };
             let number = match change {
                 Change::Added => number,
-                Change::Changed if !is_gone(place) => u64::MAX,
+                Change::Changed if has_gone(place).is_none() => u64::MAX,
                 _ => continue,
             };
             highest.entry(release).and_modify(|it| *it = number.max(*it)).or_insert(number);
         }
-        let cause = last_lacking.map_or(Unseen::Restore, |_| Unseen::Gap);
-        let traces = old.all().filter(|it| is_gone(&it.place())).map(|entry| {
-            let (place, object) = (entry.place(), entry.metadata().ok());
+        let cause = if from.history == to.history { Unseen::Gap } else { Unseen::Restore };
+        let traces = old.all().filter_map(|entry| {
+            let place = entry.place();
+            let (is_gone, object) = (has_gone(&place)?, entry.metadata().ok());
             let has_successor = version(&place)
                 .is_some_and(|(release, own)| highest.get(&release).is_some_and(|it| *it > own));
-            Trace::unseen(place, (*from, cause), (entry.revision(), object.as_ref()), has_successor)
+            let last = (entry.revision(), object.as_ref());
+            Some(Trace { is_gone, ..Trace::unseen(place, (*from, cause), last, has_successor) })
         });
         Ok(traces.collect())
     }

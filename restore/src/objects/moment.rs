@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_kube::State;
 use holdfast_kube::deletions::{
     Deletion, Mark, Trace, Unseen, group, is_container, is_going, is_near, is_short_lived,
     recorded_release,
@@ -13,6 +12,7 @@ use holdfast_kube::deletions::{
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
 use holdfast_kube::undelete::is_unfinished;
+use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
@@ -225,7 +225,9 @@ impl Past<'_> {
                 other => other?,
             };
             let entry = find(self.chain, &selected, self.reader, place).await?;
-            if entry.is_some_and(|it| !object(self.reader, &it).is_ok_and(|it| is_going(&it))) {
+            let is_chosen = deletion.is_some_and(|it| it.was_unfinished);
+            let is_partial = |it: Object| is_going(&it) || is_unfinished(&it) && !is_chosen;
+            if entry.is_some_and(|it| !object(self.reader, &it).is_ok_and(is_partial)) {
                 return Ok((selected, reason));
             }
         }

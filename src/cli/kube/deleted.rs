@@ -138,7 +138,7 @@ fn summary(deletion: &Deletion) -> String {
     }
     text += match deletion.unseen() {
         Some(Unseen::Gap) => " (after this time, in a gap of the log)",
-        Some(Unseen::Restore) => " (lost when the cluster was restored)",
+        Some(Unseen::Restore) => " (gone since the cluster was restored)",
         None => "",
     };
     match &deletion.roots {

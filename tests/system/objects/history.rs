@@ -105,7 +105,8 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
         record("kept.v1", "deployed", "k"),
         record("upgraded.v1", "deployed", "u"),
     ];
-    let maps = ["a/b", "a/changed", "shop/c", "x/early"].map(config_map);
+    let maps = ["a/b", "a/changed", "shop/c", "stuck/d", "x/early"].map(config_map);
+    write(&client, [object("namespaces/stuck", "Namespace", json!({}))]).await;
     write(&client, maps.into_iter().chain(records).chain([shop("old")])).await;
     let early = write(&client, [gone("configmaps/x/early")]).await;
     site.back_up().await;
@@ -114,6 +115,11 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
     write(&client, ["configmaps/a/b", "configmaps/shop/c", "namespaces/shop"].map(gone)).await;
     write(&client, names.map(gone).into_iter().chain([record("upgraded.v12", "deployed", "n")]))
         .await;
+    write(
+        &client,
+        [object("namespaces/stuck", "Namespace", terminating()), gone("configmaps/stuck/d")],
+    )
+    .await;
     let again = object("configmaps/x/early", "ConfigMap", json!({"metadata": {"uid": "new"}}));
     write(
         &client,
@@ -128,6 +134,9 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
         format!("configmap a/b {gap}: configmap/b -n a --revision {early}"),
         format!(
             "namespace shop and 1 object {gap} (exists again): namespace/shop --revision {early}"
+        ),
+        format!(
+            "namespace stuck and 1 object {gap} (still terminating): namespace/stuck --revision {early}"
         ),
         format!(
             "Helm release h/gone and 1 object {gap}: --helm-release gone -n h --revision {early}"
@@ -149,21 +158,23 @@ async fn deletions_are_followed_across_a_restore() {
         write(&client, ["a/before", "b/undone", "c/twice"].map(config_map)).await;
         let fork = write(&client, [gone("configmaps/a/before")]).await;
         write(&client, [gone("configmaps/b/undone"), gone("configmaps/c/twice")]).await;
-        write(&client, [config_map("d/lost")]).await;
+        let end = write(&client, [config_map("d/lost")]).await;
         site.back_up().await;
         restore_in_place(&site, &mut etcd, &format!("--revision {fork} {bump}")).await;
         write(&etcd.client(), [put("later", "", 0)]).await;
         write(&etcd.client(), [gone("configmaps/c/twice")]).await;
         site.back_up().await;
 
-        let restored = "(lost when the cluster was restored)";
+        let restored = "(gone since the cluster was restored)";
         let expected = [
             "configmap a/before: configmap/before -n a".to_owned(),
             format!("configmap d/lost {restored}: configmap/lost -n d"),
             "configmap c/twice: configmap/twice -n c".to_owned(),
         ];
         assert_eq!(deletions(&site).await, expected, "{bump}");
-        assert_eq!(warnings(&on_vault(&site, "kube deleted").await), "");
+        // Without a log, the old history may have gone on after its last snapshot.
+        let lacking = format!("1 period up to revision {},", end + 1);
+        assert_has(&warnings(&on_vault(&site, "kube deleted").await), &[&lacking]);
         let log = out(on_vault(&site, "kube log cm/lost -n d").await);
         assert_has(&log, &["before the cluster's history was replaced:"]);
         let line = "kube get cm -A --before-delete /registry/configmaps/b/undone";

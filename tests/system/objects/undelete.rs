@@ -396,11 +396,15 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     for line in ["label cm b late=yes", "delete cm b", "delete ns team", "create ns team"] {
         cluster.kubectl(line);
     }
+    cluster.kubectl("create ns half");
+    cluster.kubectl("create cm z -n half");
     cluster.stored().await;
     let Cluster { api, agent, mut etcd, pki, .. } = cluster;
     drop(agent);
     run(&mut api.kubectl(&words("delete cm x -n gap")));
-    run(&mut api.kubectl(&words("delete cm y")));
+    for line in ["delete cm y", "delete ns half"] {
+        run(&mut api.kubectl(&words(line)));
+    }
     drop(api);
     back_up_after_a_gap(&site, &etcd).await;
     restore_in_place(&site, &mut etcd, "").await;
@@ -419,6 +423,10 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     let revision = unseen.split("Add --revision ").nth(1).unwrap().split(' ').next().unwrap();
     out(cluster.undelete(&format!("cm --all -n gap --revision {revision} --wait 1s")).await);
     cluster.kubectl("get cm x -n gap");
+
+    // As an earlier run leaves it.
+    cluster.kubectl("create ns half --field-manager holdfast-undelete");
+    assert_has(&out(cluster.undelete("ns/half --wait 1s").await), &["restored   configmap half/z"]);
 
     cluster.kubectl("create cm new");
     cluster.kubectl("delete cm new");
@@ -555,4 +563,8 @@ async fn emptied_namespace(cluster: &mut Cluster<'_>) {
     cluster.stored().await;
     let line = format!("kube {}", cluster.undelete_line("cm,secret -l app=x -n dir --dry-run"));
     assert_has(&failure(&on_vault(cluster.site, &line).await), &["BLOCKED    secret dir/s"]);
+    cluster.kubectl("create secret generic s -n dir --from-literal v=2");
+    let revision = cluster.stored().await;
+    let line = cluster.undelete_line(&format!("secret/s -n dir --revision {revision} --overwrite"));
+    assert_has(&failure(&on_vault(cluster.site, &format!("kube {line}")).await), &["BLOCKED"]);
 }
