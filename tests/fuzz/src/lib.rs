@@ -23,7 +23,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "bolt", run: bolt::run, seeds: seeds::bolt },
     Target { name: "envelope", run: vault::envelope, seeds: seeds::envelope },
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },

@@ -26,10 +26,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         include_bytes!("../../../kube/tests/encrypted/kms.plain").to_vec(),
         include_bytes!("../../../kube/tests/encrypted/kms-widget.plain").to_vec(),
         include_bytes!("../../../kube/tests/encrypted/kms.value").to_vec(),
-        b"\xd9\xd9\xf7\xa3\x44kind\x41K\x4aapiVersion\x44a/v1\x44spec\x82\xf9\x38\x00\xd6\x41a".to_vec(),
+        b"\xd9\xd9\xf7\xa3\x44kind\x41K\x4aapiVersion\x44a/v1\x44spec\x82\xf9\x38\x00\xd6\x41a"
+            .to_vec(),
     ];
     let peers = std::path::PathBuf::from(std::env::var_os("HOLDFAST_PEERS").unwrap_or_default());
-    let newest = include_str!("../../../kube/schema/releases.txt").lines().last().unwrap_or_default();
+    let newest =
+        include_str!("../../../kube/schema/releases.txt").lines().last().unwrap_or_default();
     let fixtures = std::fs::read_dir(peers.join("k8s-fixtures").join(newest));
     let files = fixtures.into_iter().flatten();
     seeds.extend(files.filter_map(|it| std::fs::read(it.ok()?.path()).ok()));
