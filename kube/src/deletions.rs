@@ -16,7 +16,7 @@ pub use merge::merge;
 pub use watch::Watch;
 
 use crate::Object;
-use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::undelete::is_unfinished;
 
 /// Deletions in one namespace are one event if they are at most this far apart.
@@ -160,6 +160,8 @@ pub struct Relations {
     release: Option<(String, String)>,
     is_record: bool,
     is_uninstalled: bool,
+    /// It is the record of the version that runs, which Helm never prunes.
+    is_deployed: bool,
     /// Its labels.
     pub labels: Value,
 }
@@ -197,6 +199,7 @@ impl Trace {
         if let (Some(relations), Some(object)) = (&mut trace.relations, object) {
             let is_last = object.label("status") != "superseded" && !has_successor;
             relations.is_uninstalled |= relations.is_record && is_last;
+            relations.is_deployed &= is_last;
         }
         trace
     }
@@ -236,6 +239,7 @@ impl Trace {
             ),
             release: release_of(object),
             is_record: is_release_record(object),
+            is_deployed: object.label("status") == "deployed",
             is_uninstalled: is_uninstalled(object)
                 || self.relations.as_ref().is_some_and(|it| it.is_uninstalled),
             labels: json!(object.json["metadata"]["labels"]),
@@ -250,8 +254,12 @@ impl Trace {
     /// Whether its controller, or Helm, removes such objects in the normal course of things.
     pub fn is_routine(&self) -> bool {
         let is_derived = ["services/endpoints", "endpointslices"].contains(&&*self.place.folder);
-        let is_managed =
-            |it: &Relations| it.controller.is_some() || it.is_record && !it.is_uninstalled;
+        // No controller makes a claim's files again, and those of a pod's own claim do not last.
+        let is_made = |kind: &String| self.place.folder != CLAIMS || kind == "Pod";
+        let is_managed = |it: &Relations| {
+            it.controller.as_ref().is_some_and(is_made)
+                || it.is_record && !it.is_uninstalled && !it.is_deployed
+        };
         is_derived || self.relations.as_ref().is_some_and(is_managed)
     }
 }
@@ -444,10 +452,17 @@ mod tests {
             trace("replicasets/shop/web-1", (13, 13), owned_by("d", "r")),
             trace("pods/shop/web-1-a", (14, 44), owned_by("r", "p1")),
             trace("secrets/shop/later", (15, 15), json!({"uid": "x"})),
+            trace("persistentvolumeclaims/shop/data", (30, 30), owned_by("set", "c")),
             trace("secrets/shop/a", (50, 50), owned_by("b", "a")),
             trace("secrets/shop/b", (50, 50), owned_by("a", "b")),
         ];
-        let expected = ["1 replaced +0 routine", "10 web,web +3", "15 later +0", "50 a +1 routine"];
+        let expected = [
+            "1 replaced +0 routine",
+            "10 web,web +3",
+            "15 later +0",
+            "30 data +0",
+            "50 a +1 routine",
+        ];
         assert_eq!(summary(traces), expected);
     }
 
@@ -476,5 +491,7 @@ mod tests {
         ];
         let expected = ["1 sh.helm.release.v1.a.v1 +0 routine", "10 sh.helm.release.v1.a.v3 +2"];
         assert_eq!(summary(traces), expected);
+        let by_hand = trace("secrets/shop/sh.helm.release.v1.a.v1", (1, 1), record("deployed"));
+        assert_eq!(summary(vec![by_hand]), ["1 sh.helm.release.v1.a.v1 +0"]);
     }
 }

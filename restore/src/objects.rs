@@ -6,7 +6,7 @@
 
 mod breaks;
 pub mod deletions;
-mod emptied;
+pub mod emptied;
 pub mod keys;
 pub mod moment;
 pub mod state;

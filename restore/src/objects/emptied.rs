@@ -1,37 +1,78 @@
 //! Finds what was deleted from a namespace or of a definition just before that went too, as
 //! `kubectl delete -f FOLDER` does it. Whoever names the one expects the other back as well.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
-    Deletion, Trace, group, is_container, is_going, is_inside, is_near,
+    Deletion, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
 };
 use holdfast_kube::layout::Place;
+use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
-use super::moment::{SERIES_MS, listed};
-use super::state::read_places;
-use crate::point::PointError;
-use crate::select::Selected;
+use super::moment::{Moment, MomentError, SERIES_MS, listed};
+use super::state::{KeyTest, among};
+use crate::point::{PointError, WARNING};
+use crate::text;
+
+/// Each deletion needs a state of its own.
+const MOST_DELETIONS: usize = 16;
+const VOLUMES: &str = "persistentvolumes";
+
+/// Objects that a moment lacks, and a state that has them.
+pub struct Addition {
+    pub(super) places: BTreeSet<Place>,
+    pub(super) state: State,
+}
 
 fn parts(Place { folder, namespace, name }: &Place) -> [&str; 3] {
     [folder, namespace, name]
 }
 
+fn places(deletion: &Deletion) -> impl Iterator<Item = &Place> {
+    deletion.roots.iter().map(|it| &it.place).chain(&deletion.others)
+}
+
+/// The objects of these deletions, the volumes that their claims may need, and Helm's records.
+fn needed(deletions: &[Deletion]) -> KeyTest {
+    let is_one = among(deletions.iter().flat_map(places).cloned().collect());
+    Box::new(move |it| it[0] == VOLUMES || recorded_release(it).is_some() || is_one(it))
+}
+
+/// The objects of a deletion that `is_lost`, without the dependents of those that are not.
+fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) -> BTreeSet<Place> {
+    let read = |place: &Place| state.get(place).and_then(|it| it.metadata().ok());
+    let stays = places(deletion).filter(|it| !is_lost(it)).filter_map(read);
+    let mut stays = HashSet::<String>::from_iter(stays.map(|it| it.uid().to_owned()));
+    let open = places(deletion).filter(|it| is_lost(it) && state.get(it).is_some());
+    let mut open = Vec::from_iter(open.map(|it| (it, read(it))));
+    loop {
+        let is_dependent = |object: &Object| {
+            object.owners().iter().any(|it| it["uid"].as_str().is_some_and(|it| stays.contains(it)))
+        };
+        let (dependents, rest): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|it| it.1.as_ref().is_some_and(is_dependent));
+        if dependents.is_empty() {
+            return rest.into_iter().map(|it| it.0.clone()).collect();
+        }
+        stays.extend(dependents.iter().filter_map(|it| Some(it.1.as_ref()?.uid().to_owned())));
+        open = rest;
+    }
+}
+
 impl Past<'_> {
-    /// The deletions inside the containers among `roots`, in the minute before `selected`, that
-    /// nobody had made good by then.
-    pub(super) async fn emptied(
+    /// The deletions that took something from the containers among `roots` in the minute before:
+    /// those that began inside of them, and the others. Oldest first.
+    async fn just_before(
         &self,
         roots: &[Trace],
-        selected: &Selected,
-    ) -> Result<Vec<Deletion>, PointError> {
+    ) -> Result<(Vec<Deletion>, Vec<Deletion>), PointError> {
         let containers = roots.iter().map(|it| &it.place).filter(|it| is_container(&it.folder));
         let containers = Vec::from_iter(containers.cloned());
         let Some(first) = roots.first().map(|it| it.began).filter(|_| !containers.is_empty())
         else {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         };
         let is_contained = move |parts: [&str; 3]| containers.iter().any(|it| is_inside(it, parts));
         let since = match first.time_ms {
@@ -50,21 +91,66 @@ impl Past<'_> {
                 && is_near(it.began, first, SERIES_MS)
                 && !it.is_routine
                 && it.unseen().is_none()
-                && it.roots.iter().any(|it| is_contained(parts(&it.place)))
+                && places(it).any(|it| is_contained(parts(it)))
         });
-        if found.is_empty() {
-            return Ok(found);
+        let is_inner = |it: &Deletion| it.roots.iter().any(|it| is_contained(parts(&it.place)));
+        Ok(found.into_iter().partition(is_inner))
+    }
+
+    /// Adds to a moment what its containers had lost just before, each object in its last version.
+    /// What was made anew meanwhile stays as the moment has it.
+    pub(super) async fn add_emptied(
+        &self,
+        moment: &mut Moment,
+        roots: &[Trace],
+    ) -> Result<(), MomentError> {
+        let (mut own, mut others) = self.just_before(roots).await?;
+        others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
+        moment.selected.notes.extend(others.iter().take(MOST_DELETIONS).map(|it| {
+            format!(
+                "{WARNING}another deletion took objects from it just before, and is not in this \
+                 plan; --deletion {} returns them",
+                it.began.revision
+            )
+        }));
+        if own.is_empty() {
+            return Ok(());
         }
-        let places = found.iter().flat_map(|it| &it.roots).map(|it| it.place.clone());
-        let state =
-            read_places(self.chain, selected, self.reader, BTreeSet::from_iter(places)).await?;
-        let is_lost = |root: &Trace| {
-            root.began < first
-                && is_contained(parts(&root.place))
-                && state.get(&root.place).is_none_or(|it| it.object().is_ok_and(|it| is_going(&it)))
-        };
-        found.iter_mut().for_each(|it| it.roots.retain(is_lost));
-        found.retain(|it| !it.roots.is_empty());
-        Ok(found)
+        let base = self.draft(moment, needed(&own)).await?;
+        let base = base.finish(self.chain, &moment.selected, self.reader)?;
+        let whole = base.all().filter(|it| !it.metadata().is_ok_and(|it| is_going(&it)));
+        let (mut taken, mut count) = (BTreeSet::from_iter(whole.map(|it| it.place())), 0);
+        for deletion in own.iter().rev() {
+            let is_installed = |(namespace, name): &(String, String)| {
+                let mut near = taken.iter().filter(|it| it.namespace == *namespace);
+                // Helm marks only the last record, so the others tell nothing.
+                near.any(|it| {
+                    recorded_release(parts(it)) == Some(name)
+                        && !base.object(it).is_some_and(|it| it.label("status") == "superseded")
+                })
+            };
+            if deletion.release.as_ref().is_some_and(is_installed) {
+                continue;
+            }
+            let Some(before) = self.before_first(&deletion.roots).await? else { continue };
+            let draft = self.draft(&before, needed(std::slice::from_ref(deletion))).await?;
+            let state = draft.finish(self.chain, &before.selected, self.reader)?;
+            let mut places = lost(deletion, &state, |it| !taken.contains(it));
+            // Its record brings what a release has elsewhere.
+            let records = places.iter().filter(|it| recorded_release(parts(it)).is_some());
+            moment.roots.extend(records.map(|it| (it.clone(), None)));
+            count += places.len();
+            let volumes = state.entries(VOLUMES, None).map(|it| it.place());
+            places.extend(volumes.filter(|it| !taken.contains(it)));
+            taken.extend(places.iter().cloned());
+            moment.additions.push(Addition { places, state });
+        }
+        if count == 0 {
+            moment.additions.clear();
+        } else {
+            let count = text::count(count, "object");
+            moment.reason += &format!(", and {count} deleted in the minute before");
+        }
+        Ok(())
     }
 }

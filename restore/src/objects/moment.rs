@@ -16,6 +16,7 @@ use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
+use super::emptied::Addition;
 use super::object;
 use super::state::{Draft, KeyTest, among, find};
 use crate::browse::{BrowseError, KeyHistory, Keys};
@@ -76,8 +77,8 @@ pub struct Moment {
     pub roots: BTreeMap<Place, Option<i64>>,
     /// Whether it was chosen for a deletion that the backup has.
     pub is_before_deletion: bool,
-    /// The objects that its namespaces and definitions had lost just before, and where they are whole.
-    pub emptied: Option<(BTreeSet<Place>, Box<Moment>)>,
+    /// What its namespaces and definitions had lost just before.
+    pub additions: Vec<Addition>,
 }
 
 /// The newest series of deletions among some objects.
@@ -238,24 +239,14 @@ impl Past<'_> {
     async fn moment(&self, mut traces: Vec<Trace>) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
         let Some(mut moment) = self.before_first(&traces).await? else { return Ok(None) };
-        let (mut places, mut roots) = (BTreeSet::new(), Vec::new());
-        for deletion in self.emptied(&traces, &moment.selected).await? {
-            places.extend(deletion.roots.iter().map(|it| it.place.clone()).chain(deletion.others));
-            // Its record brings what a release has elsewhere.
-            let records = deletion.roots.iter().filter(|_| deletion.release.is_some());
-            moment.roots.extend(records.map(|it| (it.place.clone(), None)));
-            roots.extend(deletion.roots);
-        }
-        roots.sort_by_key(|it| it.began);
-        if let Some(earlier) = self.before_first(&roots).await? {
-            let count = text::count(places.len(), "object");
-            moment.reason += &format!(", and {count} deleted in the minute before");
-            moment.emptied = Some((places, earlier.into()));
-        }
+        self.add_emptied(&mut moment, &traces).await?;
         Ok(Some(moment))
     }
 
-    async fn before_first(&self, traces: &[Trace]) -> Result<Option<Moment>, MomentError> {
+    pub(super) async fn before_first(
+        &self,
+        traces: &[Trace],
+    ) -> Result<Option<Moment>, MomentError> {
         let Some(first) = traces.first() else { return Ok(None) };
         let (mut selected, reason) =
             self.last_state(&first.place, Some(first), first.began.history).await?;
@@ -264,7 +255,13 @@ impl Past<'_> {
             selected.notes.push(format!("{WARNING}{} {doubt}", title(&first.place)));
         }
         let roots = traces.iter().map(|it| (it.place.clone(), it.last_active)).collect();
-        Ok(Some(Moment { selected, reason, roots, is_before_deletion: true, emptied: None }))
+        Ok(Some(Moment {
+            selected,
+            reason,
+            roots,
+            is_before_deletion: true,
+            additions: Vec::new(),
+        }))
     }
 
     /// Moves those of `others` to the traces that were deleted along with them and exist again.
@@ -330,7 +327,7 @@ impl Past<'_> {
                     reason,
                     roots: BTreeMap::new(),
                     is_before_deletion: false,
-                    emptied: None,
+                    additions: Vec::new(),
                 }
             }
             (None, None) => return Err(MomentError::Unknown("such an object".to_owned())),
@@ -424,9 +421,8 @@ impl Past<'_> {
     pub async fn state(&self, moment: &Moment) -> Result<State, BrowseError> {
         let is_wanted = Box::new(|[folder, ..]: [&str; 3]| folder != "events");
         let mut draft = self.draft(moment, is_wanted).await?;
-        if let Some((places, earlier)) = &moment.emptied {
-            let own = self.draft(earlier, Box::new(among(places.clone()))).await?;
-            for entry in own.finish(self.chain, &earlier.selected, self.reader)?.all() {
+        for Addition { places, state } in &moment.additions {
+            for entry in places.iter().filter_map(|it| state.get(it)) {
                 let (key, value) = entry.stored()?;
                 draft.put(key, entry.revision(), &value)?;
             }
@@ -434,7 +430,11 @@ impl Past<'_> {
         draft.finish(self.chain, &moment.selected, self.reader)
     }
 
-    async fn draft(&self, moment: &Moment, is_wanted: KeyTest) -> Result<Draft, BrowseError> {
+    pub(super) async fn draft(
+        &self,
+        moment: &Moment,
+        is_wanted: KeyTest,
+    ) -> Result<Draft, BrowseError> {
         let mut draft = Draft::read(self.chain, &moment.selected, self.reader, is_wanted).await?;
         let entry = self.chain.catalogue().get(moment.selected.number);
         let revision = moment.selected.revision(entry.map_or(0, |it| it.revision)) + 1;

@@ -191,7 +191,9 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         doubt.unwrap_or("is the cluster of this backup")
     ));
     let caveat = match earlier {
-        Some(_) if plan.writes() => Some(Caveat::Undone),
+        Some(Choice { has_additions, .. }) if plan.writes() => {
+            Some(Caveat::Undone { has_additions })
+        }
         _ => choice.is_blind.then_some(Caveat::Blind),
     };
     carry_out(arguments, &plan, &server, state.revision, caveat).await
@@ -201,7 +203,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Caveat {
     /// The objects were created again after their deletion, so it is only shown.
-    Undone,
+    Undone { has_additions: bool },
     /// The backup may lack the deletion, so an empty plan proves nothing.
     Blind,
 }
@@ -232,11 +234,15 @@ async fn carry_out(
         is_whole &= plan.is_ready();
     } else if plan.lacks_rights {
         arguments.say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
-    } else if caveat == Some(Caveat::Undone) {
+    } else if let Some(Caveat::Undone { has_additions }) = caveat {
         is_whole = false;
+        let advice = match has_additions {
+            true => format!("give --deletion {} instead of the names", revision + 1),
+            false => format!("add --revision {revision}"),
+        };
         arguments.say(format_args!(
             "Nothing was changed: what you named was created again after that deletion. To carry \
-             out this plan all the same, add --revision {revision}."
+             out this plan all the same, {advice}."
         ));
     } else if !arguments.dry_run {
         confirm("Go on?", arguments.yes)?;

@@ -552,19 +552,33 @@ async fn emptied_namespace(cluster: &mut Cluster<'_>) {
     }
     cluster.kubectl("delete cm a b -n dir");
     cluster.kubectl("create cm b -n dir --from-literal v=2");
+    let chart = format!("blog {DATA}/chart -n dir");
+    let helm = |line: &str| run(&mut cluster.api.client("helm", &words(line)));
+    helm(&format!("install {chart}"));
+    helm(&format!("upgrade {chart}"));
+    helm("uninstall blog -n dir");
+    helm(&format!("install {chart}"));
+    let history = helm("history blog -n dir");
     cluster.kubectl("delete ns dir");
-    let report = out(cluster.undelete("ns/dir --wait 1s").await);
+    cluster.kubectl("create ns dir");
+    let shell = failure(&cluster.undelete("ns/dir").await);
+    let revision = shell.split("give --deletion ").nth(1).unwrap().split(' ').next().unwrap();
+    let report = out(cluster.undelete(&format!("--deletion {revision} --wait 1s")).await);
     assert_has(&report, &["and 1 object deleted in the minute before"]);
     assert_eq!(cluster.kubectl("get cm a b c -n dir -o jsonpath={..v}"), "2");
+    assert_eq!(run(&mut cluster.api.client("helm", &words("history blog -n dir"))), history);
 
-    cluster.kubectl("create secret generic s -n dir --from-literal v=1");
-    cluster.kubectl("label cm/a secret/s app=x -n dir");
-    cluster.kubectl("delete cm,secret -l app=x -n dir");
+    cluster.kubectl("create ns keys");
+    cluster.kubectl("create cm a -n keys");
+    cluster.kubectl("create secret generic s -n keys --from-literal v=1");
+    cluster.kubectl("label cm/a secret/s app=x -n keys");
+    cluster.kubectl("delete cm,secret -l app=x -n keys");
     cluster.stored().await;
-    let line = format!("kube {}", cluster.undelete_line("cm,secret -l app=x -n dir --dry-run"));
-    assert_has(&failure(&on_vault(cluster.site, &line).await), &["BLOCKED    secret dir/s"]);
-    cluster.kubectl("create secret generic s -n dir --from-literal v=2");
+    let line = format!("kube {}", cluster.undelete_line("cm,secret -l app=x -n keys --dry-run"));
+    assert_has(&failure(&on_vault(cluster.site, &line).await), &["BLOCKED    secret keys/s"]);
+    cluster.kubectl("create secret generic s -n keys --from-literal v=2");
     let revision = cluster.stored().await;
-    let line = cluster.undelete_line(&format!("secret/s -n dir --revision {revision} --overwrite"));
+    let line =
+        cluster.undelete_line(&format!("secret/s -n keys --revision {revision} --overwrite"));
     assert_has(&failure(&on_vault(cluster.site, &format!("kube {line}")).await), &["BLOCKED"]);
 }

@@ -34,6 +34,8 @@ pub(super) struct Choice {
     pub(super) reason: String,
     /// Whether it was chosen for a deletion that the backup has.
     pub(super) is_before_deletion: bool,
+    /// Whether it has more than the state of its revision.
+    pub(super) has_additions: bool,
     pub(super) warnings: Vec<String>,
     /// If it is the newest state: the last deletion of these objects, which were created again.
     pub(super) undone: Option<Moment>,
@@ -51,6 +53,7 @@ impl Choice {
             time: format!("{limit}{}", text::time(state.time_ms)),
             state,
             roots,
+            has_additions: !moment.additions.is_empty(),
             reason: moment.reason,
             is_before_deletion: moment.is_before_deletion,
             warnings: Vec::new(),
@@ -148,7 +151,7 @@ impl Search<'_> {
             reason: reason.to_owned(),
             roots: [].into(),
             is_before_deletion: false,
-            emptied: None,
+            additions: Vec::new(),
         };
         let state = self.past.state(&moment).await?;
         let targets = self.selection.targets(&state.resources)?;
