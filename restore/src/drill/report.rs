@@ -1,6 +1,5 @@
 //! The result of a drill, as text, JSON and protobuf message.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use holdfast_vault::format::{ObjectId, ReportId};
@@ -196,11 +195,6 @@ impl DrillReport {
             ..proto::Report::default()
         }
     }
-
-    /// The keys that have opened the vault, each once.
-    pub(super) fn keys(&self) -> BTreeSet<&str> {
-        self.opened_by.iter().map(|it| it.split_once(" by ").map_or(&**it, |it| it.1)).collect()
-    }
 }
 
 impl fmt::Display for DrillReport {
@@ -233,7 +227,7 @@ impl fmt::Display for DrillReport {
             self.sampled,
             self.server
         )?;
-        self.keys().iter().try_for_each(|key| writeln!(f, "  opened with: {key}"))?;
+        self.opened_by.iter().try_for_each(|opened| writeln!(f, "  opened with: {opened}"))?;
         if let Some(objects) = self.kubernetes.as_ref().filter(|it| !it.kinds.is_empty()) {
             let mut kinds = Vec::from_iter(&objects.kinds);
             kinds.sort_by_key(|(_, count)| std::cmp::Reverse(**count));

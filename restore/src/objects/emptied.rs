@@ -4,9 +4,9 @@
 use std::collections::{BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
-    Deletion, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
+    Deletion, Mark, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
 };
-use holdfast_kube::layout::Place;
+use holdfast_kube::layout::{DEFINITIONS, Place};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
@@ -28,6 +28,13 @@ pub struct Addition {
 
 fn parts(Place { folder, namespace, name }: &Place) -> [&str; 3] {
     [folder, namespace, name]
+}
+
+fn minute_before(write: Mark) -> Since {
+    match write.time_ms {
+        Some(time_ms) => Since { time_ms: time_ms - SERIES_MS, revision: 0 },
+        None => Since { time_ms: 0, revision: write.revision - SERIES_MS / 100 },
+    }
 }
 
 fn places(deletion: &Deletion) -> impl Iterator<Item = &Place> {
@@ -74,18 +81,20 @@ impl Past<'_> {
         else {
             return Ok(Default::default());
         };
+        // What a custom resource owns can be anywhere.
+        let has_definition = containers.iter().any(|it| it.folder == DEFINITIONS);
         let is_contained = move |parts: [&str; 3]| containers.iter().any(|it| is_inside(it, parts));
-        let since = match first.time_ms {
-            Some(time_ms) => Since { time_ms: time_ms - SERIES_MS, revision: 0 },
-            None => Since { time_ms: 0, revision: first.revision - SERIES_MS / 100 },
-        };
+
         // A Helm release may have objects outside of namespaces.
         let is_near_by = is_contained.clone();
-        let wanted = move |parts: [&str; 3]| match parts[1].is_empty() || is_near_by(parts) {
+        let wanted = move |parts: [&str; 3]| match has_definition
+            || parts[1].is_empty()
+            || is_near_by(parts)
+        {
             true => listed(parts),
             false => Writes::None,
         };
-        let mut found = group(self.deletions(since, wanted, |_| true).await?.traces);
+        let mut found = group(self.deletions(minute_before(first), wanted, |_| true).await?.traces);
         found.retain(|it| {
             it.began < first
                 && is_near(it.began, first, SERIES_MS)
@@ -113,6 +122,14 @@ impl Past<'_> {
                 it.began.revision
             )
         }));
+        let container = roots.iter().find(|it| is_container(&it.place.folder)).map(|it| it.began);
+        if container.is_some_and(|it| self.breaks(minute_before(it)).iter().any(|at| at.from < it))
+        {
+            moment.selected.notes.push(format!(
+                "{WARNING}a gap in the log or a restore lies just before this deletion, and what \
+                 went earlier is not in this plan; `holdfast kube deleted` lists it"
+            ));
+        }
         if own.is_empty() {
             return Ok(());
         }
@@ -126,7 +143,7 @@ impl Past<'_> {
                 // Helm marks only the last record, so the others tell nothing.
                 near.any(|it| {
                     recorded_release(parts(it)) == Some(name)
-                        && !base.object(it).is_some_and(|it| it.label("status") == "superseded")
+                        && base.object(it).is_none_or(|it| it.label("status") != "superseded")
                 })
             };
             if deletion.release.as_ref().is_some_and(is_installed) {
