@@ -98,5 +98,5 @@ async fn metrics_that_move_on_upstream_move_here() {
     let (theirs, ours) = tokio::join!(moved_under_load("3.6"), moved_under_load(BUNDLED));
     let counts = |name: &&String| !EXEMPT.iter().any(|start| name.starts_with(start));
     let still: Vec<&String> = theirs.difference(&ours).filter(counts).collect();
-    assert!(theirs.len() > 60 && still.is_empty(), "of {}, these stay 0: {still:#?}", theirs.len());
+    assert!(theirs.len() > 70 && still.is_empty(), "of {}, these stay 0: {still:#?}", theirs.len());
 }

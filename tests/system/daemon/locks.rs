@@ -25,9 +25,13 @@ async fn servers(kind: Kind) -> (S3, Etcd) {
 /// Deletes every version that the store lets go of. Returns how many it has kept.
 async fn delete_versions(s3: &S3) -> usize {
     let bypass = Some(("x-amz-bypass-governance-retention", "true"));
-    for (key, id) in s3.versions("backups").await {
-        s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", bypass).await;
-    }
+    // All at once: on a busy machine, locks would end before their turn comes.
+    join_all(s3.versions("backups").await.chunk_by(|a, b| a.0 == b.0).map(async |versions| {
+        for (key, id) in versions {
+            s3.call("DELETE", &format!("backups/{key}?versionId={id}"), "", bypass).await;
+        }
+    }))
+    .await;
     s3.versions("backups").await.len()
 }
 
@@ -126,7 +130,7 @@ async fn state_and_log_outlast_a_thief_only_if_the_locks_are_extended() {
     let cases = KINDS.into_iter().flat_map(|kind| [(kind, true), (kind, false)]);
     join_all(cases.map(async |(kind, extends)| match robbed(kind, extends).await {
         Ok(()) => assert!(extends, "{kind:?}: the thief has spared the vault"),
-        Err(text) => assert!(!extends && text.contains("no vault"), "{kind:?}: {text}"),
+        Err(text) => assert!(!extends && text.contains("no vault"), "{kind:?}, {extends}: {text}"),
     }))
     .await;
 }
