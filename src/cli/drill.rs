@@ -102,19 +102,32 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     result.inspect_err(|error| {
         // The drill's error is the one to tell.
         let _ = arguments.write_page(&page_of_error(&super::describe(error), super::now_ms()));
+        if let Some(Stopped(signal)) = error.downcast_ref() {
+            // This ends the process. Exit code 1 would say that the backup has failed its drill.
+            let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw_value());
+        }
     })
+}
+
+#[derive(Debug)]
+struct Stopped(SignalKind);
+
+impl std::fmt::Display for Stopped {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the drill was stopped by a signal, and has proven nothing")
+    }
 }
 
 /// Dropping a drill removes its sandbox, which holds the database unencrypted.
 async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    tokio::select! {
+    let signal = tokio::select! {
         result = Box::pin(prove(arguments)) => return result,
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
-    anyhow::bail!("the drill was stopped by a signal, and has proven nothing")
+        _ = interrupt.recv() => SignalKind::interrupt(),
+        _ = terminate.recv() => SignalKind::terminate(),
+    };
+    Err(anyhow::Error::msg(Stopped(signal)))
 }
 
 async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {

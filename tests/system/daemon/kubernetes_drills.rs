@@ -11,6 +11,7 @@ use holdfast_tests::site::{Login, Provider, Site, encryption_config};
 use holdfast_tests::workload::until;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -311,7 +312,7 @@ async fn an_api_server_runs_only_in_its_own_network_and_ends_with_the_drill() {
     let runs = isolated(&site).await;
     until("it runs", &runs).await;
     holdfast_tests::etcd::run(Command::new("kill").arg(running.id().to_string()));
-    assert_eq!(running.wait().unwrap().code(), Some(1));
+    assert_eq!(running.wait().unwrap().signal(), Some(15));
     assert_eq!(std::fs::read_dir(&sandboxes).unwrap().count(), 0);
     until("it ends", || !runs()).await;
 
