@@ -7,7 +7,7 @@
 mod merge;
 mod watch;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::iter::successors;
 
 use serde_json::{Value, json};
@@ -36,6 +36,10 @@ const SHORT_LIVED: [&str; 6] = [
     "certificatesigningrequests",
     "volumeattachments",
 ];
+
+/// Folders from which controllers delete all day.
+const REPLACED: [&str; 6] =
+    ["pods", "replicasets", "controllerrevisions", "jobs", "endpointslices", "services/endpoints"];
 
 /// Whether the objects in a folder come and go by themselves.
 pub fn is_short_lived(folder: &str) -> bool {
@@ -262,6 +266,21 @@ impl Trace {
         };
         is_derived || self.relations.as_ref().is_some_and(is_managed)
     }
+
+    /// Whether it is routine only because it has a controller, and may have been deleted by hand.
+    pub fn is_ambiguous(&self) -> bool {
+        self.relations.as_ref().is_some_and(|it| it.controller.is_some())
+            && self.is_routine()
+            && self.unseen.is_none()
+            && !self.place.namespace.is_empty()
+            && self.place.folder != CLAIMS
+            && !REPLACED.contains(&&*self.place.folder)
+    }
+
+    /// The Helm release that it belongs to or records, as its namespace and name.
+    pub fn release(&self) -> Option<&(String, String)> {
+        self.relations.as_ref()?.release.as_ref()
+    }
 }
 
 /// Objects that were deleted together.
@@ -282,6 +301,11 @@ pub struct Deletion {
 }
 
 impl Deletion {
+    /// All its objects.
+    pub fn places(&self) -> impl Iterator<Item = &Place> {
+        self.roots.iter().map(|it| &it.place).chain(&self.others)
+    }
+
     /// See [`Trace::unseen`].
     pub fn unseen(&self) -> Option<Unseen> {
         self.roots.first()?.unseen
@@ -349,6 +373,20 @@ fn in_order(mut traces: Vec<Trace>) -> Vec<Trace> {
     all.into_iter().map(|it| it.1).collect()
 }
 
+/// The ambiguous roots that lie in a series with a deliberate one, as after `kubectl delete
+/// secrets --all`.
+fn swept_along(traces: &[Trace], roots: &[usize]) -> HashSet<usize> {
+    let is_plain = |it: &Trace| !it.is_routine() && !it.is_uninstall() && it.unseen.is_none();
+    let mut own = Vec::from_iter((0..traces.len()).filter(|at| roots[*at] == *at));
+    own.retain(|at| is_plain(&traces[*at]) || traces[*at].is_ambiguous());
+    own.sort_by_key(|at| &traces[*at].place.namespace);
+    let series = own.chunk_by(|a, b| {
+        let (a, b) = (&traces[*a], &traces[*b]);
+        a.place.namespace == b.place.namespace && is_near(a.began, b.began, SERIES_MS)
+    });
+    series.filter(|it| it.iter().any(|at| is_plain(&traces[*at]))).flatten().copied().collect()
+}
+
 /// The deletions that these traces belong to, oldest first.
 pub fn group(traces: Vec<Trace>) -> Vec<Deletion> {
     let traces = in_order(traces);
@@ -359,7 +397,7 @@ pub fn group(traces: Vec<Trace>) -> Vec<Deletion> {
         roots.push(cause.filter(|cause| *cause < at).map_or(at, |cause| roots[cause]));
     }
     let (mut deletions, mut placed) = (Vec::<Deletion>::new(), Vec::with_capacity(traces.len()));
-    let mut open = BTreeMap::<String, usize>::new();
+    let (mut open, swept) = (BTreeMap::<String, usize>::new(), swept_along(&traces, &roots));
     for (at, trace) in traces.into_iter().enumerate() {
         if roots[at] != at {
             let home: usize = placed[roots[at]];
@@ -370,8 +408,8 @@ pub fn group(traces: Vec<Trace>) -> Vec<Deletion> {
             continue;
         }
         let uninstalled = trace.relations.as_ref().filter(|it| it.is_uninstalled);
-        let (release, is_routine) =
-            (uninstalled.and_then(|it| it.release.clone()), trace.is_routine());
+        let release = uninstalled.and_then(|it| it.release.clone());
+        let is_routine = trace.is_routine() && !swept.contains(&at);
         let can_join = release.is_none() && !is_routine && !is_container(&trace.place.folder);
         let continues = |home: &usize| {
             let last = deletions[*home].roots.last().filter(|it| it.unseen == trace.unseen);
@@ -462,6 +500,25 @@ mod tests {
             "15 later +0",
             "30 data +0",
             "50 a +1 routine",
+        ];
+        assert_eq!(summary(traces), expected);
+    }
+
+    #[test]
+    fn a_controlled_object_joins_a_deliberate_series_unless_it_is_replaced_all_day() {
+        let traces = vec![
+            trace("secrets/shop/alone", (1, 1), owned_by("db", "0")),
+            trace("secrets/shop/first", (10, 10), owned_by("db", "1")),
+            trace("secrets/other/elsewhere", (11, 11), owned_by("db", "2")),
+            trace("secrets/shop/plain", (12, 12), json!({"uid": "3"})),
+            trace("pods/shop/pod", (13, 13), owned_by("r", "4")),
+            trace("secrets/shop/last", (14, 14), owned_by("db", "5")),
+        ];
+        let expected = [
+            "1 alone +0 routine",
+            "10 first,plain,last +0",
+            "11 elsewhere +0 routine",
+            "13 pod +0 routine",
         ];
         assert_eq!(summary(traces), expected);
     }

@@ -2,16 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{is_container, is_short_lived};
+use super::{REPLACED, is_container, is_short_lived};
 use crate::Lifecycle;
 use crate::layout::{DEFINITIONS, Layout, NAMESPACES, Place};
 use crate::print::{plain, title, type_name};
 
 const WINDOW_MS: i64 = 60_000;
 const MOST_TERMINATING: usize = 10_000;
-/// Folders from which controllers delete all day.
-const ROUTINE: [&str; 6] =
-    ["pods", "replicasets", "controllerrevisions", "jobs", "endpointslices", "services/endpoints"];
 
 /// Follows one history.
 #[derive(Debug)]
@@ -52,7 +49,7 @@ impl Watch {
         }
         if value.is_some()
             || is_short_lived(folder)
-            || ROUTINE.contains(&folder)
+            || REPLACED.contains(&folder)
             || now_ms < self.quiet_until_ms
         {
             return None;

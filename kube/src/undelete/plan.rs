@@ -143,13 +143,6 @@ impl<'a> Plan<'a> {
             lost,
             new_namespaces,
         };
-        plan.warnings.extend(scope.unreadable.first().map(|first| {
-            let count = scope.unreadable.len();
-            format!(
-                "objects that cannot be read may have been deleted too: {count}, such as {}",
-                title(first)
-            )
-        }));
         let roots = HashSet::<&Place>::from_iter(roots);
         let steps = scope.places.into_iter().map(|place| plan.step(roots.contains(&place), place));
         let mut steps = Vec::from_iter(steps);
@@ -164,8 +157,10 @@ impl<'a> Plan<'a> {
                 step.action = Action::Blocked(reason.to_owned());
             }
         }
+        plan.warn_of_terminating(&steps);
         plan.choose_versions(&mut steps).await;
         plan.steps = plan.look_at(steps).await?;
+        plan.check_unreadable(scope.unreadable).await;
         plan.follow_deletions();
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
@@ -176,6 +171,48 @@ impl<'a> Plan<'a> {
         plan.check_claims().await;
         plan.steps.sort_by_key(|step| step.stage);
         Ok(plan)
+    }
+
+    /// A moment in the midst of a deletion lacks what the operator is likely to want.
+    fn warn_of_terminating(&mut self, steps: &[Step]) {
+        let is_going = |it: &&Step| {
+            it.is_root
+                && matches!(it.action, Action::Skip(_))
+                && self.old(it).is_ok_and(|it| it.is_terminating() && it.controller().is_none())
+        };
+        let going = Vec::from_iter(steps.iter().filter(is_going));
+        self.warnings.extend(going.first().map(|first| {
+            format!(
+                "objects that were terminating at this moment need an earlier one: {}, such as {}",
+                going.len(),
+                title(&first.place)
+            )
+        }));
+    }
+
+    /// The owners of an unreadable object are unknown. If it is gone, it may be a dependent.
+    async fn check_unreadable(&mut self, places: Vec<Place>) {
+        let (client, state) = (self.client, self.state);
+        let look = |place: Place| async move { (get_at(client, state, &place).await, place) };
+        let (mut looks, mut unknown) =
+            (futures::stream::iter(places).map(look).buffered(AT_ONCE), Vec::new());
+        while let Some((live, place)) = looks.next().await {
+            match live {
+                Ok(Some(live)) if !live.is_terminating() => {}
+                Ok(_) => {
+                    let notes = vec!["it is gone too, and may be a dependent".to_owned()];
+                    self.steps.push(Step { notes, ..self.step(false, place) });
+                }
+                Err(_) => unknown.push(place),
+            }
+        }
+        self.warnings.extend(unknown.first().map(|first| {
+            format!(
+                "objects that cannot be read may have been deleted too: {}, such as {}",
+                unknown.len(),
+                title(first)
+            )
+        }));
     }
 
     /// The object as it was.

@@ -51,12 +51,13 @@ impl Past<'_> {
         pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
     }
 
-    /// The wanted objects that exist before a break, and are gone or replaced after it.
+    /// The wanted objects that exist before a break, and are gone or replaced after it. Also gives
+    /// one that has changed and cannot be read, so that it may have been replaced.
     pub(super) async fn gone_in(
         &self,
         Break { from, to, .. }: &Break,
         wanted: &Wanted,
-    ) -> Result<Vec<Trace>, PointError> {
+    ) -> Result<(Vec<Trace>, Option<Place>), PointError> {
         let before = self.state_before(*from).await?;
         let after = self.state_before(Mark { revision: to.revision + 1, ..*to }).await?;
         let (layout, mut changes) = (&self.reader.layout, BTreeMap::new());
@@ -71,7 +72,7 @@ impl Past<'_> {
         let (earlier, later) =
             (with(&[Change::Removed, Change::Changed]), with(&[Change::Changed]));
         if earlier.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
         let old = self.read_among(&before, earlier).await?;
         let new = match later.is_empty() {
@@ -106,6 +107,10 @@ impl Past<'_> {
             let last = (entry.revision(), object.as_ref());
             Some(Trace { is_gone, ..Trace::unseen(place, (*from, cause), last, has_successor) })
         });
-        Ok(traces.collect())
+        let is_unreadable = |it: &Place| {
+            let states = new.iter().chain([&old]);
+            states.filter_map(|state| state.get(it)).any(|it| it.metadata().is_err())
+        };
+        Ok((traces.collect(), with(&[Change::Changed]).into_iter().find(is_unreadable)))
     }
 }

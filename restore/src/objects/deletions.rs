@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use holdfast_kube::State;
 use holdfast_kube::deletions::{Mark, Trace, is_going, merge};
 use holdfast_kube::layout::Place;
+use holdfast_kube::print::title;
 use holdfast_kube::state::Reader;
 use holdfast_kube::undelete::is_unfinished;
 use holdfast_vault::chain::Chain;
@@ -183,7 +184,10 @@ impl<'a> Past<'a> {
                 continue;
             }
             match self.gone_in(one, &wanted).await {
-                Ok(gone) => {
+                Ok((gone, unreadable)) => {
+                    found.doubts.extend(unreadable.map(|it| {
+                        doubt(format!("{} has changed in a gap and cannot be read", title(&it)))
+                    }));
                     enough = enough.max(gone.iter().any(&is_enough).then_some(one.from));
                     self.add_unseen(&mut traces, gone, one).await?;
                 }
@@ -208,7 +212,7 @@ impl<'a> Past<'a> {
             let is_same = |it: &Trace| it.uid().zip(trace.uid()).is_none_or(|(a, b)| a == b);
             !own.iter().any(|it| is_inside(it) && is_same(it))
         });
-        self.follow_states(gone.iter_mut().collect(), &[]).await?;
+        self.follow_states(gone.iter_mut().collect(), &[], None).await?;
         for trace in gone {
             traces.entry(trace.place.clone()).or_default().push(trace);
         }
@@ -260,8 +264,16 @@ impl<'a> Past<'a> {
             history.unknown().iter().filter(|it| it.last >= since.revision).cloned(),
         );
         if count > 0 {
-            self.follow_writes(&mut traces, (lineage, oldest), &gaps).await?;
-            self.follow_states(traces.values_mut().flatten().collect(), &gaps).await?;
+            // The oldest deletion needs this state in any case, so it is read meanwhile.
+            let places = traces.keys().cloned().collect();
+            let first = async {
+                let selected = self.state_before(self.mark_in(lineage, oldest, None)).await.ok()?;
+                self.read_among(&selected, places).await.ok()
+            };
+            let (followed, first) =
+                futures::join!(self.follow_writes(&mut traces, (lineage, oldest), &gaps), first);
+            followed?;
+            self.follow_states(traces.values_mut().flatten().collect(), &gaps, first).await?;
         }
         let end = self.mark_in(lineage, i64::MAX, None);
         let obstacles =
@@ -323,25 +335,28 @@ impl<'a> Past<'a> {
     }
 
     /// Reads the other objects from the state before the oldest of them. That may be a terminating
-    /// one again, which leads to an earlier state.
+    /// one again, which leads to an earlier state. `first` is an earlier one that was read already.
     async fn follow_states(
         &self,
         mut open: Vec<&mut Trace>,
         gaps: &[Unknown],
+        mut first: Option<State>,
     ) -> Result<(), BrowseError> {
         open.retain(|it| !it.is_complete);
         for _ in 0..MOST_STATES {
             let Some(oldest) = open.iter().map(|it| it.began).min() else { break };
-            let revision = oldest.revision - 1;
+            let revision = first.as_ref().map_or(oldest.revision - 1, |it| it.revision);
             let (due, later): (Vec<_>, _) =
                 open.into_iter().partition(|it| is_unbroken(gaps, revision, it));
             open = later;
-            let Ok(selected) = self.state_before(oldest).await else {
+            let state = if let Some(state) = first.take() {
+                state
+            } else if let Ok(selected) = self.state_before(oldest).await {
+                self.read_among(&selected, due.iter().map(|it| it.place.clone()).collect()).await?
+            } else {
                 open.extend(due.into_iter().filter(|it| it.began.revision - 1 > revision));
                 continue;
             };
-            let places = due.iter().map(|it| it.place.clone()).collect();
-            let state = self.read_among(&selected, places).await?;
             for trace in due {
                 let Some(entry) = state.get(&trace.place) else { continue };
                 // The state does not tell when a write was made. The next one is close to it.

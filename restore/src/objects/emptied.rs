@@ -6,12 +6,12 @@ use std::collections::{BTreeSet, HashSet};
 use holdfast_kube::deletions::{
     Deletion, Mark, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
 };
-use holdfast_kube::layout::{DEFINITIONS, Place};
+use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
-use super::moment::{Moment, MomentError, SERIES_MS, listed};
+use super::moment::{GUESSED, Moment, MomentError, SERIES_MS, listed};
 use super::state::{KeyTest, among};
 use crate::point::{PointError, WARNING};
 use crate::text;
@@ -37,22 +37,18 @@ fn minute_before(write: Mark) -> Since {
     }
 }
 
-fn places(deletion: &Deletion) -> impl Iterator<Item = &Place> {
-    deletion.roots.iter().map(|it| &it.place).chain(&deletion.others)
-}
-
 /// The objects of these deletions, the volumes that their claims may need, and Helm's records.
 fn needed(deletions: &[Deletion]) -> KeyTest {
-    let is_one = among(deletions.iter().flat_map(places).cloned().collect());
+    let is_one = among(deletions.iter().flat_map(Deletion::places).cloned().collect());
     Box::new(move |it| it[0] == VOLUMES || recorded_release(it).is_some() || is_one(it))
 }
 
 /// The objects of a deletion that `is_lost`, without the dependents of those that are not.
 fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) -> BTreeSet<Place> {
     let read = |place: &Place| state.get(place).and_then(|it| it.metadata().ok());
-    let stays = places(deletion).filter(|it| !is_lost(it)).filter_map(read);
+    let stays = deletion.places().filter(|it| !is_lost(it)).filter_map(read);
     let mut stays = HashSet::<String>::from_iter(stays.map(|it| it.uid().to_owned()));
-    let open = places(deletion).filter(|it| is_lost(it) && state.get(it).is_some());
+    let open = deletion.places().filter(|it| is_lost(it) && state.get(it).is_some());
     let mut open = Vec::from_iter(open.map(|it| (it, read(it))));
     loop {
         let is_dependent = |object: &Object| {
@@ -68,7 +64,51 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
     }
 }
 
+/// The writes that tell what went from these containers or records of releases. What a custom
+/// resource owns or a release installs can be anywhere.
+fn writes_around(holders: Vec<Place>) -> impl Fn([&str; 3]) -> Writes + Send + Sync {
+    let is_everywhere = holders.iter().any(|it| it.folder != NAMESPACES);
+    move |parts| {
+        let is_contained = || holders.iter().any(|it| is_inside(it, parts));
+        if is_everywhere || parts[1].is_empty() || is_contained() {
+            listed(parts)
+        } else {
+            Writes::None
+        }
+    }
+}
+
 impl Past<'_> {
+    /// The object that was last deleted from these namespaces, definitions or Helm releases, and
+    /// is still gone. Only the time since their own last deletion counts.
+    ///
+    /// # Errors
+    /// See [`PointError`].
+    pub async fn last_taken_from(&self, roots: &[Place]) -> Result<Option<Trace>, PointError> {
+        let release =
+            |it: &Place| Some((it.namespace.clone(), recorded_release(parts(it))?.to_owned()));
+        let releases = BTreeSet::from_iter(roots.iter().filter_map(release));
+        let holders = roots.iter().filter(|it| is_container(&it.folder) || release(it).is_some());
+        let holders = Vec::from_iter(holders.cloned());
+        if holders.is_empty() {
+            return Ok(None);
+        }
+        let is_released = |it: &Trace| it.release().is_some_and(|it| releases.contains(it));
+        let is_own = |it: &Trace| match it.is_uninstall() {
+            true => is_released(it),
+            false => is_container(&it.place.folder) && holders.contains(&it.place),
+        };
+        let is_taken = |it: &&Trace| {
+            !it.is_back
+                && (is_released(it) || holders.iter().any(|own| is_inside(own, parts(&it.place))))
+        };
+        let wanted = writes_around(holders.clone());
+        let found = group(self.deletions(Since::default(), wanted, is_own).await?.traces);
+        let since = found.iter().rev().take_while(|it| !it.roots.iter().any(is_own));
+        let deliberate = since.filter(|it| !it.is_routine && !it.has_record_back);
+        Ok(deliberate.flat_map(|it| &it.roots).find(is_taken).cloned())
+    }
+
     /// The deletions that took something from the containers among `roots` in the minute before:
     /// those that began inside of them, and the others. Oldest first.
     async fn just_before(
@@ -81,26 +121,15 @@ impl Past<'_> {
         else {
             return Ok(Default::default());
         };
-        // What a custom resource owns can be anywhere.
-        let has_definition = containers.iter().any(|it| it.folder == DEFINITIONS);
-        let is_contained = move |parts: [&str; 3]| containers.iter().any(|it| is_inside(it, parts));
-
-        // A Helm release may have objects outside of namespaces.
-        let is_near_by = is_contained.clone();
-        let wanted = move |parts: [&str; 3]| match has_definition
-            || parts[1].is_empty()
-            || is_near_by(parts)
-        {
-            true => listed(parts),
-            false => Writes::None,
-        };
+        let wanted = writes_around(containers.clone());
+        let is_contained = |parts: [&str; 3]| containers.iter().any(|it| is_inside(it, parts));
         let mut found = group(self.deletions(minute_before(first), wanted, |_| true).await?.traces);
         found.retain(|it| {
             it.began < first
                 && is_near(it.began, first, SERIES_MS)
                 && !it.is_routine
                 && it.unseen().is_none()
-                && places(it).any(|it| is_contained(parts(it)))
+                && it.places().any(|it| is_contained(parts(it)))
         });
         let is_inner = |it: &Deletion| it.roots.iter().any(|it| is_contained(parts(&it.place)));
         Ok(found.into_iter().partition(is_inner))
@@ -167,6 +196,8 @@ impl Past<'_> {
         } else {
             let count = text::count(count, "object");
             moment.reason += &format!(", and {count} deleted in the minute before");
+            let is_guess = own.iter().any(|it| it.began.time_ms.is_none());
+            moment.selected.notes.extend(is_guess.then(|| format!("{WARNING}{GUESSED}")));
         }
         Ok(())
     }

@@ -130,18 +130,17 @@ fn start_of_last_series(deletions: &[Deletion]) -> usize {
     let (mut seen, mut next) = (BTreeSet::<&Place>::new(), None);
     let mut releases = BTreeSet::new();
     for (at, deletion) in deletions.iter().enumerate().rev() {
-        let places = || deletion.roots.iter().map(|it| &it.place).chain(&deletion.others);
         let last = deletion.roots.last().map_or(deletion.began, |it| it.began);
         let is_apart = |next: &Deletion| {
             !is_near(last, next.began, SERIES_MS) || next.unseen() != deletion.unseen()
         };
         if next.is_some_and(is_apart)
-            || places().any(|it| seen.contains(it))
+            || deletion.places().any(|it| seen.contains(it))
             || deletion.release.as_ref().is_some_and(|it| !releases.insert(it))
         {
             return at + 1;
         }
-        seen.extend(places());
+        seen.extend(deletion.places());
         next = Some(deletion);
     }
     0
@@ -390,6 +389,8 @@ impl Past<'_> {
         let mut found = self.deletions(Since::default(), wanted, is_enough).await?;
         found.traces.retain(&matches);
         let mut deletions = group(std::mem::take(&mut found.traces));
+        let routine = deletions.iter().filter(|it| it.is_routine).flat_map(|it| &it.roots);
+        let ambiguous = routine.filter(|it| it.is_ambiguous() && !it.is_back).next_back().cloned();
         keep_deliberate(&mut deletions);
 
         let (earlier, series) = deletions.split_at(start_of_last_series(&deletions));
@@ -406,6 +407,14 @@ impl Past<'_> {
                 "an earlier deletion also matches and is not in this plan: revision {}. \
                  `holdfast kube deleted` lists all",
                 earlier.began.revision
+            )
+        }));
+        let is_left_out =
+            |it: &Trace| series.first().is_some_and(|own| !own.is_routine && own.began < it.began);
+        warnings.extend(ambiguous.filter(is_left_out).map(|it| {
+            format!(
+                "{} also matches and was deleted, perhaps by its controller; name it to get it back",
+                title(&it.place)
             )
         }));
         let gone = roots.iter().filter(|it| !it.is_back).map(|it| it.place.clone()).collect();

@@ -43,10 +43,6 @@ pub(crate) struct DeletedArguments {
     source: SourceArguments,
 }
 
-fn places(deletion: &Deletion) -> impl Iterator<Item = &Place> {
-    deletion.roots.iter().map(|it| &it.place).chain(&deletion.others)
-}
-
 pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode> {
     let source = arguments.source.open().await?;
     let (chain, progress) = (source.vault.chain(), source.progress());
@@ -77,7 +73,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
         let is_own = |it: &Place| {
             it.namespace == *namespace || it.folder == NAMESPACES && it.name == *namespace
         };
-        deletions.retain(|it| places(it).any(is_own));
+        deletions.retain(|it| it.places().any(is_own));
     }
     let (shown, routine): (Vec<_>, Vec<_>) =
         deletions.iter().partition(|it| arguments.all || !it.is_routine);
@@ -115,7 +111,7 @@ fn print(arguments: &DeletedArguments, deletions: &[&Deletion]) -> std::io::Resu
             .time_ms
             .map_or(format!("revision {}", deletion.began.revision), text::time);
         writeln!(out, "{time:<20}  {}", summary(deletion))?;
-        for place in places(deletion).filter(|_| arguments.objects) {
+        for place in deletion.places().filter(|_| arguments.objects) {
             writeln!(out, "{:<20}    {}", "", title(place))?;
         }
         if !deletion.is_routine {
@@ -128,10 +124,11 @@ fn print(arguments: &DeletedArguments, deletions: &[&Deletion]) -> std::io::Resu
 fn summary(deletion: &Deletion) -> String {
     let named = deletion.roots.iter().take(NAMED).map(|it| title(&it.place));
     let (mut text, rest) = match &deletion.release {
-        Some((namespace, name)) => {
-            (format!("Helm release {}/{}", plain(namespace), plain(name)), places(deletion).count())
-        }
-        None => (Vec::from_iter(named.clone()).join(", "), places(deletion).count() - named.len()),
+        Some((namespace, name)) => (
+            format!("Helm release {}/{}", plain(namespace), plain(name)),
+            deletion.places().count(),
+        ),
+        None => (Vec::from_iter(named.clone()).join(", "), deletion.places().count() - named.len()),
     };
     if rest > 0 {
         text += &format!(" and {}", text::count(rest, "object"));

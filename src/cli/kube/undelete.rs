@@ -9,15 +9,12 @@ use super::super::store::Output;
 use super::{ScopeArguments, SourceArguments};
 use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
-
 use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Identity, Options, Plan, Step};
 use holdfast_restore::objects::deletions::Past;
-
 use holdfast_restore::point::Points;
-
 use search::{Choice, Search};
 use serde_json::json;
 use std::path::PathBuf;
@@ -184,16 +181,21 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
              after {time}"
         ));
     }
+    let may_be_emptied = arguments.which.is_default()
+        && !choice.is_before_deletion
+        && (earlier.is_none() || !plan.writes());
+    let taken = if may_be_emptied { search.taken_from(&choice).await? } else { None };
+    plan.warnings.extend(taken.clone());
     arguments.say(format_args!(
         "From revision {} ({time}), {reason}.\nInto {server} (context {context}), which {}.\n{plan}",
         state.revision,
-
         doubt.unwrap_or("is the cluster of this backup")
     ));
     let caveat = match earlier {
         Some(Choice { has_additions, .. }) if plan.writes() => {
             Some(Caveat::Undone { has_additions })
         }
+        _ if taken.is_some() => Some(Caveat::Emptied),
         _ => choice.is_blind.then_some(Caveat::Blind),
     };
     carry_out(arguments, &plan, &server, state.revision, caveat).await
@@ -206,6 +208,8 @@ enum Caveat {
     Undone { has_additions: bool },
     /// The backup may lack the deletion, so an empty plan proves nothing.
     Blind,
+    /// What was named exists, but has lost objects that the plan does not have.
+    Emptied,
 }
 
 async fn carry_out(
@@ -223,6 +227,9 @@ async fn carry_out(
             "Nothing of this state is missing, but the backup may lack the deletion that you mean. \
              If it has a moment before that, choose it with --time or --revision.",
         );
+    } else if !plan.writes() && caveat == Some(Caveat::Emptied) {
+        is_whole = false;
+        arguments.say("Nothing was changed: what you named exists, but not all that it had.");
     } else if !plan.writes() {
         arguments.say(match (is_whole, plan.is_ready()) {
             (true, true) => "Nothing is missing, so nothing was changed.",

@@ -150,6 +150,19 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
 }
 
 #[tokio::test]
+async fn a_value_that_changed_in_a_gap_and_cannot_be_read_may_hide_a_deletion() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let sealed = |text| put("/registry/secrets/a/s", &format!("k8s:enc:aescbc:v1:key:{text}"), 0);
+    write(&etcd.client(), [config_map("a/b"), sealed("old")]).await;
+    site.back_up().await;
+    write(&etcd.client(), [sealed("new")]).await;
+    back_up_after_a_gap(&site, &etcd).await;
+    let told = warnings(&on_vault(&site, "kube deleted").await);
+    assert_has(&told, &["secret a/s has changed in a gap and cannot be read"]);
+}
+
+#[tokio::test]
 async fn deletions_are_followed_across_a_restore() {
     for bump in ["", "--bump none"] {
         let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());

@@ -545,6 +545,61 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     assert_has(&early, &["persistentvolumeclaim default/data-early-1 was deleted before it"]);
 }
 
+/// What is named still exists, or comes with more than itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::start(&site).await;
+    run(&mut cluster.api.client("helm", &words(&format!("install blog {DATA}/chart"))));
+    assert_has(&out(cluster.undelete("--helm-release blog").await), &["Nothing is missing"]);
+    cluster.kubectl("delete deploy/blog");
+    for line in ["ns/default", "--helm-release blog"] {
+        let emptied = failure(&cluster.undelete(line).await);
+        assert_has(
+            &emptied,
+            &["deployment default/blog was deleted from it", "not all that it had"],
+        );
+    }
+    out(cluster.undelete("deploy/blog --wait 1s").await);
+    assert_has(&out(cluster.undelete("--helm-release blog").await), &["Nothing is missing"]);
+
+    let before = cluster.contents();
+    cluster.kubectl("delete db/orders -n shop");
+    cluster.until("wait -n shop secret/orders-login --for delete --timeout 5s", "").await;
+    cluster.stored().await;
+    let keyless = format!("kube {}", cluster.undelete_line("db/orders -n shop --dry-run"));
+    let blocked = failure(&on_vault(&site, &keyless).await);
+    assert_has(&blocked, &["BLOCKED    secret shop/orders-login", "may be a dependent"]);
+    assert!(!blocked.contains("app-token"), "{blocked}");
+    cluster.kubectl("delete crd/databases.example.com");
+    let report = out(cluster.undelete("crd/databases.example.com --wait 1s").await);
+    assert_has(&report, &["2 objects deleted in the minute before"]);
+    cluster.assert_contents(&before);
+
+    cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
+    cluster.kubectl("delete cm/settings -n shop --wait=false");
+    let line = format!("cm --all -n shop --dry-run --revision {}", cluster.stored().await);
+    assert_has(
+        &out(cluster.undelete(&line).await),
+        &["need an earlier one: 1, such as configmap shop/settings"],
+    );
+    cluster.patch("cm/settings", &json!({"metadata": {"finalizers": null}}));
+
+    cluster.kubectl("delete -n shop sts/db --cascade=foreground");
+    cluster.until("wait -n shop pvc/data-db-0 --for delete --timeout 5s", "").await;
+    cluster.kubectl("delete pv/shop-data");
+    cluster.kubectl("delete ns/shop --wait=false");
+
+    let plan = failure(&cluster.undelete("ns/shop --dry-run").await);
+    assert_has(&plan, &["create     statefulset shop/db", "its volume shop-data was deleted too"]);
+    let plan = out(cluster.undelete("ns/shop --dry-run --lost-volumes recreate").await);
+    assert_has(
+        &plan,
+        &["create     persistentvolume shop-data", "create     configmap shop/settings"],
+    );
+}
+
 async fn emptied_namespace(cluster: &mut Cluster<'_>) {
     for line in ["create ns dir", "create cm a -n dir", "create cm b -n dir", "create cm c -n dir"]
     {

@@ -167,6 +167,24 @@ impl Search<'_> {
         Ok(Choice::new(state, roots, moment))
     }
 
+    /// Says so if a namespace, a definition or a release among the roots has lost objects.
+    pub(super) async fn taken_from(&self, choice: &Choice) -> anyhow::Result<Option<String>> {
+        // A broad selection means the objects that match, not what is in them.
+        if !self.selection.has_names() && self.arguments.helm_release.is_none() {
+            return Ok(None);
+        }
+        let _progress = self.source.progress();
+        Ok(self.past.last_taken_from(&choice.roots).await?.map(|it| {
+            let time = it.began.time_ms.map(|it| format!(" ({})", text::time(it)));
+            format!(
+                "{} was deleted from it{}, and is not in this plan; `holdfast kube deleted` lists \
+                 each deletion with its command",
+                title(&it.place),
+                time.unwrap_or_default()
+            )
+        }))
+    }
+
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.
     pub(super) async fn check_is_newest(
         &self,
