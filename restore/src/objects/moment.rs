@@ -389,8 +389,8 @@ impl Past<'_> {
         let mut found = self.deletions(Since::default(), wanted, is_enough).await?;
         found.traces.retain(&matches);
         let mut deletions = group(std::mem::take(&mut found.traces));
-        let routine = deletions.iter().filter(|it| it.is_routine).flat_map(|it| &it.roots);
-        let ambiguous = routine.filter(|it| it.is_ambiguous() && !it.is_back).next_back().cloned();
+        let mut routine = deletions.iter().filter(|it| it.is_routine).flat_map(|it| &it.roots);
+        let ambiguous = routine.rfind(|it| it.is_ambiguous() && !it.is_back).cloned();
         keep_deliberate(&mut deletions);
 
         let (earlier, series) = deletions.split_at(start_of_last_series(&deletions));
