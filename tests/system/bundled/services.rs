@@ -157,6 +157,9 @@ async fn downgrades(etcd: &Etcd) -> Vec<(u16, Value)> {
     }
     answers
         .push(post(etcd, "maintenance/downgrade", json!({ "action": 1, "version": "3.5" })).await);
+    // The cluster's version follows in the background, and the next answer depends on it.
+    until("the storage version is lowered", async || storage(etcd).await.0 == "3.5.0").await;
+
     answers.push(post(etcd, "maintenance/downgrade", json!({ "version": "3.5.0" })).await);
     answers.push(post(etcd, "maintenance/downgrade", json!({ "action": 2 })).await);
     answers
