@@ -1,7 +1,7 @@
 //! Finds what was deleted from a namespace or of a definition just before that went too, as
 //! `kubectl delete -f FOLDER` does it. Whoever names the one expects the other back as well.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
     Deletion, Mark, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
@@ -103,10 +103,20 @@ impl Past<'_> {
                 && (is_released(it) || holders.iter().any(|own| is_inside(own, parts(&it.place))))
         };
         let wanted = writes_around(holders.clone());
-        let found = group(self.deletions(Since::default(), wanted, is_own).await?.traces);
+        let traces = self.deletions(Since::default(), wanted, is_own).await?.traces;
+        let gone = traces.iter().filter(is_taken).map(|it| (it.place.clone(), it.clone()));
+        let gone = BTreeMap::from_iter(gone);
+        let found = group(traces);
         let since = found.iter().rev().take_while(|it| !it.roots.iter().any(is_own));
         let deliberate = since.filter(|it| !it.is_routine && !it.has_record_back);
-        Ok(deliberate.flat_map(|it| &it.roots).find(is_taken).cloned())
+        let mut taken = deliberate.flat_map(|deletion| {
+            // An owner that is back makes its own objects anew.
+            let is_undone = deletion.roots.iter().all(|it| it.is_back);
+            let others = deletion.others.iter().filter_map(|it| gone.get(it));
+            let others = others.filter(move |it| !is_undone || !it.is_routine());
+            deletion.roots.iter().filter(is_taken).chain(others)
+        });
+        Ok(taken.next().cloned())
     }
 
     /// The deletions that took something from the containers among `roots` in the minute before:

@@ -577,6 +577,14 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     assert_has(&report, &["2 objects deleted in the minute before"]);
     cluster.assert_contents(&before);
 
+    // The namespace loses the resources of a definition.
+    cluster.kubectl("delete crd/databases.example.com");
+    let emptied = failure(&cluster.undelete("ns/shop").await);
+    assert_has(&emptied, &["shop/orders was deleted from it", "not all that it had"]);
+    out(cluster.undelete("crd/databases.example.com --wait 1s").await);
+    let whole = cluster.undelete("ns/shop --dry-run").await;
+    assert!(!out(whole).contains("was deleted from it"));
+
     cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
     cluster.kubectl("delete cm/settings -n shop --wait=false");
     let line = format!("cm --all -n shop --dry-run --revision {}", cluster.stored().await);
