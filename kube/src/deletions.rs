@@ -99,7 +99,7 @@ pub fn is_going(object: &Object) -> bool {
 
 /// Whether an owner is the pod that a StatefulSet removes along with this claim. Nothing makes such
 /// a claim again. That of an ephemeral volume begins with the pod's name, and has no lasting files.
-pub(crate) fn is_condemning(object: &Object, owner: &Value) -> bool {
+pub(crate) fn is_scaled_down_pod(object: &Object, owner: &Value) -> bool {
     let pod = owner["name"].as_str().filter(|_| owner["kind"] == "Pod");
     object.built_in_kind() == "PersistentVolumeClaim"
         && pod.is_some_and(|pod| object.name().ends_with(&format!("-{pod}")))
@@ -142,12 +142,12 @@ pub struct Trace {
     /// Whether an object of its name was created later.
     pub is_back: bool,
     /// Set if no write tells of it, but only a state with the object and a later one without.
-    pub unseen: Option<Unseen>,
+    pub unseen: Option<GoneIn>,
 }
 
 /// Where an object has gone unseen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unseen {
+pub enum GoneIn {
     /// In revisions that the backup lacks.
     Gap,
     /// At a restore of the cluster.
@@ -193,7 +193,7 @@ impl Trace {
     /// `has_successor`: it is a record of Helm, and its release goes on in others.
     pub fn unseen(
         place: Place,
-        (ended, cause): (Mark, Unseen),
+        (ended, cause): (Mark, GoneIn),
         (revision, object): (i64, Option<&Object>),
         has_successor: bool,
     ) -> Trace {
@@ -229,7 +229,7 @@ impl Trace {
         self.last_active = (!is_going && object.is_some()).then_some(mark.revision);
         let Some(object) = object else { return };
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let is_usual = |owner: &&Value| !is_condemning(object, owner);
+        let is_usual = |owner: &&Value| !is_scaled_down_pod(object, owner);
         self.was_unfinished = is_unfinished(object);
         self.relations = Some(Relations {
             uid: object.uid().to_owned(),
@@ -307,7 +307,7 @@ impl Deletion {
     }
 
     /// See [`Trace::unseen`].
-    pub fn unseen(&self) -> Option<Unseen> {
+    pub fn unseen(&self) -> Option<GoneIn> {
         self.roots.first()?.unseen
     }
 }

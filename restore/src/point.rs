@@ -91,9 +91,7 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
             Ok(selected.with_warnings(Vec::from_iter(shortfall(known_ms, time_ms))))
         }
         Some(own @ Selector::Revision(revision)) if chain.head().log_epochs().is_empty() => {
-            let mut selected = select_in(chain, own)?;
-            selected.notes.extend(doubt_of_history(chain, &[], &selected, revision));
-            Ok(selected)
+            Ok(with_history_warning(chain, &[], select_in(chain, own)?, revision))
         }
         _ if chain.head().log_epochs().is_empty() => {
             Ok(select_in(chain, selector.unwrap_or_default())?)
@@ -109,33 +107,34 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
     }
 }
 
-/// How the warning begins that a revision's number is ambiguous.
-pub const TWO_HISTORIES: &str =
-    "the history before the cluster's last restore has another revision";
-
 /// Warns if a revision was taken from an earlier history, or if the last one has another of its
 /// number.
-fn doubt_of_history(
+fn with_history_warning(
     chain: &Chain,
     spans: &[Span],
-    selected: &Selected,
+    selected: Selected,
     revision: i64,
-) -> Option<String> {
-    let catalogue = chain.catalogue();
-    if catalogue.get(selected.number)?.lineage_id != catalogue.latest()?.lineage_id {
-        return Some(format!(
-            "{WARNING}this is revision {revision} of an earlier history; the cluster's present one \
-             does not give it"
-        ));
+) -> Selected {
+    if selected.is_from_earlier_history(chain) {
+        return selected.with_warnings(vec![format!(
+            "this is revision {revision} of an earlier history; the cluster's present one does not \
+             give it"
+        )]);
     }
-    let own = chain.head().lineage.as_ref().filter(|it| revision > it.fork_revision)?;
+    let own = chain.head().lineage.as_ref().filter(|it| revision > it.fork_revision);
     let ends = spans.iter().map(|it| (&it.base, it.route.through));
-    let mut ends = ends.chain(catalogue.entries().map(|it| (it, it.revision)));
-    let has_it = |(base, last): (&CatalogueEntry, i64)| {
-        base.lineage_id == own.parent_id && (base.compact_revision..=last).contains(&revision)
-    };
-    ends.any(has_it)
-        .then(|| format!("{WARNING}{TWO_HISTORIES} {revision}; choose that one with --time"))
+    let mut ends = ends.chain(chain.catalogue().entries().map(|it| (it, it.revision)));
+    let is_ambiguous = ends.any(|(base, last)| {
+        own.is_some_and(|own| base.lineage_id == own.parent_id)
+            && (base.compact_revision..=last).contains(&revision)
+    });
+    let warning = is_ambiguous.then(|| {
+        format!(
+            "the history before the cluster's last restore has another revision {revision}; choose \
+             that one with --time"
+        )
+    });
+    Selected { is_ambiguous, ..selected }.with_warnings(Vec::from_iter(warning))
 }
 
 /// Opens what was selected, with all records of the log.
@@ -274,12 +273,7 @@ impl<'a> Points<'a> {
                 None => snapshots.into(),
             })?;
         if only.is_none() {
-            selected.notes.extend(doubt_of_history(
-                chain,
-                &self.restorable.spans,
-                &selected,
-                revision,
-            ));
+            selected = with_history_warning(chain, &self.restorable.spans, selected, revision);
         }
         Ok(selected)
     }
@@ -387,6 +381,12 @@ impl<'a> Points<'a> {
 }
 
 impl Selected {
+    /// Whether the cluster was restored since this state.
+    pub fn is_from_earlier_history(&self, chain: &Chain) -> bool {
+        let [own, newest] = [chain.catalogue().get(self.number), chain.catalogue().latest()];
+        own.map(|it| &it.lineage_id) != newest.map(|it| &it.lineage_id)
+    }
+
     fn warn_of_loss(&mut self, text: String) {
         self.notes.push(format!("{WARNING}{text}"));
         self.loss.get_or_insert(text);

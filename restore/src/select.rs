@@ -64,6 +64,8 @@ pub struct Selected {
     pub log: Option<LogTail>,
     /// Set if the vault has lost something that this state needs or would contain.
     pub loss: Option<String>,
+    /// Whether an earlier history has another revision of the number that was asked for.
+    pub is_ambiguous: bool,
     /// Why it was selected.
     pub reason: String,
     /// What the operator should know before a restore.

@@ -145,8 +145,7 @@ pub(crate) fn print_warnings(selected: &Selected) {
 
 /// Warns if the cluster was restored since a state.
 pub(crate) fn warn_of_earlier_history(chain: &Chain, selected: &Selected) {
-    let [own, newest] = [chain.catalogue().get(selected.number), chain.catalogue().latest()];
-    if own.map(|it| &it.lineage_id) != newest.map(|it| &it.lineage_id) {
+    if selected.is_from_earlier_history(chain) {
         eprintln!("{}this state is from before the cluster's history was replaced", point::WARNING);
     }
 }

@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use super::Options;
-use crate::deletions::is_condemning;
+use crate::deletions::is_scaled_down_pod;
 use crate::layout::Place;
 use crate::{Object, State};
 
@@ -96,7 +96,7 @@ pub(super) fn reason_to_skip(
         "ConfigMap" if old.name() == "kube-root-ca.crt" => MADE,
         "Endpoints" if has_selector() => MADE,
         _ if old.owners().iter().any(|it| {
-            it["kind"] == "Pod" && it["apiVersion"] == "v1" && !is_condemning(old, it)
+            it["kind"] == "Pod" && it["apiVersion"] == "v1" && !is_scaled_down_pod(old, it)
         }) && is_of_lost_pod(old, state) =>
         {
             MADE

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_kube::deletions::{Mark, Trace, Unseen, is_going, recorded_version};
+use holdfast_kube::deletions::{GoneIn, Mark, Trace, is_going, recorded_version};
 use holdfast_kube::layout::Place;
 use holdfast_vault::log::Writes;
 use holdfast_vault::restorable::Span;
@@ -98,7 +98,7 @@ impl Past<'_> {
             };
             highest.entry(release).and_modify(|it| *it = number.max(*it)).or_insert(number);
         }
-        let cause = if from.history == to.history { Unseen::Gap } else { Unseen::Restore };
+        let cause = if from.history == to.history { GoneIn::Gap } else { GoneIn::Restore };
         let traces = old.all().filter_map(|entry| {
             let place = entry.place();
             let (is_gone, object) = (has_gone(&place)?, entry.metadata().ok());

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_kube::deletions::{
-    Deletion, Mark, Trace, Unseen, group, is_container, is_going, is_near, is_short_lived,
+    Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_near, is_short_lived,
     recorded_release,
 };
 use holdfast_kube::layout::Place;
@@ -90,7 +90,7 @@ pub struct Series {
     /// Whether the backup has every write since.
     pub is_certain: bool,
     /// Set if no write tells of it.
-    pub unseen: Option<Unseen>,
+    pub unseen: Option<GoneIn>,
     /// Why it may not be the deletion that is meant.
     pub warnings: Vec<String>,
 }
@@ -146,10 +146,10 @@ fn start_of_last_series(deletions: &[Deletion]) -> usize {
     0
 }
 
-fn before(began: Mark, unseen: Option<Unseen>) -> String {
+fn before(began: Mark, unseen: Option<GoneIn>) -> String {
     match unseen {
-        Some(Unseen::Gap) => return BEFORE_GAP.to_owned(),
-        Some(Unseen::Restore) => return BEFORE_RESTORE.to_owned(),
+        Some(GoneIn::Gap) => return BEFORE_GAP.to_owned(),
+        Some(GoneIn::Restore) => return BEFORE_RESTORE.to_owned(),
         None => {}
     }
     let time = began.time_ms.map(|it| format!(" ({})", text::time(it))).unwrap_or_default();

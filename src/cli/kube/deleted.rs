@@ -4,7 +4,7 @@ use super::super::browse::{output, written};
 use super::super::store::Output;
 use super::{SourceArguments, parse_since};
 use clap::Args;
-use holdfast_kube::deletions::{Deletion, Mark, Unseen, group};
+use holdfast_kube::deletions::{Deletion, GoneIn, Mark, group};
 use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::print::{plain, title, type_name};
 use holdfast_restore::objects::deletions::{Past, Since};
@@ -134,8 +134,8 @@ fn summary(deletion: &Deletion) -> String {
         text += &format!(" and {}", text::count(rest, "object"));
     }
     text += match deletion.unseen() {
-        Some(Unseen::Gap) => " (after this time, in a gap of the log)",
-        Some(Unseen::Restore) => " (gone since the cluster was restored)",
+        Some(GoneIn::Gap) => " (after this time, in a gap of the log)",
+        Some(GoneIn::Restore) => " (gone since the cluster was restored)",
         None => "",
     };
     match &deletion.roots {
@@ -170,7 +170,7 @@ fn command(deletion: &Deletion, flags: &[String]) -> String {
     };
     let revision = deletion.began.revision;
     let words = match deletion.unseen() {
-        Some(Unseen::Restore) if is_newest && deletion.release.is_none() => names,
+        Some(GoneIn::Restore) if is_newest && deletion.release.is_none() => names,
         Some(_) => [names, vec!["--revision".to_owned(), (revision - 1).to_string()]].concat(),
         None if is_newest && deletion.roots.len() == 1 => names,
         None => vec!["--deletion".to_owned(), revision.to_string()],
@@ -185,7 +185,7 @@ fn as_json(deletion: &Deletion, flags: &[String]) -> Value {
         "time_ms": deletion.began.time_ms,
         "summary": summary(deletion),
         "by_controller": deletion.is_routine,
-        "unseen": deletion.unseen().map(|it| if it == Unseen::Gap { "gap" } else { "restore" }),
+        "unseen": deletion.unseen().map(|it| if it == GoneIn::Gap { "gap" } else { "restore" }),
         "deleted": Value::from_iter(deletion.roots.iter().map(|it| object(&it.place))),
         "deleted_with_them": Value::from_iter(deletion.others.iter().map(object)),
         "command": command(deletion, flags),

@@ -13,7 +13,7 @@ use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::undelete::Plan;
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::moment::{Moment, Series};
-use holdfast_restore::point::TWO_HISTORIES;
+
 use holdfast_restore::text;
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ impl Choice {
             is_before_deletion: moment.is_before_deletion,
             warnings: Vec::new(),
             undone: None,
-            is_blind: moment.selected.notes.iter().any(|it| it.contains(TWO_HISTORIES)),
+            is_blind: moment.selected.is_ambiguous,
             gone: BTreeSet::new(),
         }
     }
