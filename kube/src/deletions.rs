@@ -17,7 +17,7 @@ pub use watch::Watch;
 
 use crate::Object;
 use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
-use crate::undelete::is_unfinished;
+use crate::undelete::{is_unfinished, volume_of};
 
 /// Deletions in one namespace are one event if they are at most this far apart.
 const SERIES_MS: i64 = 2_000;
@@ -105,6 +105,11 @@ pub(crate) fn is_scaled_down_pod(object: &Object, owner: &Value) -> bool {
         && pod.is_some_and(|pod| object.name().ends_with(&format!("-{pod}")))
 }
 
+pub(crate) fn is_finished_pod(object: &Object) -> bool {
+    object.built_in_kind() == "Pod"
+        && ["Succeeded", "Failed"].contains(&object.text("/status/phase"))
+}
+
 fn is_uninstalled(object: &Object) -> bool {
     is_release_record(object) && object.label("status").starts_with("uninstall")
 }
@@ -166,6 +171,8 @@ pub struct Relations {
     is_uninstalled: bool,
     /// It is the record of the version that runs, which Helm never prunes.
     is_deployed: bool,
+    had_finished: bool,
+    volume: Option<Place>,
     /// Its labels.
     pub labels: Value,
 }
@@ -244,6 +251,8 @@ impl Trace {
             release: release_of(object),
             is_record: is_release_record(object),
             is_deployed: object.label("status") == "deployed",
+            had_finished: is_finished_pod(object),
+            volume: volume_of(object),
             is_uninstalled: is_uninstalled(object)
                 || self.relations.as_ref().is_some_and(|it| it.is_uninstalled),
             labels: json!(object.json["metadata"]["labels"]),
@@ -275,6 +284,16 @@ impl Trace {
             && !self.place.namespace.is_empty()
             && self.place.folder != CLAIMS
             && !REPLACED.contains(&&*self.place.folder)
+    }
+
+    /// Whether it is a pod that had run to its end.
+    pub fn had_finished(&self) -> bool {
+        self.relations.as_ref().is_some_and(|it| it.had_finished)
+    }
+
+    /// Its volume, if it is a claim that had one.
+    pub fn volume(&self) -> Option<&Place> {
+        self.relations.as_ref()?.volume.as_ref()
     }
 
     /// The Helm release that it belongs to or records, as its namespace and name.

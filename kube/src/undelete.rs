@@ -24,10 +24,12 @@ mod volumes;
 
 use std::time::Duration;
 
-pub use cluster::{Identity, identity};
+pub use cluster::{Identity, Loss, first_loss, identity};
 pub use plan::{Action, Plan, Step};
 pub use report::{Outcome, Report};
 pub use rules::portable;
+pub use stateful::is_claim_of;
+pub use volumes::volume_of;
 
 use crate::Object;
 

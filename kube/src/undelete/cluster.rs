@@ -3,7 +3,9 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
+use super::{is_unfinished, volume_of};
 use crate::client::{ApiError, Client, Method};
+use crate::deletions::Trace;
 use crate::layout::{NAMESPACES, Place};
 use crate::resources::Resource;
 use crate::{Object, State};
@@ -77,6 +79,31 @@ pub async fn identity(
         }
     }
     Ok(Identity::Unknown)
+}
+
+/// What the cluster lacks after a deletion.
+pub enum Loss {
+    /// The object.
+    Gone(Trace),
+    /// A claim of its name exists, but not with its volume.
+    Replaced(Trace),
+}
+
+/// The first of these deletions that is not undone. The cluster is asked, since the backup may
+/// not have its last seconds.
+pub async fn first_loss(client: &Client, state: &State, traces: Vec<Trace>) -> Option<Loss> {
+    for trace in traces {
+        match get_at(client, state, &trace.place).await {
+            Ok(Some(live)) if !live.is_terminating() && !is_unfinished(&live) => {
+                if trace.volume().is_some_and(|old| volume_of(&live).as_ref() != Some(old)) {
+                    return Some(Loss::Replaced(trace));
+                }
+            }
+            Err(_) if trace.is_back => {}
+            _ => return Some(Loss::Gone(trace)),
+        }
+    }
+    None
 }
 
 /// The first of the verbs that the user is known to lack.

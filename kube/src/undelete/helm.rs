@@ -16,7 +16,7 @@ pub(super) fn was_uninstalled(old: &Object, live: &Object) -> bool {
     is_release_record(live) && live.label("status") == "uninstalled" && !is_going(old)
 }
 
-fn release(step: &Step) -> Option<&str> {
+pub(super) fn release(step: &Step) -> Option<&str> {
     let Place { folder, namespace, name } = &step.place;
     recorded_release([folder, namespace, name])
 }

@@ -419,6 +419,9 @@ impl<'a> Plan<'a> {
                 (step.unready, step.action) =
                     (self.shortfall(&old, live), Action::Keep(Vec::new()));
             }
+            (Action::Blocked(_), Err(_), _) if step.is_root && helm::release(&step).is_some() => {
+                step.notes.push("only it tells which objects the release has".to_owned());
+            }
             (Action::Blocked(reason), _, Some(live))
                 if !live.is_terminating() && !self.options.overwrite =>
             {

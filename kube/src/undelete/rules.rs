@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use super::Options;
-use crate::deletions::is_scaled_down_pod;
+use crate::deletions::{is_finished_pod, is_scaled_down_pod};
 use crate::layout::Place;
 use crate::{Object, State};
 
@@ -88,7 +88,7 @@ pub(super) fn reason_to_skip(
         | "LeaseCandidate"
         | "CertificateSigningRequest"
         | "PodCertificateRequest" => "it is short-lived",
-        "Pod" if ["Succeeded", "Failed"].contains(&old.text("/status/phase")) => "it had finished",
+        _ if is_finished_pod(old) => "it had finished",
         "Pod" | "EndpointSlice" if controller.is_some() => MADE,
         "VolumeAttachment" | "IPAddress" | "CSIStorageCapacity" | "CSINode" | "ResourceSlice" => {
             MADE

@@ -24,6 +24,14 @@ fn ordinal(set: &Object, pod: &str) -> Option<i64> {
     pod.strip_prefix(set.name())?.strip_prefix('-')?.parse::<u32>().ok().map(i64::from)
 }
 
+/// Whether a claim has a name that this StatefulSet would give it.
+pub fn is_claim_of(set: &Place, claim: &Place) -> bool {
+    let stem = claim.name.rsplit_once('-').filter(|it| it.1.parse::<u32>().is_ok());
+    claim.folder == CLAIMS
+        && claim.namespace == set.namespace
+        && stem.and_then(|it| it.0.strip_suffix(&set.name)).is_some_and(|it| it.ends_with('-'))
+}
+
 /// The claims that the pods of a StatefulSet mount, each with the number of pods before its own.
 pub(super) fn claims(set: &Object) -> impl Iterator<Item = (i64, Place)> {
     (0..).zip(ordinals(set)).take(MOST_REPLICAS).flat_map(move |(before, ordinal)| {

@@ -24,7 +24,7 @@ pub(super) enum Binding {
 }
 
 /// The volume of a claim; `None` if it is no claim, or had none.
-pub(super) fn volume_of(old: &Object) -> Option<Place> {
+pub fn volume_of(old: &Object) -> Option<Place> {
     let name = old.text("/spec/volumeName");
     (old.built_in_kind() == "PersistentVolumeClaim" && !name.is_empty())
         .then(|| Place::new("persistentvolumes", "", name))

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use holdfast_kube::deletions::{
     Deletion, Mark, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
 };
-use holdfast_kube::layout::{NAMESPACES, Place};
+use holdfast_kube::layout::{CLAIMS, NAMESPACES, Place};
+use holdfast_kube::undelete::{is_claim_of, volume_of};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
@@ -19,6 +20,7 @@ use crate::text;
 /// Each deletion needs a state of its own.
 const MOST_DELETIONS: usize = 16;
 const VOLUMES: &str = "persistentvolumes";
+const STATEFUL_SETS: &str = "statefulsets";
 
 /// Objects that a moment lacks, and a state that has them.
 pub struct Addition {
@@ -28,6 +30,25 @@ pub struct Addition {
 
 fn parts(Place { folder, namespace, name }: &Place) -> [&str; 3] {
     [folder, namespace, name]
+}
+
+/// Whether a deleted object was in this container, of the release of this record, or a claim of
+/// this StatefulSet.
+fn holds(holder: &Place, trace: &Trace) -> bool {
+    let release = trace.release().map(|(namespace, name)| (&**namespace, &**name));
+    match recorded_release(parts(holder)) {
+        Some(name) => release == Some((&holder.namespace, name)),
+        None if holder.folder == STATEFUL_SETS => is_claim_of(holder, &trace.place),
+        None => is_inside(holder, parts(&trace.place)),
+    }
+}
+
+/// Whether it is the deletion of this object, or the uninstall of the release of this record.
+fn ends(holder: &Place, trace: &Trace) -> bool {
+    match recorded_release(parts(holder)) {
+        Some(_) => trace.is_uninstall() && holds(holder, trace),
+        None => trace.place == *holder,
+    }
 }
 
 fn minute_before(write: Mark) -> Since {
@@ -79,44 +100,40 @@ fn writes_around(holders: Vec<Place>) -> impl Fn([&str; 3]) -> Writes + Send + S
 }
 
 impl Past<'_> {
-    /// The object that was last deleted from these namespaces, definitions or Helm releases, and
-    /// is still gone. Only the time since their own last deletion counts.
+    /// What was deleted from these namespaces, definitions, Helm releases or StatefulSets since
+    /// their own last deletion, newest first: the objects that are still gone, and the claims that
+    /// had a volume.
     ///
     /// # Errors
     /// See [`PointError`].
-    pub async fn last_taken_from(&self, roots: &[Place]) -> Result<Option<Trace>, PointError> {
-        let release =
-            |it: &Place| Some((it.namespace.clone(), recorded_release(parts(it))?.to_owned()));
-        let releases = BTreeSet::from_iter(roots.iter().filter_map(release));
-        let holders = roots.iter().filter(|it| is_container(&it.folder) || release(it).is_some());
-        let holders = Vec::from_iter(holders.cloned());
+    pub async fn taken_from(&self, mut holders: Vec<Place>) -> Result<Vec<Trace>, PointError> {
+        holders.retain(|it| {
+            is_container(&it.folder)
+                || it.folder == STATEFUL_SETS
+                || recorded_release(parts(it)).is_some()
+        });
         if holders.is_empty() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let is_released = |it: &Trace| it.release().is_some_and(|it| releases.contains(it));
-        let is_own = |it: &Trace| match it.is_uninstall() {
-            true => is_released(it),
-            false => is_container(&it.place.folder) && holders.contains(&it.place),
-        };
-        let is_taken = |it: &&Trace| {
-            !it.is_back
-                && (is_released(it) || holders.iter().any(|own| is_inside(own, parts(&it.place))))
-        };
+        let ends_all = |it: &Trace| holders.iter().all(|holder| ends(holder, it));
         let wanted = writes_around(holders.clone());
-        let traces = self.deletions(Since::default(), wanted, is_own).await?.traces;
-        let gone = traces.iter().filter(is_taken).map(|it| (it.place.clone(), it.clone()));
-        let gone = BTreeMap::from_iter(gone);
-        let found = group(traces);
-        let since = found.iter().rev().take_while(|it| !it.roots.iter().any(is_own));
-        let deliberate = since.filter(|it| !it.is_routine && !it.has_record_back);
-        let mut taken = deliberate.flat_map(|deletion| {
+        let traces = self.deletions(Since::default(), wanted, ends_all).await?.traces;
+        let may_lack = |it: &&Trace| !it.is_back && !it.had_finished() || it.volume().is_some();
+        let lacking = traces.iter().filter(may_lack).map(|it| (it.place.clone(), it.clone()));
+        let (lacking, mut taken) = (BTreeMap::from_iter(lacking), Vec::new());
+        for deletion in group(traces).iter().rev() {
+            holders.retain(|holder| !deletion.roots.iter().any(|it| ends(holder, it)));
+            if deletion.is_routine || deletion.has_record_back {
+                continue;
+            }
             // An owner that is back makes its own objects anew.
             let is_undone = deletion.roots.iter().all(|it| it.is_back);
-            let others = deletion.others.iter().filter_map(|it| gone.get(it));
-            let others = others.filter(move |it| !is_undone || !it.is_routine());
-            deletion.roots.iter().filter(is_taken).chain(others)
-        });
-        Ok(taken.next().cloned())
+            let others = deletion.others.iter().filter_map(|it| lacking.get(it));
+            let others = others.filter(|it| !is_undone || !it.is_routine());
+            let own = deletion.roots.iter().filter(may_lack).chain(others);
+            taken.extend(own.filter(|it| holders.iter().any(|holder| holds(holder, it))).cloned());
+        }
+        Ok(taken)
     }
 
     /// The deletions that took something from the containers among `roots` in the minute before:
@@ -146,7 +163,8 @@ impl Past<'_> {
     }
 
     /// Adds to a moment what its containers had lost just before, each object in its last version.
-    /// What was made anew meanwhile stays as the moment has it.
+    /// What was made anew meanwhile stays as the moment has it, except for a claim that has lost
+    /// its volume that way.
     pub(super) async fn add_emptied(
         &self,
         moment: &mut Moment,
@@ -154,6 +172,7 @@ impl Past<'_> {
     ) -> Result<(), MomentError> {
         let (mut own, mut others) = self.just_before(roots).await?;
         others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
+        others.retain(|it| !it.has_record_back && it.roots.iter().any(|it| !it.is_back));
         moment.selected.notes.extend(others.iter().take(MOST_DELETIONS).map(|it| {
             format!(
                 "{WARNING}another deletion took objects from it just before, and is not in this \
@@ -191,7 +210,12 @@ impl Past<'_> {
             let Some(before) = self.before_first(&deletion.roots).await? else { continue };
             let draft = self.draft(&before, needed(std::slice::from_ref(deletion))).await?;
             let state = draft.finish(self.chain, &before.selected, self.reader)?;
-            let mut places = lost(deletion, &state, |it| !taken.contains(it));
+            let had_other_volume = |it: &Place| {
+                let volume = |state: &State| state.object(it).as_ref().and_then(volume_of);
+                it.folder == CLAIMS && volume(&state).is_some_and(|it| Some(it) != volume(&base))
+            };
+            let mut places =
+                lost(deletion, &state, |it| !taken.contains(it) || had_other_volume(it));
             // Its record brings what a release has elsewhere.
             let records = places.iter().filter(|it| recorded_release(parts(it)).is_some());
             moment.roots.extend(records.map(|it| (it.clone(), None)));

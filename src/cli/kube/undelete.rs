@@ -161,11 +161,13 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         );
     }
     search.check_is_newest(&choice, &client).await?;
-    let undone = std::mem::take(&mut choice.undone);
+
     let mut plan =
         Plan::make(&choice.state, &choice.roots, &client, arguments.options(&selection)).await?;
+    let taken = search.taken_from(&choice, &plan, &client).await?;
     // Objects of these names exist, but they may be empty shells of the deleted ones.
-    let earlier = match undone.filter(|_| !plan.writes() && !plan.is_blocked()) {
+    let may_be_shell = !plan.writes() && !plan.is_blocked() && taken.is_none();
+    let earlier = match choice.undone.take().filter(|_| may_be_shell) {
         Some(moment) => Some(search.before(moment).await?),
         None => None,
     };
@@ -181,10 +183,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
              after {time}"
         ));
     }
-    let may_be_emptied = arguments.which.is_default()
-        && !choice.is_before_deletion
-        && (earlier.is_none() || !plan.writes());
-    let taken = if may_be_emptied { search.taken_from(&choice).await? } else { None };
+
     plan.warnings.extend(taken.clone());
     arguments.say(format_args!(
         "From revision {} ({time}), {reason}.\nInto {server} (context {context}), which {}.\n{plan}",

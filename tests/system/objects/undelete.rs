@@ -533,6 +533,7 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     })
     .await;
     assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is a new claim"]);
+    assert_has(&failure(&cluster.undelete("sts/db").await), &["does not have its volume"]);
     cluster.kubectl("delete sts/db --cascade=foreground");
     let made = failure(&cluster.undelete(&format!("pod/db-1 --revision {whole}")).await);
     assert_has(&made, &["BLOCKED    pod default/db-1: a controller makes it"]);
@@ -563,6 +564,13 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     }
     out(cluster.undelete("deploy/blog --wait 1s").await);
     assert_has(&out(cluster.undelete("--helm-release blog").await), &["Nothing is missing"]);
+
+    cluster.kubectl("delete deploy/blog");
+    cluster.stored().await;
+    let keyless = format!("kube {}", cluster.undelete_line("--helm-release blog"));
+    assert_has(&failure(&on_vault(&site, &keyless).await), &["which objects the release has"]);
+    emptied_after_its_return(&mut cluster).await;
+    claim_made_anew(&mut cluster).await;
 
     let before = cluster.contents();
     cluster.kubectl("delete db/orders -n shop");
@@ -606,6 +614,40 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
         &plan,
         &["create     persistentvolume shop-data", "create     configmap shop/settings"],
     );
+}
+
+async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
+    for line in ["create ns again", "create cm a -n again", "delete ns again"] {
+        cluster.kubectl(line);
+    }
+    out(cluster.undelete("ns/again --wait 1s").await);
+    for line in ["delete cm a -n again", "create ns beside", "delete ns beside"] {
+        cluster.kubectl(line);
+    }
+    let warning = "configmap again/a was deleted from it";
+    let alone = failure(&cluster.undelete("ns/again").await);
+    assert_has(&alone, &[warning, "also deleted as a whole"]);
+    assert!(!alone.contains("--revision"), "{alone}");
+
+    let both = "ns/default ns/beside --wait 1s";
+    out(cluster.undelete(both).await);
+    assert_has(&failure(&cluster.undelete(both).await), &["default/blog was deleted from it"]);
+}
+
+async fn claim_made_anew(cluster: &mut Cluster<'_>) {
+    let claim = |volume: &str| {
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": {"name": "data", "namespace": "files"},
+            "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "none",
+                "resources": {"requests": {"storage": "1Gi"}}, "volumeName": volume}})
+    };
+    cluster.kubectl("create ns files");
+    cluster.create(&claim("old-disk"));
+    cluster.kubectl("delete pvc/data -n files");
+    cluster.create(&claim(""));
+    assert_has(&failure(&cluster.undelete("ns/files").await), &["does not have its volume"]);
+    cluster.kubectl("delete ns files");
+    assert_has(&failure(&cluster.undelete("ns/files --dry-run").await), &["volume old-disk"]);
 }
 
 async fn emptied_namespace(cluster: &mut Cluster<'_>) {

@@ -10,10 +10,9 @@ use holdfast_kube::deletions::{Trace, is_short_lived, recorded_release};
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
 use holdfast_kube::selection::{Selection, Target};
-use holdfast_kube::undelete::Plan;
+use holdfast_kube::undelete::{Action, Loss, Plan, first_loss};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::moment::{Moment, Series};
-
 use holdfast_restore::text;
 use std::collections::BTreeSet;
 
@@ -120,8 +119,12 @@ impl Search<'_> {
                 (choice, None)
             }
             (None, undone) => {
-                let reason =
-                    "the newest state: the backup has no deletion of them since their creation";
+                let reason = match self.arguments.helm_release {
+                    Some(_) => "the newest state: the backup has no uninstall of it",
+                    None => {
+                        "the newest state: the backup has no deletion of them since their creation"
+                    }
+                };
                 let choice = self.at_chosen_state(reason).await?.unless_empty();
                 let tell = |_: &_| warnings.iter().for_each(|it| eprintln!("WARNING: {it}"));
                 (choice.inspect_err(tell)?, undone)
@@ -167,22 +170,42 @@ impl Search<'_> {
         Ok(Choice::new(state, roots, moment))
     }
 
-    /// Says so if a namespace, a definition or a release among the roots has lost objects.
-    pub(super) async fn taken_from(&self, choice: &Choice) -> anyhow::Result<Option<String>> {
+    /// Says so if something that was named and is kept has lost objects.
+    pub(super) async fn taken_from(
+        &self,
+        choice: &Choice,
+        plan: &Plan<'_>,
+        client: &Client,
+    ) -> anyhow::Result<Option<String>> {
         // A broad selection means the objects that match, not what is in them.
-        if !self.selection.has_names() && self.arguments.helm_release.is_none() {
+        let is_named = self.selection.has_names() || self.arguments.helm_release.is_some();
+        if !is_named || !self.arguments.which.is_default() {
             return Ok(None);
         }
         let _progress = self.source.progress();
-        Ok(self.past.last_taken_from(&choice.roots).await?.map(|it| {
-            let time = it.began.time_ms.map(|it| format!(" ({})", text::time(it)));
-            format!(
-                "{} was deleted from it{}, and is not in this plan; `holdfast kube deleted` lists \
-                 each deletion with its command",
-                title(&it.place),
-                time.unwrap_or_default()
-            )
-        }))
+        let roots = BTreeSet::from_iter(&choice.roots);
+        let kept = plan.steps.iter().filter(|it| matches!(it.action, Action::Keep(_)));
+        let kept = kept.map(|it| &it.place).filter(|it| roots.contains(it));
+        let mut taken = self.past.taken_from(kept.cloned().collect()).await?;
+        let planned = plan.steps.iter().filter(|it| it.action.writes());
+        let planned = BTreeSet::from_iter(planned.map(|it| &it.place));
+        taken.retain(|it| !planned.contains(&it.place));
+        let (trace, fate) = match first_loss(client, &choice.state, taken).await {
+            None => return Ok(None),
+            Some(Loss::Gone(trace)) => (trace, "is not in this plan"),
+            Some(Loss::Replaced(trace)) => (trace, "the new claim does not have its volume"),
+        };
+        let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
+        let whole = match choice.undone {
+            Some(_) => ". What you named was also deleted as a whole, and created again",
+            None => "",
+        };
+        Ok(Some(format!(
+            "{} was deleted from it{}, and {fate}{whole}; `holdfast kube deleted` lists each \
+             deletion with its command",
+            title(&trace.place),
+            time.unwrap_or_default()
+        )))
     }
 
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.
