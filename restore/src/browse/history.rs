@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
+use futures::future::RemoteHandle;
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use holdfast_core::record::KeyValue;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::format::{OpenedLog, OwnedRecord, Record};
@@ -76,9 +77,11 @@ pub struct KeyHistory<'a> {
 
 type Objects = BoxStream<'static, Result<(OpenedLog, Vec<OwnedRecord>), ChainError>>;
 
+type Scan = RemoteHandle<Result<Vec<KeyChange>, BrowseError>>;
+
 enum Part<'a> {
     /// A snapshot's records after a point.
-    Snapshot(&'a CatalogueEntry, RecoveryPoint),
+    Snapshot(&'a CatalogueEntry, RecoveryPoint, Option<Scan>),
     /// The log of a span up to a revision.
     Log(&'a Span, i64, Option<Objects>),
 }
@@ -146,7 +149,7 @@ impl<'a> KeyHistory<'a> {
             let mut reached = RecoveryPoint { revision: 1, time_ms: 0 };
             for (at, span) in spans.iter().enumerate() {
                 if reached.revision < span.base.revision {
-                    parts.push(Part::Snapshot(&span.base, reached));
+                    parts.push(Part::Snapshot(&span.base, reached, None));
                 }
                 let next = spans.get(at + 1).map_or(i64::MAX, |next| next.base.revision);
                 parts.push(Part::Log(span, next, None));
@@ -185,7 +188,7 @@ impl<'a> KeyHistory<'a> {
     /// Leaves out the parts of the vault that end before this time.
     pub fn skip_before(&mut self, time_ms: i64) {
         self.parts.retain(|part| match part {
-            Part::Snapshot(entry, _) => entry.time_ms >= time_ms,
+            Part::Snapshot(entry, ..) => entry.time_ms >= time_ms,
             Part::Log(span, ..) => span.end().time_ms >= time_ms || span.route.complete_ms == 0,
         });
     }
@@ -193,11 +196,22 @@ impl<'a> KeyHistory<'a> {
     /// Leaves out the other histories, and the parts of this one that end below a revision.
     pub fn skip_below(&mut self, lineage: &[u8], revision: i64) {
         self.parts.retain(|part| match part {
-            Part::Snapshot(entry, _) => entry.lineage_id == lineage && entry.revision >= revision,
+            Part::Snapshot(entry, ..) => entry.lineage_id == lineage && entry.revision >= revision,
             Part::Log(span, ..) => {
                 span.base.lineage_id == lineage && span.route.through >= revision
             }
         });
+    }
+
+    /// Reads the next snapshot beside the log that follows it. That pays for a caller who will come
+    /// to it.
+    pub fn read_ahead(&mut self) {
+        let next = self.parts.iter().rposition(|part| matches!(part, Part::Snapshot(..)));
+        if let Some(at) = next
+            && let Part::Snapshot(entry, after, None) = self.parts[at]
+        {
+            self.parts[at] = Part::Snapshot(entry, after, Some(self.scan(entry, after)));
+        }
     }
 
     /// The change before the last one.
@@ -209,7 +223,9 @@ impl<'a> KeyHistory<'a> {
             && let Some(part) = self.parts.pop()
         {
             match part {
-                Part::Snapshot(entry, after) => self.read_snapshot(entry, after).await?,
+                Part::Snapshot(entry, after, scan) => {
+                    self.read_snapshot(entry, after, scan).await?
+                }
                 Part::Log(span, through, objects) => {
                     let mut objects = objects.unwrap_or_else(|| {
                         let keys = self.wanted.keys.clone();
@@ -254,20 +270,18 @@ impl<'a> KeyHistory<'a> {
     async fn read_snapshot(
         &mut self,
         entry: &CatalogueEntry,
-        RecoveryPoint { revision: after, time_ms }: RecoveryPoint,
+        reached @ RecoveryPoint { revision: after, time_ms }: RecoveryPoint,
+        scan: Option<Scan>,
     ) -> Result<(), BrowseError> {
-        let served_ms = (time_ms, entry.time_ms);
         if after + 1 < entry.compact_revision {
             let (first, last) = (after + 1, entry.compact_revision - 1);
             self.unknown.push(Unknown { first, last, lineage: entry.lineage_id.to_vec() });
         }
-        let (keys, lineage, mut found) =
-            (self.wanted.clone(), entry.lineage_id.clone(), Vec::new());
         if let Keys::Exact(key) = &self.wanted.keys {
+            let (keys, mut found) = (&self.wanted, Vec::new());
             let is_known = |record: &Record<'_>| {
-                found.extend(
-                    keys.change(record, &lineage, served_ms).filter(|_| record.main > after),
-                );
+                let change = keys.change(record, &entry.lineage_id, (time_ms, entry.time_ms));
+                found.extend(change.filter(|_| record.main > after));
                 record.main <= after
             };
             let view = SnapshotView::open(self.chain, entry.number).await?;
@@ -275,19 +289,31 @@ impl<'a> KeyHistory<'a> {
             self.changes.extend(found.into_iter().rev());
             return Ok(());
         }
-        let after = after.max(entry.compact_revision - 1);
-        let reader = SnapshotReader::open(&mut self.chain.clone(), entry.number).await?;
-        let mut stream = reader.records_after(after, ReadOptions::default());
-        self.changes = blocking(move || {
-            while let Some(record) = stream.next()? {
-                let change =
-                    keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
-                let is_chosen = matches!(keys.keys, Keys::Chosen(_));
-                found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));
-            }
-            Ok::<_, BrowseError>(found)
-        })
-        .await?;
+        self.changes = scan.unwrap_or_else(|| self.scan(entry, reached)).await?;
         Ok(())
+    }
+
+    /// Begins to read the records that a snapshot has after a point.
+    fn scan(&self, entry: &CatalogueEntry, reached: RecoveryPoint) -> Scan {
+        let (mut chain, number, keys) = (self.chain.clone(), entry.number, self.wanted.clone());
+        let (lineage, served_ms) = (entry.lineage_id.clone(), (reached.time_ms, entry.time_ms));
+        let after = reached.revision.max(entry.compact_revision - 1);
+        let scan = async move {
+            let reader = SnapshotReader::open(&mut chain, number).await?;
+            let mut stream = reader.records_after(after, ReadOptions::default());
+            blocking(move || {
+                let (is_chosen, mut found) = (matches!(keys.keys, Keys::Chosen(_)), Vec::new());
+                while let Some(record) = stream.next()? {
+                    let change =
+                        keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
+                    found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));
+                }
+                Ok(found)
+            })
+            .await
+        };
+        let (task, handle) = scan.remote_handle();
+        tokio::spawn(task);
+        handle
     }
 }

@@ -144,6 +144,8 @@ impl<'a> Past<'a> {
     ) -> Result<Option<(Place, KeyChange)>, BrowseError> {
         history.skip_before(since.time_ms);
         history.skip_below(lineage, since.revision);
+        history.read_ahead();
+
         let is_inside = |it: &KeyChange| {
             it.served_ms.1 >= since.time_ms && it.entry.mod_revision >= since.revision
         };

@@ -1,7 +1,7 @@
 //! Reads the log from its end backwards: the changes of some keys, or its last records.
 
 use super::Place;
-use super::objects::{Log, LogEnd};
+use super::objects::{Log, LogEnd, spawn};
 use super::route::Route;
 use crate::access::AccessError;
 use crate::chain::ChainError;
@@ -57,7 +57,12 @@ impl Log {
             (!parts.is_empty()).then(|| parts.split_off(parts.len().saturating_sub(count)))
         });
         let log = self.clone();
-        let read = move |batch| log.clone().read_parts(batch, wanted.clone());
+        let read = move |batch: Vec<Part>| {
+            // A search that has come this far is likely to go on.
+            let mut log = log.clone();
+            log.first_requests = log.first_requests.max(batch.len());
+            spawn(log.read_parts(batch, wanted.clone()))
+        };
         futures::stream::iter(batches).map(read).buffered(2).try_flatten().boxed()
     }
 

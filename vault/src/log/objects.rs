@@ -36,6 +36,8 @@ pub struct Log {
     listing: Arc<Listing>,
     learned: Arc<Mutex<Learned>>,
     cache: Option<Arc<Mutex<Cache>>>,
+    /// How many objects a reader asks for before it has consumed any.
+    pub(super) first_requests: usize,
 }
 
 #[derive(Default)]
@@ -94,7 +96,7 @@ impl Log {
     #[crate::boxed]
     pub async fn list(chain: &Chain) -> Result<Log, ChainError> {
         let (access, listing) = (chain.access().clone(), Listing::of(chain).await?.into());
-        Ok(Log { access, listing, learned: Arc::default(), cache: None })
+        Ok(Log { access, listing, learned: Arc::default(), cache: None, first_requests: 8 })
     }
 
     /// Makes it keep what it fetches from a remote store.
@@ -243,7 +245,8 @@ impl Log {
         type Request = (Place, RemoteHandle<Result<OpenedLog, ChainError>>);
         let most = if self.is_remote() { AHEAD_REQUESTS } else { 4 };
         // Many readers stop early, so the number of requests grows with what was consumed.
-        let start = (self.clone(), places.fuse(), VecDeque::<Request>::new(), 0, 8.min(most));
+        let width = self.first_requests.min(most);
+        let start = (self.clone(), places.fuse(), VecDeque::<Request>::new(), 0, width);
         futures::stream::unfold(
             start,
             move |(log, mut places, mut ahead, mut bytes, width)| async move {
@@ -350,7 +353,9 @@ impl Log {
 }
 
 /// Runs `work` as a task until it ends or the handle is dropped.
-fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> RemoteHandle<T> {
+pub(super) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> RemoteHandle<T> {
     let (task, handle) = work.remote_handle();
     tokio::spawn(task);
     handle

@@ -36,8 +36,8 @@ pub use pool::RecordStream;
 /// How a snapshot is read.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOptions {
-    /// Threads that fetch and open frames. 0: as many as there are processors, at most 8, and at
-    /// least 4 if the store is not a local directory.
+    /// Threads that fetch and open frames. 0: 8, but for a local directory no more than there are
+    /// processors.
     pub threads: usize,
     /// How many decrypted bytes may wait for the consumer.
     pub window_bytes: u64,

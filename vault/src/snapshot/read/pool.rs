@@ -193,7 +193,8 @@ impl Shared {
         let processors = std::thread::available_parallelism().map_or(2, |count| count.get());
         let threads = match options.threads {
             0 if local => processors.min(8),
-            0 => processors.clamp(4, 8),
+            // They mostly wait.
+            0 => 8,
             given => given.min(64),
         };
         let remote =
