@@ -165,6 +165,7 @@ impl<'a> Plan<'a> {
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
         plan.bind_claims().await?;
+        plan.check_released().await;
         plan.check_rights().await;
         plan.check_releases().await;
         plan.check_scaling().await;

@@ -3,12 +3,19 @@
 //! Nothing here can have a volume deleted. A volume that exists is only pointed at the claim that
 //! replaces its old one, and one that is created has the reclaim policy Retain.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::LostVolumes;
+use super::cluster::get_at;
+use super::plan::{Action, Plan};
 use super::rules::remove;
 use crate::Object;
-use crate::layout::Place;
+use crate::layout::{CLAIMS, Place};
+use crate::print::title;
+
+const EMPTY: &str = "--lost-volumes empty asks for another one";
 
 /// What happens to a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +48,7 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
         it.json["spec"]["claimRef"].is_null()
             || is_reserved_for(it, old) && ["", old.uid()].contains(&it.text("/spec/claimRef/uid"))
     };
-    const EMPTY: &str = "--lost-volumes empty asks for another one";
+
     match (volume, lost) {
         (Some(volume), _) if is_free(volume) && !volume.is_terminating() => Binding::Old,
         (_, Some(LostVolumes::Empty)) => Binding::Empty,
@@ -55,6 +62,52 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
         (Some(_), _) => {
             Binding::Undecided(format!("its volume {name} has gone to another claim; {EMPTY}"))
         }
+    }
+}
+
+impl Plan<'_> {
+    /// A claim may itself be the empty successor of the one that the operator wants. The volume
+    /// of that one tells so, since it is still reserved for it.
+    pub(super) async fn check_released(&mut self) {
+        let mut reserved = BTreeMap::<_, Vec<_>>::new();
+        for entry in self.state.entries("persistentvolumes", None) {
+            let Ok(volume) = entry.object() else { continue };
+            let field = |name: &str| volume.text(&format!("/spec/claimRef/{name}"));
+            let claim = Place::new(CLAIMS, field("namespace"), field("name"));
+            reserved.entry(claim).or_default().push((entry.place(), field("uid").to_owned()));
+        }
+        for at in 0..self.steps.len() {
+            let step = &self.steps[at];
+            let is_used = step.is_missing() || matches!(step.action, Action::Keep(_));
+            let volumes = reserved.remove(&step.place).filter(|_| is_used).unwrap_or_default();
+            let others = volumes.into_iter().filter(|it| !["", &step.old_uid].contains(&&*it.1));
+            let Some(volume) = self.first_reserved(others.collect()).await else { continue };
+            let is_bound = self.old(step).is_ok_and(|it| volume_of(&it).is_some());
+            let text = format!(
+                "an earlier claim of its name had volume {}, which still exists; `holdfast kube \
+                 deleted` lists its deletion",
+                volume.name
+            );
+            let step = &mut self.steps[at];
+            if is_bound || self.options.lost_volumes == Some(LostVolumes::Empty) {
+                self.warnings.push(format!("{}: {text}", title(&step.place)));
+            } else if step.is_missing() {
+                step.action = Action::Blocked(format!("{text}, and {EMPTY}"));
+            } else {
+                step.unready.get_or_insert(text);
+            }
+        }
+    }
+
+    /// The first of these volumes that the cluster still reserves for the claim with that UID.
+    async fn first_reserved(&self, volumes: Vec<(Place, String)>) -> Option<Place> {
+        for (place, uid) in volumes {
+            let live = get_at(self.client, self.state, &place).await;
+            if live.map_or(true, |it| it.is_some_and(|it| it.text("/spec/claimRef/uid") == uid)) {
+                return Some(place);
+            }
+        }
+        None
     }
 }
 

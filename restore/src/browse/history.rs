@@ -301,9 +301,14 @@ impl<'a> KeyHistory<'a> {
         let scan = async move {
             let reader = SnapshotReader::open(&mut chain, number).await?;
             let mut stream = reader.records_after(after, ReadOptions::default());
+            // The thread ends soon after this future is dropped.
+            let waiting = Arc::new(());
+            let waiter = Arc::downgrade(&waiting);
             blocking(move || {
                 let (is_chosen, mut found) = (matches!(keys.keys, Keys::Chosen(_)), Vec::new());
-                while let Some(record) = stream.next()? {
+                while waiter.strong_count() > 0
+                    && let Some(record) = stream.next()?
+                {
                     let change =
                         keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
                     found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));

@@ -172,7 +172,7 @@ impl Past<'_> {
     ) -> Result<(), MomentError> {
         let (mut own, mut others) = self.just_before(roots).await?;
         others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
-        others.retain(|it| !it.has_record_back && it.roots.iter().any(|it| !it.is_back));
+
         moment.selected.notes.extend(others.iter().take(MOST_DELETIONS).map(|it| {
             format!(
                 "{WARNING}another deletion took objects from it just before, and is not in this \
@@ -212,7 +212,10 @@ impl Past<'_> {
             let state = draft.finish(self.chain, &before.selected, self.reader)?;
             let had_other_volume = |it: &Place| {
                 let volume = |state: &State| state.object(it).as_ref().and_then(volume_of);
-                it.folder == CLAIMS && volume(&state).is_some_and(|it| Some(it) != volume(&base))
+                let is_better = |old: Place| {
+                    volume(&base).is_none_or(|new| new != old && base.get(&old).is_some())
+                };
+                it.folder == CLAIMS && volume(&state).is_some_and(is_better)
             };
             let mut places =
                 lost(deletion, &state, |it| !taken.contains(it) || had_other_volume(it));

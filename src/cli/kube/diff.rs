@@ -3,11 +3,12 @@
 use super::super::browse::{output, written};
 use super::super::point::PointArguments;
 use super::{Problems, ScopeArguments, SourceArguments};
+use anyhow::ensure;
 use clap::Args;
 use holdfast_kube::deletions::is_short_lived;
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::{diff, title};
-use holdfast_kube::selection::Selection;
+use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::state::Entry;
 use holdfast_kube::{Object, State};
 use std::collections::BTreeSet;
@@ -49,10 +50,10 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
     let points = [arguments.first.select(chain).await?, arguments.second.select(chain).await?];
     let states =
         [source.state(&points[0], &selection).await?, source.state(&points[1], &selection).await?];
-    let places = changed(&selection, &states)?;
     if states.iter().all(|it| it.all().next().is_none()) {
         source.check_is_kubernetes(&points[1]).await?;
     }
+    let places = changed(&selection, &states)?;
     let (mut out, mut problems, mut is_same) = (output(), Problems::default(), true);
     for place in places {
         let read = |it: &State| it.get(&place).map(|entry| problems.check(&place, entry.object()));
@@ -82,6 +83,10 @@ fn changed(selection: &Selection, states: &[State; 2]) -> anyhow::Result<BTreeSe
     let mut resources = states[0].resources.clone();
     states[1].resources.iter().for_each(|it| resources.add((**it).clone()));
     let targets = selection.targets(&resources)?;
+    for named in targets.iter().filter_map(Target::place) {
+        let exists = states.iter().any(|it| it.get(&named).is_some());
+        ensure!(exists, "{} existed at neither moment", title(&named));
+    }
     let is_wanted = |it: &Entry<'_>| {
         selection.covers(&targets, [it.folder, it.namespace, it.name])
             && (selection.has_types() || !is_short_lived(it.folder))

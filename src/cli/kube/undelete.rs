@@ -171,10 +171,16 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         Some(moment) => Some(search.before(moment).await?),
         None => None,
     };
-    if let Some(Choice { state, roots, .. }) = &earlier {
-        plan = Plan::make(state, roots, &client, arguments.options(&selection)).await?;
+    let mut earlier = earlier.as_ref();
+    if let Some(Choice { state, roots, .. }) = earlier {
+        let other = Plan::make(state, roots, &client, arguments.options(&selection)).await?;
+        if plan.is_ready() || other.writes() || other.is_blocked() || !other.is_ready() {
+            plan = other;
+        } else {
+            earlier = None;
+        }
     }
-    let Choice { state, time, reason, .. } = earlier.as_ref().unwrap_or(&choice);
+    let Choice { state, time, reason, .. } = earlier.unwrap_or(&choice);
     plan.warnings.extend(choice.warnings.iter().cloned());
     let is_newest = arguments.which.is_default() && !choice.is_before_deletion && earlier.is_none();
     if is_newest && plan.steps.iter().any(Step::is_missing) {
@@ -191,7 +197,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         doubt.unwrap_or("is the cluster of this backup")
     ));
     let caveat = match earlier {
-        Some(Choice { has_additions, .. }) if plan.writes() => {
+        Some(&Choice { has_additions, .. }) if plan.writes() => {
             Some(Caveat::Undone { has_additions })
         }
         _ if taken.is_some() => Some(Caveat::Emptied),

@@ -243,6 +243,9 @@ async fn logs_and_diffs_hide_secrets_and_control_characters() {
         &["+  password: bmV3"],
     );
     assert_eq!(out(on_vault(&log.site, &format!("{diff}x")).await), "");
+    let mistyped = failure(&on_vault(&log.site, &format!("{diff} secret/logon")).await);
+    assert_has(&mistyped, &["secret shop/logon existed at neither moment"]);
+
     assert_has(
         &failure(&on_vault(&log.site, "kube get secret/none -n shop").await),
         &["not found at revision"],

@@ -648,6 +648,23 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
     assert_has(&failure(&cluster.undelete("ns/files").await), &["does not have its volume"]);
     cluster.kubectl("delete ns files");
     assert_has(&failure(&cluster.undelete("ns/files --dry-run").await), &["volume old-disk"]);
+
+    // Only the volume remembers the first claim.
+    cluster.kubectl("create ns files");
+    cluster.create(&claim(""));
+    cluster.create(&json!({"apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": "old-disk"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
+            "hostPath": {"path": "/old"},
+            "claimRef": {"namespace": "files", "name": "data", "uid": "earlier"}}}));
+    let earlier = "an earlier claim of its name had volume old-disk";
+    assert_has(&failure(&cluster.undelete("pvc/data -n files").await), &[earlier]);
+    cluster.kubectl("delete ns files");
+    let twice = failure(&cluster.undelete("ns/files --dry-run").await);
+    assert_has(&twice, &["another deletion took objects from it"]);
+    cluster.kubectl("create ns files");
+    let blocked = failure(&cluster.undelete("pvc/data -n files").await);
+    assert_has(&blocked, &[&format!("BLOCKED    persistentvolumeclaim files/data: {earlier}")]);
 }
 
 async fn emptied_namespace(cluster: &mut Cluster<'_>) {
