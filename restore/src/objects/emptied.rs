@@ -28,6 +28,16 @@ pub struct Addition {
     pub(super) state: State,
 }
 
+/// What namespaces, definitions, Helm releases or StatefulSets may lack, newest first: the deleted
+/// objects that are still gone, and the claims that had a volume.
+#[derive(Default)]
+pub struct Taken {
+    /// Since their own last deletion.
+    pub since: Vec<Trace>,
+    /// With that deletion.
+    pub along: Vec<Trace>,
+}
+
 fn parts(Place { folder, namespace, name }: &Place) -> [&str; 3] {
     [folder, namespace, name]
 }
@@ -100,29 +110,28 @@ fn writes_around(holders: Vec<Place>) -> impl Fn([&str; 3]) -> Writes + Send + S
 }
 
 impl Past<'_> {
-    /// What was deleted from these namespaces, definitions, Helm releases or StatefulSets since
-    /// their own last deletion, newest first: the objects that are still gone, and the claims that
-    /// had a volume.
+    /// What was deleted from these objects.
     ///
     /// # Errors
     /// See [`PointError`].
-    pub async fn taken_from(&self, mut holders: Vec<Place>) -> Result<Vec<Trace>, PointError> {
+    pub async fn taken_from(&self, mut holders: Vec<Place>) -> Result<Taken, PointError> {
         holders.retain(|it| {
             is_container(&it.folder)
                 || it.folder == STATEFUL_SETS
                 || recorded_release(parts(it)).is_some()
         });
         if holders.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Taken::default());
         }
         let ends_all = |it: &Trace| holders.iter().all(|holder| ends(holder, it));
         let wanted = writes_around(holders.clone());
         let traces = self.deletions(Since::default(), wanted, ends_all).await?.traces;
         let may_lack = |it: &&Trace| !it.is_back && !it.had_finished() || it.volume().is_some();
         let lacking = traces.iter().filter(may_lack).map(|it| (it.place.clone(), it.clone()));
-        let (lacking, mut taken) = (BTreeMap::from_iter(lacking), Vec::new());
+        let (lacking, mut taken) = (BTreeMap::from_iter(lacking), Taken::default());
         for deletion in group(traces).iter().rev() {
-            holders.retain(|holder| !deletion.roots.iter().any(|it| ends(holder, it)));
+            let is_ended = |holder: &mut Place| deletion.roots.iter().any(|it| ends(holder, it));
+            let ended = Vec::from_iter(holders.extract_if(.., is_ended));
             if deletion.is_routine || deletion.has_record_back {
                 continue;
             }
@@ -131,7 +140,11 @@ impl Past<'_> {
             let others = deletion.others.iter().filter_map(|it| lacking.get(it));
             let others = others.filter(|it| !is_undone || !it.is_routine());
             let own = deletion.roots.iter().filter(may_lack).chain(others);
-            taken.extend(own.filter(|it| holders.iter().any(|holder| holds(holder, it))).cloned());
+            for trace in own {
+                let is_of = |all: &[Place]| all.iter().any(|holder| holds(holder, trace));
+                taken.since.extend(is_of(&holders).then(|| trace.clone()));
+                taken.along.extend(is_of(&ended).then(|| trace.clone()));
+            }
         }
         Ok(taken)
     }

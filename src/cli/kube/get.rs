@@ -93,6 +93,11 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         missing.is_empty(),
         "not found at revision {revision}: {missing}; `holdfast kube log` tells when an object existed"
     );
+    for resource in targets.iter().map(|it| &it.resource) {
+        let name = resource.qualified(&resource.plural);
+        let is_known = state.resources.in_folder(&resource.folder).is_some();
+        ensure!(is_known, "the cluster had no type {name:?} at revision {revision}");
+    }
     match targets.iter().find_map(|it| it.namespace.as_ref()) {
         _ if count > 0 => {}
         Some(namespace) => {

@@ -14,9 +14,11 @@ use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Identity, Options, Plan, Step};
 use holdfast_restore::objects::deletions::Past;
+use holdfast_restore::objects::emptied::Taken;
 use holdfast_restore::point::Points;
 use search::{Choice, Search};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -145,26 +147,13 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let past = Past { chain, points: &points, reader: &source.reader };
     let search = Search { arguments, source: &source, selection: &selection, past };
     let mut choice = search.choose().await?;
-    let (context, server) = (plain(&client.config().context), plain(client.config().server()));
-    let doubt = match undelete::identity(&client, &choice.state, &choice.roots).await? {
-        Identity::Same => None,
-        Identity::Other => {
-            Some("is not the cluster of this backup: its namespace kube-system has another UID")
-        }
-        Identity::Unknown => {
-            Some("may not be the cluster of this backup: the user can read nothing that tells")
-        }
-    };
-    if let Some(doubt) = doubt.filter(|_| !arguments.other_cluster) {
-        bail!(
-            "{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster"
-        );
-    }
+    let destination = destination(arguments, &client, &choice).await?;
     search.check_is_newest(&choice, &client).await?;
 
     let mut plan =
         Plan::make(&choice.state, &choice.roots, &client, arguments.options(&selection)).await?;
-    let taken = search.taken_from(&choice, &plan, &client).await?;
+    let Taken { since, mut along } = search.taken(&choice, &plan).await?;
+    let mut taken = choice.loss(since, &client).await;
     // Objects of these names exist, but they may be empty shells of the deleted ones.
     let may_be_shell = !plan.writes() && !plan.is_blocked() && taken.is_none();
     let earlier = match choice.undone.take().filter(|_| may_be_shell) {
@@ -190,11 +179,16 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         ));
     }
 
+    if taken.is_none() {
+        // One plan covers one deletion, and another of the names may have had its own.
+        let planned = BTreeSet::from_iter(plan.steps.iter().map(|it| &it.place));
+        along.retain(|it| !planned.contains(&it.place));
+        taken = choice.loss(along, &client).await;
+    }
     plan.warnings.extend(taken.clone());
     arguments.say(format_args!(
-        "From revision {} ({time}), {reason}.\nInto {server} (context {context}), which {}.\n{plan}",
-        state.revision,
-        doubt.unwrap_or("is the cluster of this backup")
+        "From revision {} ({time}), {reason}.\nInto {destination}.\n{plan}",
+        state.revision
     ));
     let caveat = match earlier {
         Some(&Choice { has_additions, .. }) if plan.writes() => {
@@ -203,7 +197,32 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         _ if taken.is_some() => Some(Caveat::Emptied),
         _ => choice.is_blind.then_some(Caveat::Blind),
     };
-    carry_out(arguments, &plan, &server, state.revision, caveat).await
+    carry_out(arguments, &plan, &plain(client.config().server()), state.revision, caveat).await
+}
+
+/// Describes the cluster, or refuses it if it may not be that of the backup.
+async fn destination(
+    arguments: &UndeleteArguments,
+    client: &Client,
+    choice: &Choice,
+) -> anyhow::Result<String> {
+    let (context, server) = (plain(&client.config().context), plain(client.config().server()));
+    let doubt = match undelete::identity(client, &choice.state, &choice.roots).await? {
+        Identity::Same => None,
+        Identity::Other => {
+            Some("is not the cluster of this backup: its namespace kube-system has another UID")
+        }
+        Identity::Unknown => {
+            Some("may not be the cluster of this backup: the user can read nothing that tells")
+        }
+    };
+    if let Some(doubt) = doubt.filter(|_| !arguments.other_cluster) {
+        bail!(
+            "{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster"
+        );
+    }
+    let which = doubt.unwrap_or("is the cluster of this backup");
+    Ok(format!("{server} (context {context}), which {which}"))
 }
 
 /// Why a plan is not taken at its word.

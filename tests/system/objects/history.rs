@@ -245,6 +245,8 @@ async fn logs_and_diffs_hide_secrets_and_control_characters() {
     assert_eq!(out(on_vault(&log.site, &format!("{diff}x")).await), "");
     let mistyped = failure(&on_vault(&log.site, &format!("{diff} secret/logon")).await);
     assert_has(&mistyped, &["secret shop/logon existed at neither moment"]);
+    let unknown = failure(&on_vault(&log.site, "kube get dbs.v1.example.com -n shop").await);
+    assert_has(&unknown, &["had no type \"dbs.v1.example.com\""]);
 
     assert_has(
         &failure(&on_vault(&log.site, "kube get secret/none -n shop").await),

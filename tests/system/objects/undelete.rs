@@ -570,6 +570,7 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     let keyless = format!("kube {}", cluster.undelete_line("--helm-release blog"));
     assert_has(&failure(&on_vault(&site, &keyless).await), &["which objects the release has"]);
     emptied_after_its_return(&mut cluster).await;
+    shell_beside_another_namespace(&mut cluster).await;
     claim_made_anew(&mut cluster).await;
 
     let before = cluster.contents();
@@ -632,6 +633,18 @@ async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
     let both = "ns/default ns/beside --wait 1s";
     out(cluster.undelete(both).await);
     assert_has(&failure(&cluster.undelete(both).await), &["default/blog was deleted from it"]);
+}
+
+/// The two deletions are no series, since another of the second lies between them.
+async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
+    for line in ["create ns shell", "create cm a -n shell", "delete ns shell", "create ns shell"] {
+        cluster.kubectl(line);
+    }
+    for line in ["create ns x", "delete ns x"].repeat(2).into_iter().chain(["create ns x"]) {
+        cluster.kubectl(line);
+    }
+    let both = failure(&cluster.undelete("ns/shell ns/x").await);
+    assert_has(&both, &["configmap shell/a was deleted from it"]);
 }
 
 async fn claim_made_anew(cluster: &mut Cluster<'_>) {

@@ -12,6 +12,7 @@ use holdfast_kube::print::title;
 use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::undelete::{Action, Loss, Plan, first_loss};
 use holdfast_restore::objects::deletions::Past;
+use holdfast_restore::objects::emptied::Taken;
 use holdfast_restore::objects::moment::{Moment, Series};
 use holdfast_restore::text;
 use std::collections::BTreeSet;
@@ -60,6 +61,25 @@ impl Choice {
             is_blind: moment.selected.is_ambiguous,
             gone: BTreeSet::new(),
         }
+    }
+
+    /// The warning of the first of these deletions that is not undone.
+    pub(super) async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
+        let (trace, fate) = match first_loss(client, &self.state, traces).await? {
+            Loss::Gone(trace) => (trace, "is not in this plan"),
+            Loss::Replaced(trace) => (trace, "the new claim does not have its volume"),
+        };
+        let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
+        let whole = match self.undone {
+            Some(_) => ". What you named was also deleted as a whole, and created again",
+            None => "",
+        };
+        Some(format!(
+            "{} was deleted from it{}, and {fate}{whole}; `holdfast kube deleted` lists each \
+             deletion with its command",
+            title(&trace.place),
+            time.unwrap_or_default()
+        ))
     }
 
     fn unless_empty(self) -> anyhow::Result<Choice> {
@@ -170,17 +190,12 @@ impl Search<'_> {
         Ok(Choice::new(state, roots, moment))
     }
 
-    /// Says so if something that was named and is kept has lost objects.
-    pub(super) async fn taken_from(
-        &self,
-        choice: &Choice,
-        plan: &Plan<'_>,
-        client: &Client,
-    ) -> anyhow::Result<Option<String>> {
+    /// What the objects that were named and that the plan keeps may have lost.
+    pub(super) async fn taken(&self, choice: &Choice, plan: &Plan<'_>) -> anyhow::Result<Taken> {
         // A broad selection means the objects that match, not what is in them.
         let is_named = self.selection.has_names() || self.arguments.helm_release.is_some();
         if !is_named || !self.arguments.which.is_default() {
-            return Ok(None);
+            return Ok(Taken::default());
         }
         let _progress = self.source.progress();
         let roots = BTreeSet::from_iter(&choice.roots);
@@ -189,23 +204,8 @@ impl Search<'_> {
         let mut taken = self.past.taken_from(kept.cloned().collect()).await?;
         let planned = plan.steps.iter().filter(|it| it.action.writes());
         let planned = BTreeSet::from_iter(planned.map(|it| &it.place));
-        taken.retain(|it| !planned.contains(&it.place));
-        let (trace, fate) = match first_loss(client, &choice.state, taken).await {
-            None => return Ok(None),
-            Some(Loss::Gone(trace)) => (trace, "is not in this plan"),
-            Some(Loss::Replaced(trace)) => (trace, "the new claim does not have its volume"),
-        };
-        let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
-        let whole = match choice.undone {
-            Some(_) => ". What you named was also deleted as a whole, and created again",
-            None => "",
-        };
-        Ok(Some(format!(
-            "{} was deleted from it{}, and {fate}{whole}; `holdfast kube deleted` lists each \
-             deletion with its command",
-            title(&trace.place),
-            time.unwrap_or_default()
-        )))
+        taken.since.retain(|it| !planned.contains(&it.place));
+        Ok(taken)
     }
 
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.
