@@ -224,7 +224,7 @@ impl<'a> KeyHistory<'a> {
         {
             match part {
                 Part::Snapshot(entry, after, scan) => {
-                    self.read_snapshot(entry, after, scan).await?
+                    self.read_snapshot(entry, after, scan).await?;
                 }
                 Part::Log(span, through, objects) => {
                     let mut objects = objects.unwrap_or_else(|| {
