@@ -11,6 +11,7 @@ use super::access::connect;
 use super::backup::BackupArguments;
 use super::progress::Progress;
 use super::{describe, given_flags, runtime};
+use anyhow::ensure;
 use clap::{Args, Subcommand};
 use holdfast_kube::keyring::Reason;
 use holdfast_kube::layout::{DEFINITIONS, Layout, Place};
@@ -226,4 +227,14 @@ fn parse_since(text: &str) -> Result<i64, MomentError> {
         Ok(span) => Ok(super::now_ms() - holdfast_policies::duration::millis(span)),
         Err(_) => Ok(super::point::parse_past_time(text)?.timestamp().as_millisecond()),
     }
+}
+
+/// A mistyped name of a custom resource would look like one without objects.
+fn check_types(targets: &[Target], known: &Resources) -> anyhow::Result<()> {
+    for Target { resource, .. } in targets {
+        let name = resource.qualified(&resource.plural);
+        let is_known = known.in_folder(&resource.folder).is_some();
+        ensure!(is_known, "the backup knows no type {name:?} at that moment");
+    }
+    Ok(())
 }

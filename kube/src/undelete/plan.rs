@@ -55,6 +55,8 @@ pub struct Step {
     pub(super) binding: Option<Binding>,
     /// Why the object that has replaced it does not work as it did.
     pub(super) unready: Option<String>,
+    /// For a claim that is kept and had no volume: the message that an earlier one had.
+    pub(super) earlier_volume: Option<String>,
     /// It is a ReplicaSet whose controller exists, and which must not start pods beside that one's.
     pub(super) is_scaled_down: bool,
 }
@@ -241,6 +243,7 @@ impl<'a> Plan<'a> {
             live: None,
             binding: None,
             unready: None,
+            earlier_volume: None,
             is_scaled_down: false,
         };
         let old = match self.old(&step) {

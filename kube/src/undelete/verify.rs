@@ -103,6 +103,7 @@ impl Plan<'_> {
                 .old(step)
                 .ok()
                 .and_then(|old| self.shortfall(&old, &live))
+                .or_else(|| step.earlier_volume.clone())
                 .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady),
             Some(live) => {
                 let old = self.old(step)?;

@@ -94,7 +94,8 @@ impl Plan<'_> {
             } else if step.is_missing() {
                 step.action = Action::Blocked(format!("{text}, and {EMPTY}"));
             } else {
-                step.unready.get_or_insert(text);
+                step.unready.get_or_insert(text.clone());
+                step.earlier_volume = Some(text);
             }
         }
     }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_kube::deletions::{
-    Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_near, is_short_lived,
-    recorded_release,
+    Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_inside, is_near,
+    is_short_lived, recorded_release,
 };
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
@@ -19,7 +19,7 @@ use super::deletions::{Past, Since};
 use super::emptied::Addition;
 use super::object;
 use super::state::{Draft, KeyTest, among, find};
-use crate::browse::{BrowseError, KeyHistory, Keys};
+use crate::browse::{BrowseError, KeyChange, KeyHistory, Keys};
 use crate::point::{PointError, WARNING};
 use crate::select::Selected;
 use crate::text;
@@ -75,6 +75,8 @@ pub struct Moment {
     pub reason: String,
     /// The objects that were deleted, each with its last write before that if it is known.
     pub roots: BTreeMap<Place, Option<i64>>,
+    /// The namespaces and definitions among them, each with the revision in which it began to go.
+    pub containers: Vec<(Place, i64)>,
     /// Whether it was chosen for a deletion that the backup has.
     pub is_before_deletion: bool,
     /// What its namespaces and definitions had lost just before.
@@ -254,10 +256,13 @@ impl Past<'_> {
             selected.notes.push(format!("{WARNING}{} {doubt}", title(&first.place)));
         }
         let roots = traces.iter().map(|it| (it.place.clone(), it.last_active)).collect();
+        let containers = traces.iter().filter(|it| is_container(&it.place.folder));
+        let containers = containers.filter(|it| it.began.history == first.began.history);
         Ok(Some(Moment {
             selected,
             reason,
             roots,
+            containers: containers.map(|it| (it.place.clone(), it.began.revision)).collect(),
             is_before_deletion: true,
             additions: Vec::new(),
         }))
@@ -325,6 +330,7 @@ impl Past<'_> {
                     selected,
                     reason,
                     roots: BTreeMap::new(),
+                    containers: Vec::new(),
                     is_before_deletion: false,
                     additions: Vec::new(),
                 }
@@ -423,7 +429,7 @@ impl Past<'_> {
     }
 
     /// All objects at that moment. A root that was written between it and its own deletion has that
-    /// later value.
+    /// later value, and so has what is inside of it.
     ///
     /// # Errors
     /// See [`BrowseError`].
@@ -460,6 +466,42 @@ impl Past<'_> {
                 late.remove(&place);
             }
         }
+        self.add_later_contents(&mut draft, &moment.containers, (lineage, revision)).await?;
         Ok(draft)
+    }
+
+    /// Adds what was written in containers from a revision on, until they began to go.
+    async fn add_later_contents(
+        &self,
+        draft: &mut Draft,
+        containers: &[(Place, i64)],
+        (lineage, revision): (&[u8], i64),
+    ) -> Result<(), BrowseError> {
+        if containers.iter().all(|it| it.1 <= revision) {
+            return Ok(());
+        }
+        let containers = containers.to_vec();
+        let end = move |parts: [&str; 3]| {
+            let around = containers.iter().filter(|it| is_inside(&it.0, parts));
+            around.map(|it| it.1).min().filter(|_| !is_short_lived(parts[0])).unwrap_or(0)
+        };
+        let wanted = end.clone();
+        let mut history =
+            self.history(
+                move |parts| if wanted(parts) > revision { Writes::All } else { Writes::None },
+            );
+        let mut added = BTreeSet::new();
+        while let Some((place, KeyChange { entry, deleted, .. })) =
+            self.next(&mut history, lineage, Since { time_ms: 0, revision }).await?
+        {
+            if entry.mod_revision < end([&place.folder, &place.namespace, &place.name])
+                && !deleted
+                && !object(self.reader, &entry).is_ok_and(|it| is_going(&it))
+                && added.insert(place)
+            {
+                draft.put(&entry.key, entry.mod_revision, &entry.value)?;
+            }
+        }
+        Ok(())
     }
 }

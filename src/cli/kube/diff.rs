@@ -2,7 +2,7 @@
 
 use super::super::browse::{output, written};
 use super::super::point::PointArguments;
-use super::{Problems, ScopeArguments, SourceArguments};
+use super::{Problems, ScopeArguments, SourceArguments, check_types};
 use anyhow::ensure;
 use clap::Args;
 use holdfast_kube::deletions::is_short_lived;
@@ -83,6 +83,7 @@ fn changed(selection: &Selection, states: &[State; 2]) -> anyhow::Result<BTreeSe
     let mut resources = states[0].resources.clone();
     states[1].resources.iter().for_each(|it| resources.add((**it).clone()));
     let targets = selection.targets(&resources)?;
+    check_types(&targets, &resources)?;
     for named in targets.iter().filter_map(Target::place) {
         let exists = states.iter().any(|it| it.get(&named).is_some());
         ensure!(exists, "{} existed at neither moment", title(&named));

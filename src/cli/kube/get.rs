@@ -2,7 +2,7 @@
 
 use super::super::browse::{output, written};
 use super::super::point::PointArguments;
-use super::{Problems, ScopeArguments, SourceArguments};
+use super::{Problems, ScopeArguments, SourceArguments, check_types};
 use anyhow::ensure;
 use clap::Args;
 use holdfast_kube::print::jsonpath::Path;
@@ -93,11 +93,8 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         missing.is_empty(),
         "not found at revision {revision}: {missing}; `holdfast kube log` tells when an object existed"
     );
-    for resource in targets.iter().map(|it| &it.resource) {
-        let name = resource.qualified(&resource.plural);
-        let is_known = state.resources.in_folder(&resource.folder).is_some();
-        ensure!(is_known, "the cluster had no type {name:?} at revision {revision}");
-    }
+    check_types(&targets, &state.resources)?;
+
     match targets.iter().find_map(|it| it.namespace.as_ref()) {
         _ if count > 0 => {}
         Some(namespace) => {

@@ -246,7 +246,9 @@ async fn logs_and_diffs_hide_secrets_and_control_characters() {
     let mistyped = failure(&on_vault(&log.site, &format!("{diff} secret/logon")).await);
     assert_has(&mistyped, &["secret shop/logon existed at neither moment"]);
     let unknown = failure(&on_vault(&log.site, "kube get dbs.v1.example.com -n shop").await);
-    assert_has(&unknown, &["had no type \"dbs.v1.example.com\""]);
+    assert_has(&unknown, &["knows no type \"dbs.v1.example.com\""]);
+    let unknown = failure(&on_vault(&log.site, &format!("{diff} dbs.example.com")).await);
+    assert_has(&unknown, &["knows no type"]);
 
     assert_has(
         &failure(&on_vault(&log.site, "kube get secret/none -n shop").await),

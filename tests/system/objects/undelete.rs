@@ -571,6 +571,7 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     assert_has(&failure(&on_vault(&site, &keyless).await), &["which objects the release has"]);
     emptied_after_its_return(&mut cluster).await;
     shell_beside_another_namespace(&mut cluster).await;
+    one_namespace_after_another(&mut cluster).await;
     claim_made_anew(&mut cluster).await;
 
     let before = cluster.contents();
@@ -647,6 +648,23 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
     assert_has(&both, &["configmap shell/a was deleted from it"]);
 }
 
+async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {
+    let lines = [
+        "create ns first",
+        "create ns second",
+        "create cm old -n second",
+        "delete ns first",
+        "create cm new -n second --from-literal v=1",
+        "annotate cm old -n second v=2",
+        "delete ns second",
+    ];
+    for line in lines {
+        cluster.kubectl(line);
+    }
+    out(cluster.undelete("ns/first ns/second --wait 1s").await);
+    assert_eq!(cluster.kubectl("get cm new old -n second -o jsonpath={..v}"), "1 2");
+}
+
 async fn claim_made_anew(cluster: &mut Cluster<'_>) {
     let claim = |volume: &str| {
         json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
@@ -672,6 +690,11 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
             "claimRef": {"namespace": "files", "name": "data", "uid": "earlier"}}}));
     let earlier = "an earlier claim of its name had volume old-disk";
     assert_has(&failure(&cluster.undelete("pvc/data -n files").await), &[earlier]);
+    cluster.kubectl("create cm beside -n files");
+    let line = format!("cm,pvc --all -n files --wait 1s --revision {}", cluster.stored().await);
+    cluster.kubectl("delete cm beside -n files");
+    assert_has(&failure(&cluster.undelete(&line).await), &["restored   configmap", earlier]);
+
     cluster.kubectl("delete ns files");
     let twice = failure(&cluster.undelete("ns/files --dry-run").await);
     assert_has(&twice, &["another deletion took objects from it"]);

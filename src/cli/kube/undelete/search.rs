@@ -173,6 +173,7 @@ impl Search<'_> {
             selected: self.arguments.which.select(self.past.chain).await?,
             reason: reason.to_owned(),
             roots: [].into(),
+            containers: Vec::new(),
             is_before_deletion: false,
             additions: Vec::new(),
         };
