@@ -84,7 +84,7 @@ impl Plan<'_> {
             let Some(volume) = self.first_reserved(others.collect()).await else { continue };
             let is_bound = self.old(step).is_ok_and(|it| volume_of(&it).is_some());
             let text = format!(
-                "an earlier claim of its name had volume {}, which still exists; `holdfast kube \
+                "another claim of its name had volume {}, which still exists; `holdfast kube \
                  deleted` lists its deletion",
                 volume.name
             );

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use holdfast_kube::deletions::{
     Deletion, Mark, Trace, group, is_container, is_going, is_inside, is_near, recorded_release,
 };
-use holdfast_kube::layout::{CLAIMS, NAMESPACES, Place};
+use holdfast_kube::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
+use holdfast_kube::print::title;
 use holdfast_kube::undelete::{is_claim_of, volume_of};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
@@ -19,6 +20,8 @@ use crate::text;
 
 /// Each deletion needs a state of its own.
 const MOST_DELETIONS: usize = 16;
+/// How far apart the deletions of one command are.
+const AT_ONCE_MS: i64 = 2_000;
 const VOLUMES: &str = "persistentvolumes";
 const STATEFUL_SETS: &str = "statefulsets";
 
@@ -95,6 +98,25 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
     }
 }
 
+/// A container that cannot share the moment of the roots before it. That moment gets the later
+/// writes inside of it, but neither deletions nor what its resources own elsewhere.
+fn needs_own_moment<'a>(roots: &'a [Trace], all: &[Deletion]) -> Option<&'a Trace> {
+    let (first, own) =
+        (roots.first()?.began, BTreeSet::from_iter(roots.iter().map(|it| &it.place)));
+    let others = all.iter().filter(|it| {
+        it.began > first && !it.is_routine && it.roots.iter().any(|it| !own.contains(&it.place))
+    });
+    let others = Vec::from_iter(others);
+    let is_apart = |(before, root): &(&Trace, &Trace)| {
+        let has_lost = |it: &&Deletion| {
+            it.began < root.began && it.places().any(|it| is_inside(&root.place, parts(it)))
+        };
+        root.place.folder == DEFINITIONS && !is_near(before.began, root.began, AT_ONCE_MS)
+            || others.iter().any(has_lost)
+    };
+    roots.iter().zip(&roots[1..]).find(is_apart).map(|it| it.1)
+}
+
 /// The writes that tell what went from these containers or records of releases. What a custom
 /// resource owns or a release installs can be anywhere.
 fn writes_around(holders: Vec<Place>) -> impl Fn([&str; 3]) -> Writes + Send + Sync {
@@ -154,7 +176,7 @@ impl Past<'_> {
     async fn just_before(
         &self,
         roots: &[Trace],
-    ) -> Result<(Vec<Deletion>, Vec<Deletion>), PointError> {
+    ) -> Result<(Vec<Deletion>, Vec<Deletion>), MomentError> {
         let containers = roots.iter().map(|it| &it.place).filter(|it| is_container(&it.folder));
         let containers = Vec::from_iter(containers.cloned());
         let Some(first) = roots.first().map(|it| it.began).filter(|_| !containers.is_empty())
@@ -164,6 +186,9 @@ impl Past<'_> {
         let wanted = writes_around(containers.clone());
         let is_contained = |parts: [&str; 3]| containers.iter().any(|it| is_inside(it, parts));
         let mut found = group(self.deletions(minute_before(first), wanted, |_| true).await?.traces);
+        if let Some(later) = needs_own_moment(roots, &found) {
+            return Err(MomentError::Apart(title(&roots[0].place), title(&later.place)));
+        }
         found.retain(|it| {
             it.began < first
                 && is_near(it.began, first, SERIES_MS)

@@ -46,7 +46,10 @@ pub enum MomentError {
     )]
     Unknown(String),
     /// One state cannot be right for both.
-    #[error("{0} and {1} were deleted at different times; undelete them one after the other")]
+    #[error(
+        "{0} and {1} were deleted at different times; undelete them one after the other, or give \
+         one moment for all with --time or --revision"
+    )]
     Apart(String, String),
     /// Only the operator knows whether it was in use, or was a remnant.
     #[error(

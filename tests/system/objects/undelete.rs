@@ -663,6 +663,12 @@ async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {
     }
     out(cluster.undelete("ns/first ns/second --wait 1s").await);
     assert_eq!(cluster.kubectl("get cm new old -n second -o jsonpath={..v}"), "1 2");
+
+    for line in ["delete ns first", "delete cm old -n second", "delete ns second"] {
+        cluster.kubectl(line);
+    }
+    let apart = failure(&cluster.undelete("ns/first ns/second").await);
+    assert_has(&apart, &["namespace first and namespace second", "one after the other"]);
 }
 
 async fn claim_made_anew(cluster: &mut Cluster<'_>) {
@@ -688,7 +694,7 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
         "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "hostPath": {"path": "/old"},
             "claimRef": {"namespace": "files", "name": "data", "uid": "earlier"}}}));
-    let earlier = "an earlier claim of its name had volume old-disk";
+    let earlier = "another claim of its name had volume old-disk";
     assert_has(&failure(&cluster.undelete("pvc/data -n files").await), &[earlier]);
     cluster.kubectl("create cm beside -n files");
     let line = format!("cm,pvc --all -n files --wait 1s --revision {}", cluster.stored().await);
