@@ -135,6 +135,8 @@ def shop() -> dict:
             metadata.pop(key, None)
         # The controllers and the page's commands write again.
         managers = {it["manager"] for it in metadata.pop("managedFields", [])}
+        # The API server counts a new pod in a quota's status, unless the controller was quicker.
+        managers -= {"kube-apiserver"} if item["kind"] == "ResourceQuota" else set()
         metadata["managers"] = sorted(managers - {"kube-controller-manager", "kubectl-patch"})
         item["status"] = lasting_status(item)
     # These tell who has bound the two, which is Holdfast after an undelete.
