@@ -51,7 +51,8 @@ impl Files {
 
     /// Expects etcd's revision and HashKV, and returns standard error.
     fn passes(&self, name: &str) -> String {
-        let Output { status, stdout, stderr } = self.drill(&[name, "-o", "json"]);
+        let Output { status, stdout, stderr } =
+            self.drill(&[name, "-o", "json", "--report", "page.html"]);
         let (out, err) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
         assert!(status.success(), "{name}: {out}{err}");
         let report: Value = serde_json::from_str(&out).unwrap();
@@ -59,6 +60,9 @@ impl Files {
         assert_eq!((&report["level"], &report["recorded"]), (&"L6".into(), &"no".into()));
         assert!(out.contains(&format!("HashKV {:08x}", self.hash)), "{name}: {out}");
         assert!(out.contains("L5 does not apply") && !out.contains("the source's"), "{out}");
+        let page = fs::read_to_string(self.path("page.html")).unwrap();
+        assert!(page.contains("no hash to compare with"), "{page}");
+
         err
     }
 

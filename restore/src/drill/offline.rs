@@ -3,7 +3,7 @@
 //!
 //! Each step returns the level that failed. Only the sandbox is written.
 
-use super::report::{Failure, LOG_STEP, Level};
+use super::report::{Failure, HASH_STEP, LOG_STEP, Level};
 use super::{DrillRun, LevelResult, NAME, fail, served};
 use crate::check::faults_line;
 use crate::fetch::{FetchError, blocking, small_buckets};
@@ -146,7 +146,7 @@ impl DrillRun<'_> {
         };
         match equal {
             Some(one) => self.step(
-                "compare HashKV",
+                HASH_STEP,
                 &format!("{:08x} at revision {}, equal to the source's", one.hash, one.revision),
             ),
             None if self.report.file.is_some() => {

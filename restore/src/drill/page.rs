@@ -9,6 +9,7 @@ use std::fmt::Display;
 
 use holdfast_vault::proto::Report;
 
+use super::report::{HASH_STEP, LOG_STEP};
 use super::{DrillReport, History, Level, Objects};
 use crate::text;
 use markup::Markup;
@@ -133,8 +134,11 @@ fn levels(out: &mut Markup, report: &DrillReport) {
     for (level, claim) in LEVELS {
         let (class, result) = match level {
             _ if report.failure.as_ref().is_some_and(|it| it.level == level) => ("bad", "FAILED"),
-            Level::L4 if report.level > Some(level) && !report.has_used_log() => {
+            Level::L4 if report.level > Some(level) && !report.has_step(LOG_STEP) => {
                 ("faint", "no log was needed")
+            }
+            Level::L5 if report.level >= Some(level) && !report.has_step(HASH_STEP) => {
+                ("faint", "no hash to compare with")
             }
             _ if report.level >= Some(level) => ("good", "proven"),
             Level::L7 if report.passed() && report.kubernetes.is_none() => continue,

@@ -13,6 +13,8 @@ use crate::text;
 
 /// The name of the step that proves L4.
 pub(super) const LOG_STEP: &str = "revision log";
+/// The name of the step that compares with the source for L5.
+pub(super) const HASH_STEP: &str = "compare HashKV";
 
 /// Verification levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -150,8 +152,8 @@ impl DrillReport {
         }
     }
 
-    pub(super) fn has_used_log(&self) -> bool {
-        self.steps.iter().any(|step| step.name == LOG_STEP)
+    pub(super) fn has_step(&self, name: &str) -> bool {
+        self.steps.iter().any(|step| step.name == name)
     }
 
     /// The message that is stored in the vault.
