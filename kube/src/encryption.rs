@@ -15,6 +15,7 @@ use holdfast_policies::duration;
 use zeroize::Zeroizing;
 
 use crate::decode::has_mark;
+use crate::resources::Resources;
 
 /// A KMS plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +57,26 @@ fn text(node: &Node) -> String {
 
 fn resources_of(entry: &Node) -> Vec<String> {
     entry.field("resources").items().iter().map(text).collect()
+}
+
+/// Whether an item of `resources` means the resource with this name.
+fn covers(pattern: &str, name: &str) -> bool {
+    let group = name.split_once('.').map_or("", |(_, group)| group);
+    pattern == name || pattern == "*.*" || pattern.strip_prefix("*.") == Some(group)
+}
+
+/// The resource of this folder, if an API server would try none of these keys on a value in it.
+pub fn unlisted_resource(keys: &[Key], folder: &str, value: &[u8]) -> Option<String> {
+    let name = match (Resources::built_in().in_folder(folder), folder.split_once('/')) {
+        // Two resources share this folder.
+        _ if folder == "events" => return None,
+        (Some(resource), _) => resource.qualified(&resource.plural),
+        (None, Some((group, plural))) => format!("{plural}.{group}"),
+        (None, None) => return None,
+    };
+    let fitting = keys.iter().filter(|key| key.sealed_part(value).is_some());
+    let is_listed = fitting.flat_map(|key| &key.resources).any(|it| covers(it, &name));
+    (!is_listed).then_some(name)
 }
 
 /// The keys in an EncryptionConfiguration; none if it cannot be read.
@@ -179,10 +200,6 @@ pub fn with_keys(content: &[u8], more: &[Key]) -> Option<Zeroizing<String>> {
         (resources_of(entry), providers.collect::<Vec<_>>())
     };
     let mut entries: Vec<_> = document.root.field("resources").items().iter().map(own).collect();
-    let covers = |pattern: &String, name: &String| {
-        let group = name.split_once('.').map_or("", |(_, group)| group);
-        pattern == name || pattern == "*.*" || *pattern == format!("*.{group}")
-    };
     for (at, key) in more.iter().enumerate() {
         // A plugin's name may stand only once in the file, and each node's file has given it.
         let is_plugin = key.id.starts_with("kms:");

@@ -51,8 +51,7 @@ impl Files {
 
     /// Expects etcd's revision and HashKV, and returns standard error.
     fn passes(&self, name: &str) -> String {
-        let Output { status, stdout, stderr } =
-            self.drill(&[name, "-o", "json", "--report", "page.html"]);
+        let Output { status, stdout, stderr } = self.drill(&[name, "-o", "json"]);
         let (out, err) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
         assert!(status.success(), "{name}: {out}{err}");
         let report: Value = serde_json::from_str(&out).unwrap();
@@ -60,9 +59,6 @@ impl Files {
         assert_eq!((&report["level"], &report["recorded"]), (&"L6".into(), &"no".into()));
         assert!(out.contains(&format!("HashKV {:08x}", self.hash)), "{name}: {out}");
         assert!(out.contains("L5 does not apply") && !out.contains("the source's"), "{out}");
-        let page = fs::read_to_string(self.path("page.html")).unwrap();
-        assert!(page.contains("no hash to compare with"), "{page}");
-
         err
     }
 
@@ -79,6 +75,9 @@ async fn a_snapshot_and_a_bare_database_of_each_version_give_its_hash() {
     for version in each_etcd(&VERSIONS) {
         let mut files = Files::of(version).await;
         assert!(files.passes("s.db").contains("its SHA-256 is right"));
+        assert!(files.drill(&["s.db", "--report", "page.html"]).status.success());
+        let page = fs::read_to_string(files.path("page.html")).unwrap();
+        assert!(page.contains("no hash to compare with"), "{page}");
         let database = files.etcd.database().display().to_string();
         files.refuses(&[&database], "a running etcd has this database open");
         files.etcd.stop().await;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_kube::encryption::{Key, with_keys};
+use holdfast_kube::encryption::{Key, keys_in, with_keys};
 use holdfast_kube::keyring::Reason;
 use holdfast_vault::chain::Chain;
 use zeroize::Zeroizing;
@@ -83,9 +83,10 @@ impl DrillRun<'_> {
         let keys = match &self.given.configuration {
             Some(content) => Keys {
                 opening: keys::from_content(content, connect),
+                named: Some(keys_in(content)),
                 stored: chain.stores_files().then_some(stored),
             },
-            None => Keys { opening: stored, stored: None },
+            None => Keys { opening: stored, named: None, stored: None },
         };
         // The thread outlives this future if the drill is stopped.
         let (database, running) = (database.to_owned(), Arc::new(()));

@@ -144,6 +144,11 @@ async fn a_real_cluster_passes_l7_with_its_keys_and_fails_with_a_file_that_lacks
     assert_eq!(levels(&report), ("L6", Some("L7")));
     assert_says(&report["failure"], "the key aescbc:v1:key1 of 150 values");
     assert!(!report["control_plane"].to_string().contains("key1"), "the vault has it");
+    let misplaced = std::fs::read_to_string(KEYS).unwrap().replace("secrets", "configmaps");
+    let report =
+        drill(&site, &["--encryption-config", &file(&site, "other.yaml", &misplaced)]).await;
+    assert_eq!(levels(&report), ("L6", Some("L7")));
+    assert_says(&report["failure"], "which is not listed for the resource secrets");
     let text = site.succeed(&site.on_vault(&["drill"])).await.out;
     assert!(text.contains("verified up to L7, without an API server"), "{text}");
     site.assert_not_printed(&[b"VRsWi8cgPRUCW6DrAMlZdD1Dtl9QRTBs8V0J"]);
