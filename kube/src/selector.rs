@@ -1,5 +1,6 @@
 //! Label selectors and field selectors, as kubectl takes them.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use serde_json::Value;
@@ -103,19 +104,26 @@ impl Selector {
     /// Whether the fields of an object match. Every field can be named, not only those that the API
     /// server indexes.
     pub fn matches_fields(&self, object: &Object) -> bool {
-        self.matches(|path| {
-            let (path, unset) = match (object.kind(), path) {
-                ("Event", "source") => ("source.component", ""),
-                ("Job", "status.successful") => ("status.succeeded", "0"),
-                (_, "spec.unschedulable" | "spec.hostNetwork") => (path, "false"),
-                _ => (path, ""),
-            };
-            Some(match path.split('.').fold(&object.json, |value, name| &value[name]) {
-                Value::Null => unset.to_owned(),
-                Value::String(text) => text.clone(),
-                other => other.to_string(),
-            })
-        })
+        self.matches(|path| Some(field(object, path).unwrap_or_default()))
+    }
+
+    /// The fields that it names and an object lacks.
+    pub fn lacking_fields(&self, object: &Object) -> BTreeSet<&str> {
+        self.0.iter().map(|it| &*it.key).filter(|path| field(object, path).is_none()).collect()
+    }
+}
+
+fn field(object: &Object, path: &str) -> Option<String> {
+    let (path, unset) = match (object.kind(), path) {
+        ("Event", "source") => ("source.component", None),
+        ("Job", "status.successful") => ("status.succeeded", Some("0")),
+        (_, "spec.unschedulable" | "spec.hostNetwork") => (path, Some("false")),
+        _ => (path, None),
+    };
+    match path.split('.').fold(&object.json, |value, name| &value[name]) {
+        Value::Null => unset.map(str::to_owned),
+        Value::String(text) => Some(text.clone()),
+        other => Some(other.to_string()),
     }
 }
 

@@ -9,6 +9,7 @@ use holdfast_kube::print::jsonpath::Path;
 use holdfast_kube::print::{Format, Options, Printer, title};
 use holdfast_kube::selector::Selector;
 use holdfast_kube::undelete::portable;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 /// Arguments of `holdfast kube get`.
@@ -67,10 +68,14 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     let (mut out, is_single) = (output(), options.is_single);
     let (mut printer, mut problems, mut count) =
         (Printer::new(&mut out, options), Problems::default(), 0);
+    let mut unset: Option<BTreeSet<&str>> = None;
     for target in &targets {
         let view = state.view(&target.resource, None);
         for entry in target.entries(&state).filter(|it| selection.may_match(it)) {
             let read = problems.check(&entry.place(), view(&entry));
+            if let Some(own) = read.as_ref().map(|it| selection.fields.lacking_fields(it)) {
+                unset = Some(unset.map_or_else(|| own.clone(), |all| &all & &own));
+            }
             let Some(mut object) = read.filter(|it| selection.matches(it)) else { continue };
             if arguments.export {
                 object.json = portable(&object);
@@ -78,6 +83,9 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
             written(printer.push(&target.resource, object))?;
             count += 1;
         }
+    }
+    for field in unset.unwrap_or_default() {
+        eprintln!("WARNING: none of these objects has the field {field}, so it counts as empty");
     }
     if count == 0 && problems.unreadable == 0 {
         source.check_is_kubernetes(&selected).await?;

@@ -181,6 +181,9 @@ async fn objects_of_forty_kinds_read_as_on_a_real_api_server() {
     let restored = Etcd::start_with(Options::new(BUNDLED).with_data_dir(&data_dir)).await;
     let (real, mut served) =
         (start_api_server(&site, &restored, &cluster.pki), Served::start(&cluster, revision));
+    let typo =
+        cluster.kube("get pods -A --field-selector status.phaze=Running,status.phase=").await;
+    assert_eq!(Vec::from_iter(messages(&typo).matches("has the field status.pha")).len(), 1);
     let (_, kinds) = compare_objects(&real, revision, async |line| cluster.kube(line).await).await;
     assert!(kinds.len() >= 40, "{kinds:?}");
     compare_output(&cluster, &real, &served, revision).await;
