@@ -303,7 +303,7 @@ impl Trace {
 }
 
 /// Objects that were deleted together.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Deletion {
     /// Its first write. That revision identifies it.
     pub began: Mark,
@@ -311,6 +311,8 @@ pub struct Deletion {
     pub roots: Vec<Trace>,
     /// The objects that went with them.
     pub others: Vec<Place>,
+    /// For each of those, the index of the root that took it.
+    takers: Vec<usize>,
     /// Set if it is one `helm uninstall`: the release's namespace and name.
     pub release: Option<(String, String)>,
     /// Whether one of that release's older records was created again.
@@ -323,6 +325,21 @@ impl Deletion {
     /// All its objects.
     pub fn places(&self) -> impl Iterator<Item = &Place> {
         self.roots.iter().map(|it| &it.place).chain(&self.others)
+    }
+
+    /// The objects that went with a root, each after that root.
+    pub fn taken(&self) -> impl Iterator<Item = (&Trace, &Place)> {
+        self.takers.iter().map(|at| &self.roots[*at]).zip(&self.others)
+    }
+
+    /// Whether it took a part of the namespace, the definition or the release that went in `whole`.
+    pub fn has_taken_from(&self, whole: &Trace) -> bool {
+        if whole.is_uninstall() {
+            let is_lost = |it: &Trace| !it.is_back && !it.is_uninstall() && !it.is_routine();
+            return self.roots.iter().any(|it| is_lost(it) && it.release() == whole.release());
+        }
+        is_container(&whole.place.folder)
+            && self.places().any(|it| is_inside(&whole.place, it.parts()))
     }
 
     /// See [`Trace::unseen`].
@@ -419,11 +436,12 @@ pub fn group(traces: Vec<Trace>) -> Vec<Deletion> {
     let (mut open, swept) = (BTreeMap::<String, usize>::new(), swept_along(&traces, &roots));
     for (at, trace) in traces.into_iter().enumerate() {
         if roots[at] != at {
-            let home: usize = placed[roots[at]];
+            let (home, taker): (usize, usize) = placed[roots[at]];
             let is_record = trace.relations.as_ref().is_some_and(|it| it.is_record);
             deletions[home].has_record_back |= is_record && trace.is_back;
             deletions[home].others.push(trace.place);
-            placed.push(home);
+            deletions[home].takers.push(taker);
+            placed.push((home, taker));
             continue;
         }
         let uninstalled = trace.relations.as_ref().filter(|it| it.is_uninstalled);
@@ -437,15 +455,18 @@ pub fn group(traces: Vec<Trace>) -> Vec<Deletion> {
         let home =
             open.get(&trace.place.namespace).copied().filter(continues).unwrap_or(deletions.len());
         if home == deletions.len() {
-            let (began, roots, others, has_record_back) =
-                (trace.began, Vec::new(), Vec::new(), false);
-            deletions.push(Deletion { began, roots, others, release, has_record_back, is_routine });
+            deletions.push(Deletion {
+                began: trace.began,
+                release,
+                is_routine,
+                ..Deletion::default()
+            });
         }
         if can_join {
             open.insert(trace.place.namespace.clone(), home);
         }
+        placed.push((home, deletions[home].roots.len()));
         deletions[home].roots.push(trace);
-        placed.push(home);
     }
     deletions
 }

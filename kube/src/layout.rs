@@ -81,6 +81,11 @@ impl Place {
     pub fn new(folder: &str, namespace: &str, name: &str) -> Place {
         Place { folder: folder.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
     }
+
+    /// Folder, namespace and name.
+    pub fn parts(&self) -> [&str; 3] {
+        [&self.folder, &self.namespace, &self.name]
+    }
 }
 
 /// The key without its prefix.

@@ -2,12 +2,15 @@
 //!
 //! [`keys`] finds what opens them, [`state`] reads those of one moment, [`deletions`] finds those
 //! that were deleted, with `breaks` where there is no log, and [`moment`] chooses the state from
-//! which they come back.
+//! which they come back. [`emptied`] adds to it what went just before, and [`later`] what was
+//! written just after. [`losses`] tells what an object that exists has lost.
 
 mod breaks;
 pub mod deletions;
 pub mod emptied;
 pub mod keys;
+pub mod later;
+pub mod losses;
 pub mod moment;
 pub mod state;
 

@@ -1,9 +1,10 @@
 //! The running cluster: where its objects are, which cluster it is, and what its user may do.
 
+use futures::StreamExt;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::{is_unfinished, volume_of};
+use super::{AT_ONCE, is_unfinished, volume_of};
 use crate::client::{ApiError, Client, Method};
 use crate::deletions::Trace;
 use crate::layout::{NAMESPACES, Place};
@@ -87,20 +88,24 @@ pub enum Loss {
     Gone(Trace),
     /// A claim of its name exists, but not with its volume.
     Replaced(Trace),
+    /// The cluster does not tell.
+    Unknown(Trace, ApiError),
 }
 
 /// The first of these deletions that is not undone. The cluster is asked, since the backup may
 /// not have its last seconds.
 pub async fn first_loss(client: &Client, state: &State, traces: Vec<Trace>) -> Option<Loss> {
-    for trace in traces {
-        match get_at(client, state, &trace.place).await {
+    let look = |trace: Trace| async move { (get_at(client, state, &trace.place).await, trace) };
+    let mut looks = futures::stream::iter(traces).map(look).buffered(AT_ONCE);
+    while let Some((live, trace)) = looks.next().await {
+        match live {
             Ok(Some(live)) if !live.is_terminating() && !is_unfinished(&live) => {
                 if trace.volume().is_some_and(|old| volume_of(&live).as_ref() != Some(old)) {
                     return Some(Loss::Replaced(trace));
                 }
             }
-            Err(_) if trace.is_back => {}
-            _ => return Some(Loss::Gone(trace)),
+            Err(error) => return Some(Loss::Unknown(trace, error)),
+            Ok(_) => return Some(Loss::Gone(trace)),
         }
     }
     None

@@ -17,8 +17,7 @@ pub(super) fn was_uninstalled(old: &Object, live: &Object) -> bool {
 }
 
 pub(super) fn release(step: &Step) -> Option<&str> {
-    let Place { folder, namespace, name } = &step.place;
-    recorded_release([folder, namespace, name])
+    recorded_release(step.place.parts())
 }
 
 impl Plan<'_> {

@@ -167,7 +167,7 @@ impl<'a> Plan<'a> {
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
         plan.bind_claims().await?;
-        plan.check_released().await;
+        plan.check_earlier_volumes().await;
         plan.check_rights().await;
         plan.check_releases().await;
         plan.check_scaling().await;
@@ -424,7 +424,8 @@ impl<'a> Plan<'a> {
                     (self.shortfall(&old, live), Action::Keep(Vec::new()));
             }
             (Action::Blocked(_), Err(_), _) if step.is_root && helm::release(&step).is_some() => {
-                step.notes.push("only it tells which objects the release has".to_owned());
+                step.notes
+                    .push("without this record, the objects of the release are unknown".to_owned());
             }
             (Action::Blocked(reason), _, Some(live))
                 if !live.is_terminating() && !self.options.overwrite =>

@@ -25,18 +25,22 @@ fn ordinal(set: &Object, pod: &str) -> Option<i64> {
 }
 
 /// Whether a claim has a name that this StatefulSet would give it.
-pub fn is_claim_of(set: &Place, claim: &Place) -> bool {
-    let stem = claim.name.rsplit_once('-').filter(|it| it.1.parse::<u32>().is_ok());
+pub fn is_claim_of(set: &Object, claim: &Place) -> bool {
+    let pod = |prefix: &str| claim.name.strip_prefix(prefix)?.strip_prefix('-');
     claim.folder == CLAIMS
-        && claim.namespace == set.namespace
-        && stem.and_then(|it| it.0.strip_suffix(&set.name)).is_some_and(|it| it.ends_with('-'))
+        && claim.namespace == set.namespace()
+        && templates(set).filter_map(pod).any(|pod| ordinal(set, pod).is_some())
+}
+
+fn templates(set: &Object) -> impl Iterator<Item = &str> {
+    let all = set.list("/spec/volumeClaimTemplates").iter();
+    all.map(|it| it["metadata"]["name"].as_str().unwrap_or_default())
 }
 
 /// The claims that the pods of a StatefulSet mount, each with the number of pods before its own.
 pub(super) fn claims(set: &Object) -> impl Iterator<Item = (i64, Place)> {
     (0..).zip(ordinals(set)).take(MOST_REPLICAS).flat_map(move |(before, ordinal)| {
-        set.list("/spec/volumeClaimTemplates").iter().map(move |template| {
-            let prefix = template["metadata"]["name"].as_str().unwrap_or_default();
+        templates(set).map(move |prefix| {
             let name = format!("{prefix}-{}-{ordinal}", set.name());
             (before, Place::new(CLAIMS, set.namespace(), &name))
         })

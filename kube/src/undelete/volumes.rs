@@ -68,7 +68,10 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
 impl Plan<'_> {
     /// A claim may itself be the empty successor of the one that the operator wants. The volume
     /// of that one tells so, since it is still reserved for it.
-    pub(super) async fn check_released(&mut self) {
+    pub(super) async fn check_earlier_volumes(&mut self) {
+        if self.steps.iter().all(|it| it.place.folder != CLAIMS) {
+            return;
+        }
         let mut reserved = BTreeMap::<_, Vec<_>>::new();
         for entry in self.state.entries("persistentvolumes", None) {
             let Ok(volume) = entry.object() else { continue };

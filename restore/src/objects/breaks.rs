@@ -83,7 +83,7 @@ impl Past<'_> {
         let has_gone = |place: &Place| {
             let Some(new) = new.as_ref().and_then(|it| it.get(place)) else { return Some(true) };
             let (old, new) = (old.get(place)?.metadata().ok()?, new.metadata().ok()?);
-            let is_watched = wanted([&place.folder, &place.namespace, &place.name]) == Writes::All;
+            let is_watched = wanted(place.parts()) == Writes::All;
             let has_begun = is_watched && is_going(&new) && !is_going(&old);
             (old.uid() != new.uid() || has_begun).then(|| old.uid() != new.uid())
         };

@@ -129,12 +129,6 @@ impl<'a> Past<'a> {
         KeyHistory::new(self.chain, &self.points.restorable, Keys::Chosen(filter)).with_values()
     }
 
-    /// All writes of these objects.
-    pub(super) fn history_of(&self, places: BTreeSet<Place>) -> KeyHistory<'a> {
-        let is_one = among(places);
-        self.history(move |parts| if is_one(parts) { Writes::All } else { Writes::None })
-    }
-
     /// The next change in one lineage, unless it is older than `since`.
     pub(super) async fn next(
         &self,

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_kube::deletions::{
-    Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_inside, is_near,
-    is_short_lived, recorded_release,
+    Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_near, is_short_lived,
+    recorded_release,
 };
-use holdfast_kube::layout::Place;
+use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::print::title;
 use holdfast_kube::undelete::is_unfinished;
 use holdfast_kube::{Object, State};
@@ -17,9 +17,10 @@ use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
 use super::emptied::Addition;
+use super::later::{Limits, check_shared, limits};
 use super::object;
 use super::state::{Draft, KeyTest, among, find};
-use crate::browse::{BrowseError, KeyChange, KeyHistory, Keys};
+use crate::browse::{BrowseError, KeyHistory, Keys};
 use crate::point::{PointError, WARNING};
 use crate::select::Selected;
 use crate::text;
@@ -76,14 +77,38 @@ pub struct Moment {
     pub selected: Selected,
     /// Why this one.
     pub reason: String,
-    /// The objects that were deleted, each with its last write before that if it is known.
-    pub roots: BTreeMap<Place, Option<i64>>,
-    /// The namespaces and definitions among them, each with the revision in which it began to go.
-    pub containers: Vec<(Place, i64)>,
+    /// The objects that were deleted.
+    pub roots: BTreeSet<Place>,
+    /// Those of them that exist as far as the backup knows.
+    pub undeleted: BTreeSet<Place>,
+    /// The objects that are taken from a later revision.
+    pub limits: Limits,
     /// Whether it was chosen for a deletion that the backup has.
     pub is_before_deletion: bool,
     /// What its namespaces and definitions had lost just before.
     pub additions: Vec<Addition>,
+}
+
+impl Moment {
+    /// A state that was not chosen for a deletion.
+    pub fn at(selected: Selected, reason: String) -> Moment {
+        Moment {
+            selected,
+            reason,
+            roots: BTreeSet::new(),
+            undeleted: BTreeSet::new(),
+            limits: Limits::new(),
+            is_before_deletion: false,
+            additions: Vec::new(),
+        }
+    }
+
+    pub(super) fn warn(&mut self, text: &str) {
+        let note = format!("{WARNING}{text}");
+        if !self.selected.notes.contains(&note) {
+            self.selected.notes.push(note);
+        }
+    }
 }
 
 /// The newest series of deletions among some objects.
@@ -114,6 +139,37 @@ pub fn listed(parts: [&str; 3]) -> Writes {
         folder if is_short_lived(folder) => Writes::None,
         folder if is_container(folder) || recorded_release(parts).is_some() => Writes::All,
         _ => Writes::Deletions,
+    }
+}
+
+/// The same, for what can have gone with these objects or from them. What a custom resource owns or
+/// a release installs can be anywhere.
+pub(super) fn listed_around(
+    places: &[&Place],
+) -> impl Fn([&str; 3]) -> Writes + Send + Sync + use<> {
+    let reach = |it: &&Place| match it.parts() {
+        [NAMESPACES, _, name] => name.to_owned(),
+        parts if recorded_release(parts).is_some() => String::new(),
+        [_, namespace, _] => namespace.to_owned(),
+    };
+    let namespaces = BTreeSet::from_iter(places.iter().map(reach));
+    let is_one = among(places.iter().copied().cloned().collect());
+    move |parts @ [_, namespace, _]| {
+        if is_one(parts) {
+            Writes::All
+        } else if namespace.is_empty() || namespaces.contains("") || namespaces.contains(namespace)
+        {
+            listed(parts)
+        } else {
+            Writes::None
+        }
+    }
+}
+
+pub(super) fn minute_before(write: Mark) -> Since {
+    match write.time_ms {
+        Some(time_ms) => Since { time_ms: time_ms - SERIES_MS, revision: 0 },
+        None => Since { time_ms: 0, revision: write.revision - SERIES_MS / 100 },
     }
 }
 
@@ -242,33 +298,55 @@ impl Past<'_> {
     /// `None`: there are no traces.
     async fn moment(&self, mut traces: Vec<Trace>) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
-        let Some(mut moment) = self.before_first(&traces).await? else { return Ok(None) };
-        self.add_emptied(&mut moment, &traces).await?;
+        let (deletions, doubts) = self.deletions_around(&traces).await?;
+        check_shared(&traces, &deletions)?;
+        let Some(mut moment) = self.before_first(&traces, &deletions).await? else {
+            return Ok(None);
+        };
+        for doubt in doubts {
+            moment.warn(&doubt);
+        }
+        self.add_emptied(&mut moment, &traces, deletions).await?;
         Ok(Some(moment))
     }
 
+    /// The deletions that can bear on `roots`, and why there may be more.
+    async fn deletions_around(
+        &self,
+        roots: &[Trace],
+    ) -> Result<(Vec<Deletion>, Vec<String>), PointError> {
+        let Some(first) = roots
+            .first()
+            .filter(|it| roots.len() > 1 || is_container(&it.place.folder) || it.is_uninstall())
+        else {
+            return Ok(Default::default());
+        };
+        let wanted = listed_around(&Vec::from_iter(roots.iter().map(|it| &it.place)));
+        let found = self.deletions(minute_before(first.began), wanted, |_| true).await?;
+        let doubts = found.obstacles(first.began);
+        Ok((group(found.traces), doubts))
+    }
+
+    /// `deletions` tell what went with `roots`.
     pub(super) async fn before_first(
         &self,
-        traces: &[Trace],
+        roots: &[Trace],
+        deletions: &[Deletion],
     ) -> Result<Option<Moment>, MomentError> {
-        let Some(first) = traces.first() else { return Ok(None) };
-        let (mut selected, reason) =
+        let Some(first) = roots.first() else { return Ok(None) };
+        let (selected, reason) =
             self.last_state(&first.place, Some(first), first.began.history).await?;
+        let mut moment = Moment {
+            roots: roots.iter().map(|it| it.place.clone()).collect(),
+            limits: limits(roots, deletions),
+            is_before_deletion: true,
+            ..Moment::at(selected, reason)
+        };
         if first.last_active.is_none() {
             let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
-            selected.notes.push(format!("{WARNING}{} {doubt}", title(&first.place)));
+            moment.warn(&format!("{} {doubt}", title(&first.place)));
         }
-        let roots = traces.iter().map(|it| (it.place.clone(), it.last_active)).collect();
-        let containers = traces.iter().filter(|it| is_container(&it.place.folder));
-        let containers = containers.filter(|it| it.began.history == first.began.history);
-        Ok(Some(Moment {
-            selected,
-            reason,
-            roots,
-            containers: containers.map(|it| (it.place.clone(), it.began.revision)).collect(),
-            is_before_deletion: true,
-            additions: Vec::new(),
-        }))
+        Ok(Some(moment))
     }
 
     /// Moves those of `others` to the traces that were deleted along with them and exist again.
@@ -321,6 +399,7 @@ impl Past<'_> {
         {
             return Err(MomentError::Apart(title(&a.place), title(&b.place)));
         }
+        let undeleted = others.keys().cloned().collect();
         if !traces.is_empty() && !others.is_empty() {
             self.add_those_that_are_back(&mut traces, &mut others).await?;
         }
@@ -329,29 +408,25 @@ impl Past<'_> {
             (Some(moment), _) => moment,
             (None, Some((place, write))) => {
                 let (selected, reason) = self.last_state(place, None, write.history).await?;
-                Moment {
-                    selected,
-                    reason,
-                    roots: BTreeMap::new(),
-                    containers: Vec::new(),
-                    is_before_deletion: false,
-                    additions: Vec::new(),
-                }
+                Moment::at(selected, reason)
             }
             (None, None) => return Err(MomentError::Unknown("such an object".to_owned())),
         };
         let own = self.chain.catalogue().get(moment.selected.number).map(|it| &it.lineage_id[..]);
         for (place, write) in others {
-            let is_own = own == Some(self.lineage(write.history));
-            moment.roots.insert(place, is_own.then_some(write.revision));
+            if own == Some(self.lineage(write.history)) {
+                moment.limits.insert(place.clone(), write.revision + 1);
+            }
+            moment.roots.insert(place);
         }
-        moment.selected.notes.extend(doubtful.map(|place| {
-            format!(
-                "{WARNING}the backup has only snapshots for a time after this deletion; {} may \
-                 have been created and deleted again in there",
+        moment.undeleted = undeleted;
+        if let Some(place) = doubtful {
+            moment.warn(&format!(
+                "the backup has only snapshots for a time after this deletion; {} may have been \
+                 created and deleted again in there",
                 title(place)
-            )
-        }));
+            ));
+        }
         Ok(moment)
     }
 
@@ -378,7 +453,9 @@ impl Past<'_> {
         let moment = self.moment(own.into_iter().flat_map(|it| it.roots).collect()).await?;
         let mut moment = moment.ok_or(MomentError::NoDeletion(revision))?;
         warnings.extend(is_guess.then(|| GUESSED.to_owned()));
-        moment.selected.notes.extend(warnings.iter().map(|it| format!("{WARNING}{it}")));
+        for warning in warnings {
+            moment.warn(&warning);
+        }
         Ok(moment)
     }
 
@@ -431,8 +508,7 @@ impl Past<'_> {
         Ok(Series { moment: self.moment(roots).await?, gone, is_certain, unseen, warnings })
     }
 
-    /// All objects at that moment. A root that was written between it and its own deletion has that
-    /// later value, and so has what is inside of it.
+    /// All objects at that moment, with its additions and its later writes.
     ///
     /// # Errors
     /// See [`BrowseError`].
@@ -456,55 +532,8 @@ impl Past<'_> {
         let mut draft = Draft::read(self.chain, &moment.selected, self.reader, is_wanted).await?;
         let entry = self.chain.catalogue().get(moment.selected.number);
         let revision = moment.selected.revision(entry.map_or(0, |it| it.revision)) + 1;
-        let mut late = moment.roots.clone();
-        late.retain(|_, last| last.is_some_and(|it| it >= revision));
-        let mut history = self.history_of(late.keys().cloned().collect());
         let lineage = entry.map_or(&[][..], |it| &it.lineage_id);
-        while !late.is_empty()
-            && let Some((place, change)) =
-                self.next(&mut history, lineage, Since { time_ms: 0, revision }).await?
-        {
-            if late.get(&place) == Some(&Some(change.entry.mod_revision)) {
-                draft.put(&change.entry.key, change.entry.mod_revision, &change.entry.value)?;
-                late.remove(&place);
-            }
-        }
-        self.add_later_contents(&mut draft, &moment.containers, (lineage, revision)).await?;
+        self.add_later_writes(&mut draft, &moment.limits, (lineage, revision)).await?;
         Ok(draft)
-    }
-
-    /// Adds what was written in containers from a revision on, until they began to go.
-    async fn add_later_contents(
-        &self,
-        draft: &mut Draft,
-        containers: &[(Place, i64)],
-        (lineage, revision): (&[u8], i64),
-    ) -> Result<(), BrowseError> {
-        if containers.iter().all(|it| it.1 <= revision) {
-            return Ok(());
-        }
-        let containers = containers.to_vec();
-        let end = move |parts: [&str; 3]| {
-            let around = containers.iter().filter(|it| is_inside(&it.0, parts));
-            around.map(|it| it.1).min().filter(|_| !is_short_lived(parts[0])).unwrap_or(0)
-        };
-        let wanted = end.clone();
-        let mut history =
-            self.history(
-                move |parts| if wanted(parts) > revision { Writes::All } else { Writes::None },
-            );
-        let mut added = BTreeSet::new();
-        while let Some((place, KeyChange { entry, deleted, .. })) =
-            self.next(&mut history, lineage, Since { time_ms: 0, revision }).await?
-        {
-            if entry.mod_revision < end([&place.folder, &place.namespace, &place.name])
-                && !deleted
-                && !object(self.reader, &entry).is_ok_and(|it| is_going(&it))
-                && added.insert(place)
-            {
-                draft.put(&entry.key, entry.mod_revision, &entry.value)?;
-            }
-        }
-        Ok(())
     }
 }

@@ -14,7 +14,7 @@ use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Identity, Options, Plan, Step};
 use holdfast_restore::objects::deletions::Past;
-use holdfast_restore::objects::emptied::Taken;
+use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::point::Points;
 use search::{Choice, Search};
 use serde_json::json;
@@ -152,7 +152,11 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
 
     let mut plan =
         Plan::make(&choice.state, &choice.roots, &client, arguments.options(&selection)).await?;
-    let Taken { since, mut along } = search.taken(&choice, &plan).await?;
+    choice.check_is_shared(&plan)?;
+    let Losses { since, mut along, mut doubts } = search.losses(&choice, &plan).await?;
+    doubts.retain(|it| !choice.warnings.contains(it));
+    choice.is_blind |= !doubts.is_empty();
+    choice.warnings.extend(doubts);
     let mut taken = choice.loss(since, &client).await;
     // Objects of these names exist, but they may be empty shells of the deleted ones.
     let may_be_shell = !plan.writes() && !plan.is_blocked() && taken.is_none();

@@ -546,6 +546,44 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     assert_has(&early, &["persistentvolumeclaim default/data-early-1 was deleted before it"]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn each_of_several_objects_comes_back_with_what_it_had_at_its_own_deletion() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    for name in ["first", "owner", "changed"] {
+        cluster.kubectl(&format!("create cm {name}"));
+    }
+    let uid = cluster.get("cm/owner")["metadata"]["uid"].take();
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid});
+    let adopt = |name: &str, version: &str| {
+        let patch = json!({"metadata": {"ownerReferences": [owner]}, "data": {"v": version}});
+        cluster.kubectl(&format!("patch cm/{name} --type merge -p {patch}"));
+    };
+    adopt("changed", "1");
+    cluster.kubectl("delete cm first");
+    adopt("changed", "2");
+    cluster.kubectl("create cm new");
+    adopt("new", "3");
+    cluster.kubectl("delete cm owner --cascade=foreground");
+    cluster.until("wait cm/changed cm/new --for delete --timeout 5s", "").await;
+    out(cluster.undelete("cm/first cm/owner --wait 1s").await);
+    assert_eq!(cluster.kubectl("get cm changed new -o jsonpath={..v}"), "2 3");
+
+    run(&mut cluster.api.client("helm", &words(&format!("install blog {DATA}/chart"))));
+    cluster.kubectl("delete deploy/blog");
+    run(&mut cluster.api.client("helm", &words("uninstall blog")));
+    let plan = cluster.undelete("--helm-release blog --dry-run").await;
+    assert_has(&messages(&plan), &["another deletion took objects from it just before"]);
+
+    cluster.kubectl("delete cm first");
+    cluster.stored().await;
+    let line = cluster.line(&cluster.undelete_line("cm/first cm/owner"));
+    drop(cluster.agent);
+    run(&mut cluster.api.kubectl(&words("delete cm owner")));
+    assert_has(&failure(&on_vault(&site, &line).await), &["undelete it by itself"]);
+}
+
 /// What is named still exists, or comes with more than itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kube-apiserver"]
@@ -559,7 +597,7 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
         let emptied = failure(&cluster.undelete(line).await);
         assert_has(
             &emptied,
-            &["deployment default/blog was deleted from it", "not all that it had"],
+            &["deployment default/blog was deleted from what you named", "not all that it had"],
         );
     }
     out(cluster.undelete("deploy/blog --wait 1s").await);
@@ -568,7 +606,10 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     cluster.kubectl("delete deploy/blog");
     cluster.stored().await;
     let keyless = format!("kube {}", cluster.undelete_line("--helm-release blog"));
-    assert_has(&failure(&on_vault(&site, &keyless).await), &["which objects the release has"]);
+    assert_has(
+        &failure(&on_vault(&site, &keyless).await),
+        &["the objects of the release are unknown"],
+    );
     emptied_after_its_return(&mut cluster).await;
     shell_beside_another_namespace(&mut cluster).await;
     one_namespace_after_another(&mut cluster).await;
@@ -590,10 +631,10 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     // The namespace loses the resources of a definition.
     cluster.kubectl("delete crd/databases.example.com");
     let emptied = failure(&cluster.undelete("ns/shop").await);
-    assert_has(&emptied, &["shop/orders was deleted from it", "not all that it had"]);
+    assert_has(&emptied, &["shop/orders was deleted from what you named", "not all that it had"]);
     out(cluster.undelete("crd/databases.example.com --wait 1s").await);
     let whole = cluster.undelete("ns/shop --dry-run").await;
-    assert!(!out(whole).contains("was deleted from it"));
+    assert!(!out(whole).contains("was deleted from what you named"));
 
     cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
     cluster.kubectl("delete cm/settings -n shop --wait=false");
@@ -626,14 +667,17 @@ async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
     for line in ["delete cm a -n again", "create ns beside", "delete ns beside"] {
         cluster.kubectl(line);
     }
-    let warning = "configmap again/a was deleted from it";
+    let warning = "configmap again/a was deleted from what you named";
     let alone = failure(&cluster.undelete("ns/again").await);
     assert_has(&alone, &[warning, "also deleted as a whole"]);
     assert!(!alone.contains("--revision"), "{alone}");
 
     let both = "ns/default ns/beside --wait 1s";
     out(cluster.undelete(both).await);
-    assert_has(&failure(&cluster.undelete(both).await), &["default/blog was deleted from it"]);
+    assert_has(
+        &failure(&cluster.undelete(both).await),
+        &["default/blog was deleted from what you named"],
+    );
 }
 
 /// The two deletions are no series, since another of the second lies between them.
@@ -645,7 +689,7 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
         cluster.kubectl(line);
     }
     let both = failure(&cluster.undelete("ns/shell ns/x").await);
-    assert_has(&both, &["configmap shell/a was deleted from it"]);
+    assert_has(&both, &["configmap shell/a was deleted from what you named"]);
 }
 
 async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {

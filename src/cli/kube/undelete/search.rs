@@ -12,7 +12,7 @@ use holdfast_kube::print::title;
 use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::undelete::{Action, Loss, Plan, first_loss};
 use holdfast_restore::objects::deletions::Past;
-use holdfast_restore::objects::emptied::Taken;
+use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::objects::moment::{Moment, Series};
 use holdfast_restore::text;
 use std::collections::BTreeSet;
@@ -41,12 +41,15 @@ pub(super) struct Choice {
     pub(super) undone: Option<Moment>,
     /// Whether the backup may lack the deletion that is meant.
     pub(super) is_blind: bool,
+    /// If it is before a deletion: the roots that exist as far as the backup knows.
+    undeleted: BTreeSet<Place>,
     /// If it is before the last deletions of a selection: the objects that these have taken.
     gone: BTreeSet<Place>,
 }
 
 impl Choice {
-    fn new(state: State, roots: Vec<Place>, moment: Moment) -> Choice {
+    fn new(state: State, roots: Vec<Place>, mut moment: Moment) -> Choice {
+        moment.undeleted.retain(|_| moment.is_before_deletion);
         // A snapshot does not tell when its earlier revisions were written.
         let limit = if moment.selected.trim_to.is_some() { "before " } else { "" };
         Choice {
@@ -59,24 +62,40 @@ impl Choice {
             warnings: Vec::new(),
             undone: None,
             is_blind: moment.selected.is_ambiguous,
+            undeleted: moment.undeleted,
             gone: BTreeSet::new(),
+        }
+    }
+
+    /// Refuses to take an object from the moment before another one's deletion, if the backup
+    /// does not show that they went together.
+    pub(super) fn check_is_shared(&self, plan: &Plan<'_>) -> anyhow::Result<()> {
+        match plan.steps.iter().find(|it| it.is_missing() && self.undeleted.contains(&it.place)) {
+            None => Ok(()),
+            Some(step) => bail!(
+                "{} is missing too, and the backup does not have its deletion; undelete it by itself",
+                title(&step.place)
+            ),
         }
     }
 
     /// The warning of the first of these deletions that is not undone.
     pub(super) async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
         let (trace, fate) = match first_loss(client, &self.state, traces).await? {
-            Loss::Gone(trace) => (trace, "is not in this plan"),
-            Loss::Replaced(trace) => (trace, "the new claim does not have its volume"),
+            Loss::Gone(trace) => (trace, "is not in this plan".to_owned()),
+            Loss::Replaced(trace) => (trace, "the new claim does not have its volume".to_owned()),
+            Loss::Unknown(trace, error) => {
+                (trace, format!("the cluster does not tell if it is back ({error})"))
+            }
         };
         let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
         let whole = match self.undone {
-            Some(_) => ". What you named was also deleted as a whole, and created again",
+            Some(_) => ". That was also deleted as a whole, and created again",
             None => "",
         };
         Some(format!(
-            "{} was deleted from it{}, and {fate}{whole}; `holdfast kube deleted` lists each \
-             deletion with its command",
+            "{} was deleted from what you named{}, and {fate}{whole}; `holdfast kube deleted` \
+             lists each deletion with its command",
             title(&trace.place),
             time.unwrap_or_default()
         ))
@@ -157,26 +176,20 @@ impl Search<'_> {
         print_warnings(&moment.selected);
         warn_of_earlier_history(self.past.chain, &moment.selected);
         let state = self.past.state(&moment).await?;
-        if let Some(absent) = moment.roots.keys().find(|it| state.get(it).is_none()) {
+        if let Some(absent) = moment.roots.iter().find(|it| state.get(it).is_none()) {
             bail!(
                 "{} and the other objects were deleted at different times; undelete them one after \
                  the other",
                 title(absent)
             );
         }
-        Ok(Choice::new(state, moment.roots.keys().cloned().collect(), moment))
+        Ok(Choice::new(state, moment.roots.iter().cloned().collect(), moment))
     }
 
     /// All that matches in the state that the options give, or else in the newest.
     async fn at_chosen_state(&self, reason: &str) -> anyhow::Result<Choice> {
-        let moment = Moment {
-            selected: self.arguments.which.select(self.past.chain).await?,
-            reason: reason.to_owned(),
-            roots: [].into(),
-            containers: Vec::new(),
-            is_before_deletion: false,
-            additions: Vec::new(),
-        };
+        let moment =
+            Moment::at(self.arguments.which.select(self.past.chain).await?, reason.to_owned());
         let state = self.past.state(&moment).await?;
         let targets = self.selection.targets(&state.resources)?;
         let mut named = targets.iter().filter_map(Target::place);
@@ -192,21 +205,21 @@ impl Search<'_> {
     }
 
     /// What the objects that were named and that the plan keeps may have lost.
-    pub(super) async fn taken(&self, choice: &Choice, plan: &Plan<'_>) -> anyhow::Result<Taken> {
+    pub(super) async fn losses(&self, choice: &Choice, plan: &Plan<'_>) -> anyhow::Result<Losses> {
         // A broad selection means the objects that match, not what is in them.
         let is_named = self.selection.has_names() || self.arguments.helm_release.is_some();
         if !is_named || !self.arguments.which.is_default() {
-            return Ok(Taken::default());
+            return Ok(Losses::default());
         }
         let _progress = self.source.progress();
         let roots = BTreeSet::from_iter(&choice.roots);
         let kept = plan.steps.iter().filter(|it| matches!(it.action, Action::Keep(_)));
         let kept = kept.map(|it| &it.place).filter(|it| roots.contains(it));
-        let mut taken = self.past.taken_from(kept.cloned().collect()).await?;
+        let mut losses = self.past.losses(&Vec::from_iter(kept), &choice.state).await?;
         let planned = plan.steps.iter().filter(|it| it.action.writes());
         let planned = BTreeSet::from_iter(planned.map(|it| &it.place));
-        taken.since.retain(|it| !planned.contains(&it.place));
-        Ok(taken)
+        losses.since.retain(|it| !planned.contains(&it.place));
+        Ok(losses)
     }
 
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.
