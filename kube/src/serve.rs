@@ -141,20 +141,20 @@ async fn respond(
     };
     let ((parts, receiver), (begin, begun)) = (mpsc::channel(4), oneshot::channel());
     tokio::task::spawn_blocking(move || {
-        let Answer { code, warnings, is_watch, write } = api.answer(&request);
-        drop(begin.send((code, warnings, is_watch)));
+        let Answer { code, media_type, warnings, is_watch, write } = api.answer(&request);
+        drop(begin.send((code, media_type, warnings, is_watch)));
         let mut out = BufWriter::with_capacity(64 << 10, Sender(parts.clone()));
         if let Err(error) = write(&mut out).and_then(|()| out.flush()) {
             // The connection breaks, so that a part of a list is not taken for the whole.
             drop(parts.blocking_send(Err(error)));
         }
     });
-    let (code, warnings, is_watch) = begun.await.unwrap_or((500, Default::default(), false));
+    let (code, media_type, warnings, is_watch) =
+        begun.await.unwrap_or((500, api::JSON, Default::default(), false));
     let parts = futures::stream::unfold(receiver, async |mut it| Some((it.recv().await?, it)));
     // Nothing ever changes, so a watch stays open and silent.
     let end = futures::stream::pending().take(usize::from(is_watch));
-    let mut response =
-        hyper::Response::builder().status(code).header("content-type", "application/json");
+    let mut response = hyper::Response::builder().status(code).header("content-type", media_type);
     for warning in warnings {
         let ascii = warning.replace(|it: char| !it.is_ascii_graphic() || "\"\\".contains(it), " ");
         response = response.header("warning", format!("299 - \"{ascii}\""));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::Warn;
-use super::discovery::Discovery;
+use super::discovery::{AGGREGATED, Discovery};
 use crate::print::columns::Columns;
 use crate::print::title;
 use crate::selection::{Selection, Target};
@@ -21,6 +21,7 @@ use crate::{Object, ReadError, State};
 const READ_AHEAD: usize = 500;
 const READ_AHEAD_BYTES: usize = 32 << 20;
 const MOST_WARNINGS: usize = 8;
+pub(super) const JSON: &str = "application/json";
 
 pub(super) struct Request {
     pub(super) is_read: bool,
@@ -35,6 +36,7 @@ type Writer<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
 pub(super) struct Answer<'a> {
     pub(super) code: u16,
+    pub(super) media_type: &'static str,
     pub(super) warnings: BTreeSet<String>,
     /// The connection stays open after the body.
     pub(super) is_watch: bool,
@@ -44,7 +46,7 @@ pub(super) struct Answer<'a> {
 impl Answer<'_> {
     fn of(code: u16, body: Value) -> Self {
         let write = Box::new(move |out: &mut dyn Write| writeln!(out, "{body}"));
-        Answer { code, warnings: BTreeSet::new(), is_watch: false, write }
+        Answer { code, media_type: JSON, warnings: BTreeSet::new(), is_watch: false, write }
     }
 
     fn failure(code: u16, reason: &str, message: &str) -> Self {
@@ -138,6 +140,11 @@ impl Api {
                     "this is a backup, and it is read-only",
                 ),
             };
+        }
+        if request.accept.split(',').any(|it| it.trim() == AGGREGATED)
+            && let Some(document) = self.discovery.aggregated(&path)
+        {
+            return Answer { media_type: AGGREGATED, ..Answer::of(200, document) };
         }
         if let Some(document) = self.discovery.document(&path) {
             return Answer::of(200, document);
@@ -292,7 +299,7 @@ impl Api {
             }
             if is_watch { Ok(()) } else { writeln!(out, "],{}", &head.to_string()[1..]) }
         };
-        Ok(Answer { code: 200, warnings, is_watch, write: Box::new(write) })
+        Ok(Answer { code: 200, media_type: JSON, warnings, is_watch, write: Box::new(write) })
     }
 }
 

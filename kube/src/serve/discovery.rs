@@ -8,6 +8,11 @@ use serde_json::{Value, json};
 use crate::State;
 use crate::resources::{Resource, preference};
 
+/// The media type of the documents that have all resources, so that a client needs two requests.
+pub(super) const AGGREGATED: &str =
+    "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const VERBS: [&str; 3] = ["get", "list", "watch"];
+
 type Versions = BTreeMap<String, Vec<Arc<Resource>>>;
 
 /// The resources that are served, by group and version.
@@ -71,12 +76,37 @@ impl Discovery {
         let entry = |it: &Arc<Resource>| {
             json!({"name": it.plural, "singularName": it.singular, "kind": it.kind,
                 "namespaced": it.is_namespaced, "shortNames": it.short_names,
-                "categories": it.categories, "verbs": ["get", "list", "watch"]})
+                "categories": it.categories, "verbs": VERBS})
         };
         let resources = self.resources(group, version)?;
         Some(json!({"kind": "APIResourceList", "apiVersion": "v1",
             "groupVersion": resources.first()?.api_version(version),
             "resources": Vec::from_iter(resources.iter().map(entry))}))
+    }
+
+    /// The [`AGGREGATED`] document at a path, if it has one.
+    pub(super) fn aggregated(&self, path: &[&str]) -> Option<Value> {
+        let is_core = match path {
+            ["api"] => true,
+            ["apis"] => false,
+            _ => return None,
+        };
+        let version = |(version, resources): (&String, &Vec<Arc<Resource>>)| {
+            let resources = Vec::from_iter(resources.iter().map(|it| {
+                json!({"resource": it.plural, "singularResource": it.singular,
+                    "responseKind": {"group": it.group, "version": version, "kind": it.kind},
+                    "scope": if it.is_namespaced { "Namespaced" } else { "Cluster" },
+                    "shortNames": it.short_names, "categories": it.categories, "verbs": VERBS})
+            }));
+            json!({"version": version, "freshness": "Current", "resources": resources})
+        };
+        let groups = self.groups.iter().filter(|it| it.0.is_empty() == is_core).map(|(name, all)| {
+            let mut all = Vec::from_iter(all);
+            all.sort_by_key(|it| preference(it.0));
+            json!({"metadata": {"name": name}, "versions": Vec::from_iter(all.into_iter().map(version))})
+        });
+        Some(json!({"kind": "APIGroupDiscoveryList", "apiVersion": "apidiscovery.k8s.io/v2",
+            "items": Vec::from_iter(groups)}))
     }
 
     /// The document at a path, if it is one of these.

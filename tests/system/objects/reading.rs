@@ -133,6 +133,18 @@ async fn compare_output(cluster: &Cluster<'_>, real: &ApiServer, served: &Served
     }
 }
 
+/// kubectl needs two requests for it. Older clients read the document of each group.
+fn check_discovery(cluster: &Cluster<'_>, served: &Served) {
+    let output = served.client(cluster, "kubectl", "api-resources -v 6").output().unwrap();
+    let requests = String::from_utf8_lossy(&output.stderr);
+    assert!(requests.contains("/apis?") && !requests.contains("/apis/apps"), "{requests}");
+    assert_has(&String::from_utf8_lossy(&output.stdout), &["deploy ", "example.com/v1"]);
+    let raw =
+        |path: &str| run(&mut served.client(cluster, "kubectl", &format!("get --raw {path}")));
+    assert_has(&raw("/apis"), &["APIGroupList", "apps/v1"]);
+    assert_has(&raw("/apis/apps/v1"), &["APIResourceList", "deployments"]);
+}
+
 fn check_guards(cluster: &Cluster<'_>, served: &Served) {
     assert_eq!(std::fs::metadata(&served.kubeconfig).unwrap().permissions().mode() & 0o777, 0o600);
     // With a certificate, kubectl sends no token and asks for no password.
@@ -188,6 +200,7 @@ async fn objects_of_forty_kinds_read_as_on_a_real_api_server() {
     assert!(kinds.len() >= 40, "{kinds:?}");
     compare_output(&cluster, &real, &served, revision).await;
     assert_has(&run(&mut served.client(&cluster, "helm", "list")), &["blog-1.0.0", "deployed"]);
+    check_discovery(&cluster, &served);
     check_guards(&cluster, &served);
     holdfast_peers::signal("TERM", served.process.id());
     assert!(served.process.wait().unwrap().success() && !served.kubeconfig.exists());
