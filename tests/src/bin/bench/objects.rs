@@ -25,7 +25,7 @@ use holdfast_tests::s3::{self, S3};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use templates::{APPLICATIONS, Id, Kind, PER_NAMESPACE, PODS, Templates};
 use upstream::Upstream;
 
@@ -121,7 +121,7 @@ impl Bench<'_> {
         let (namespace, name) = (id.namespace(), format!("deployment/{}", id.name()));
         let questions = [name.as_str(), TYPES, "pods"];
         let questions = questions.map(|what| ["get", what, "-n", &namespace, "-o", "json"]);
-        let (mut expected, mut runs) = (Vec::new(), <[Vec<Run>; 4]>::default());
+        let (mut expected, mut runs) = (Vec::new(), <[Vec<Run>; 5]>::default());
         // The first round fills the page cache and is not measured.
         for round in 0..=self.runs {
             run(&mut Command::new("sync"));
@@ -139,7 +139,14 @@ impl Bench<'_> {
                     command.env("HOME", self.vault.path("home"));
                 }
                 run(&mut Command::new("sync"));
-                let run = measure(command.args(questions[at]), &self.vault.path(OUTPUT))?;
+                let started = SystemTime::now();
+                let mut run = measure(command.args(questions[at]), &self.vault.path(OUTPUT))?;
+                if at == 2 {
+                    // Upstream's time also ends with the answer, and not with the end of its servers.
+                    runs[4].extend((round > 0).then_some(run));
+                    run.took =
+                        self.vault.path(OUTPUT).metadata()?.modified()?.duration_since(started)?;
+                }
                 let found = objects_in(self.output()?);
                 if found != expected[at] || found.len() as u64 != count {
                     let (found, due) = (found.len(), expected[at].len());
@@ -149,12 +156,13 @@ impl Bench<'_> {
                 runs[at].extend((round > 0).then_some(run));
             }
         }
-        let [object, namespace, serve, theirs] = &runs;
+        let [object, namespace, serve, theirs, ended] = &runs;
         let ratio = against(median_ratio(&times(serve), &times(theirs)), Some(SERVE));
         Ok(vec![
             bounded("kube get, one object", object, within(object, OBJECT)),
             bounded("kube get, a namespace", namespace, within(namespace, NAMESPACE)),
             bounded("kube serve, first answer", serve, ratio),
+            row("kube serve, until it has ended", ended),
             row("etcdutl, etcd and kube-apiserver", theirs),
         ])
     }
