@@ -70,9 +70,6 @@ pub enum Reason {
     /// One has, but does not open it.
     #[error("but the key of that name does not open it")]
     OtherKey,
-    /// It opens the value, but an API server would not try it for this resource.
-    #[error("which is not listed for the resource {0}")]
-    Unlisted(String),
     /// Its plugin cannot be reached from here, or speaks KMS v1.
     #[error("whose KMS plugin cannot be asked: {0}")]
     PluginAway(String),

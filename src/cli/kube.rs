@@ -33,6 +33,8 @@ use std::process::ExitCode;
 
 /// The most problems of one sort that are printed.
 const MOST_PRINTED: usize = 10;
+/// The age from which the newest state gets a warning.
+const OLD_MS: i64 = 60_000;
 
 /// The commands.
 #[derive(Subcommand)]
@@ -111,6 +113,14 @@ impl SourceArguments {
 impl Source {
     fn progress(&self) -> Progress {
         Progress::reading("Reading", self.vault.store(), 0)
+    }
+
+    /// Warns if the newest state, which has this time, is not that of the running cluster.
+    fn warn_if_old(&self, time_ms: i64) {
+        if super::now_ms() - time_ms > OLD_MS && !self.vault.store().is_temporary() {
+            let time = holdfast_restore::text::time(time_ms);
+            eprintln!("WARNING: the backup's newest state is from {time}; it has no later change");
+        }
     }
 
     /// The objects that a selection needs.

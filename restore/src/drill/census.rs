@@ -7,7 +7,6 @@ use std::path::Path;
 
 use holdfast_core::database::DatabaseRecords;
 use holdfast_core::hashkv::RecordSource;
-use holdfast_kube::encryption::{Key, unlisted_resource};
 use holdfast_kube::key_ids::{EncryptionKeys, MARK, key_id};
 use holdfast_kube::keyring::{Reason, Unopened};
 use holdfast_kube::layout::Layout;
@@ -56,8 +55,6 @@ type Visit<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 pub(super) struct Keys {
     /// They open the values.
     pub(super) opening: Keyring,
-    /// The same, if they come from one file with which an API server must work.
-    pub(super) named: Option<Vec<Key>>,
     /// Those in the vault, if they are others.
     pub(super) stored: Option<Keyring>,
 }
@@ -80,13 +77,6 @@ pub(super) struct Census {
     folders: BTreeSet<String>,
     /// By the prefix of the API server.
     expected: BTreeMap<String, Expected>,
-}
-
-impl Keys {
-    fn unlisted(&self, folder: &str, value: &[u8]) -> Option<Unopened> {
-        let resource = unlisted_resource(self.named.as_ref()?, folder, value)?;
-        Some(Unopened { id: key_id(value)?, reason: Reason::Unlisted(shown(resource.as_bytes())) })
-    }
 }
 
 impl Census {
@@ -147,14 +137,14 @@ impl Census {
             return;
         }
         let read = Object::read(key, value, 0, &keys.opening);
-        let (prefix, [folder, namespace, name]) = found.map_or(("", [""; 3]), |it| (it.0, it.1));
         if is_encrypted {
             let unopened = match &read {
-                Err(ReadError::Unopened(unopened)) => Some(unopened.clone()),
-                _ => keys.unlisted(folder, value),
+                Err(ReadError::Unopened(unopened)) => Some(unopened),
+                _ => None,
             };
-            self.add_encrypted(keys, key, value, unopened.as_ref());
+            self.add_encrypted(keys, key, value, unopened);
         }
+        let (prefix, [folder, namespace, name]) = found.map_or(("", [""; 3]), |it| (it.0, it.1));
         match read {
             Ok(object) => {
                 self.add_object(&object);

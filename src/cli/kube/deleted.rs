@@ -90,6 +90,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
             text::count(routine.len(), "deletion")
         );
     }
+    warnings.dedup();
     for warning in warnings {
         eprintln!("WARNING: {warning}");
     }

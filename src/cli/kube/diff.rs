@@ -19,7 +19,7 @@ use std::process::ExitCode;
 #[derive(Args)]
 #[command(after_help = "Exit code 0: no difference, 1: differences found, 2: error.")]
 pub(crate) struct DiffArguments {
-    /// The first moment: a time, @REVISION, a snapshot's number, or `now`
+    /// The first moment: a time, @REVISION, a snapshot's number, or `now` for the newest state
     #[arg(value_name = "A", value_parser = PointArguments::parse)]
     first: PointArguments,
     /// The second moment
@@ -50,6 +50,9 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
     let points = [arguments.first.select(chain).await?, arguments.second.select(chain).await?];
     let states =
         [source.state(&points[0], &selection).await?, source.state(&points[1], &selection).await?];
+    if let Some(at) = [&arguments.first, &arguments.second].iter().position(|it| it.is_default()) {
+        source.warn_if_old(states[at].time_ms);
+    }
     if states.iter().all(|it| it.all().next().is_none()) {
         source.check_is_kubernetes(&points[1]).await?;
     }

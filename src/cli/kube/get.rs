@@ -53,6 +53,9 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     let source = arguments.source.open().await?;
     let selected = arguments.which.select(source.vault.chain()).await?;
     let state = source.state(&selected, &selection).await?;
+    if arguments.which.is_default() {
+        source.warn_if_old(state.time_ms);
+    }
     let targets = selection.targets(&state.resources)?;
     let options = Options {
         format: arguments.output.clone().unwrap_or_default(),

@@ -67,6 +67,9 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
     let place = place.context("name one object, as TYPE/NAME")?;
     let (chain, mut problems) = (source.vault.chain(), Problems::default());
     let restorable = Points::find(chain).await?.restorable;
+    if let Some(last) = restorable.spans.last() {
+        source.warn_if_old(last.end().time_ms);
+    }
     for key in source.reader.layout.keys(&place) {
         let mut history = KeyHistory::new(chain, &restorable, Keys::Exact(key)).with_values();
         let mut next = async || -> anyhow::Result<Option<Version>> {
