@@ -15,7 +15,6 @@ use holdfast_policies::duration;
 use zeroize::Zeroizing;
 
 use crate::decode::has_mark;
-use crate::resources::Resources;
 
 /// A KMS plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,62 +54,51 @@ fn text(node: &Node) -> String {
     node.scalar().unwrap_or_default().to_owned()
 }
 
-fn resources_of(entry: &Node) -> Vec<String> {
+pub(crate) fn resources_of(entry: &Node) -> Vec<String> {
     entry.field("resources").items().iter().map(text).collect()
 }
 
 /// Whether an item of `resources` means the resource with this name.
-fn covers(pattern: &str, name: &str) -> bool {
+pub(crate) fn covers(pattern: &str, name: &str) -> bool {
     let group = name.split_once('.').map_or("", |(_, group)| group);
     pattern == name || pattern == "*.*" || pattern.strip_prefix("*.") == Some(group)
 }
 
-/// The resource of this folder, if an API server would try none of these keys on a value in it.
-pub fn unlisted_resource(keys: &[Key], folder: &str, value: &[u8]) -> Option<String> {
-    let name = match (Resources::built_in().in_folder(folder), folder.split_once('/')) {
-        // Two resources share this folder.
-        _ if folder == "events" => return None,
-        (Some(resource), _) => resource.qualified(&resource.plural),
-        (None, Some((group, plural))) => format!("{plural}.{group}"),
-        (None, None) => return None,
-    };
-    let fitting = keys.iter().filter(|key| key.sealed_part(value).is_some());
-    let is_listed = fitting.flat_map(|key| &key.resources).any(|it| covers(it, &name));
-    (!is_listed).then_some(name)
-}
-
 /// The keys in an EncryptionConfiguration; none if it cannot be read.
 pub fn keys_in(content: &[u8]) -> Vec<Key> {
-    let (Ok(document), mut keys) = (read_document(content), Vec::new()) else { return Vec::new() };
-    for entry in document.root.field("resources").items() {
-        for (place, provider) in entry.field("providers").items().iter().enumerate() {
-            let mut add = |at: usize, id: String, key: &Node, provider: String| {
-                let plugin = id.starts_with("kms:").then(|| Plugin {
-                    name: text(key.field("name")),
-                    endpoint: text(key.field("endpoint")),
-                    timeout: duration::parse(&text(key.field("timeout")))
-                        .unwrap_or(Duration::from_secs(3)),
-                });
-                keys.push(Key {
-                    id,
-                    plugin,
-                    is_first: place + at == 0,
-                    secret: text(key.field("secret")).into(),
-                    provider: provider.into(),
-                    resources: resources_of(entry),
-                });
-            };
-            for kind in ["aescbc", "aesgcm", "secretbox"] {
-                for (at, key) in provider.field(kind).field("keys").items().iter().enumerate() {
-                    let id = format!("{kind}:v1:{}", text(key.field("name")));
-                    add(at, id, key, format!("{kind}: {{keys: [{}]}}", *flow(key)));
-                }
+    let Ok(document) = read_document(content) else { return Vec::new() };
+    document.root.field("resources").items().iter().flat_map(keys_of).collect()
+}
+
+pub(crate) fn keys_of(entry: &Node) -> Vec<Key> {
+    let mut keys = Vec::new();
+    for (place, provider) in entry.field("providers").items().iter().enumerate() {
+        let mut add = |at: usize, id: String, key: &Node, provider: String| {
+            let plugin = id.starts_with("kms:").then(|| Plugin {
+                name: text(key.field("name")),
+                endpoint: text(key.field("endpoint")),
+                timeout: duration::parse(&text(key.field("timeout")))
+                    .unwrap_or(Duration::from_secs(3)),
+            });
+            keys.push(Key {
+                id,
+                plugin,
+                is_first: place + at == 0,
+                secret: text(key.field("secret")).into(),
+                provider: provider.into(),
+                resources: resources_of(entry),
+            });
+        };
+        for kind in ["aescbc", "aesgcm", "secretbox"] {
+            for (at, key) in provider.field(kind).field("keys").items().iter().enumerate() {
+                let id = format!("{kind}:v1:{}", text(key.field("name")));
+                add(at, id, key, format!("{kind}: {{keys: [{}]}}", *flow(key)));
             }
-            if let kms @ Node::Map(_) = provider.field("kms") {
-                let version = kms.field("apiVersion").scalar().unwrap_or("v1");
-                let id = format!("kms:{version}:{}", text(kms.field("name")));
-                add(0, id, kms, format!("kms: {}", *flow(kms)));
-            }
+        }
+        if let kms @ Node::Map(_) = provider.field("kms") {
+            let version = kms.field("apiVersion").scalar().unwrap_or("v1");
+            let id = format!("kms:{version}:{}", text(kms.field("name")));
+            add(0, id, kms, format!("kms: {}", *flow(kms)));
         }
     }
     keys

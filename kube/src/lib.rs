@@ -18,6 +18,7 @@ pub mod layout;
 mod lifecycle;
 mod object;
 pub mod print;
+pub mod providers;
 pub mod resources;
 mod schema;
 pub mod selection;

@@ -10,6 +10,7 @@ use holdfast_core::hashkv::RecordSource;
 use holdfast_kube::key_ids::{EncryptionKeys, MARK, key_id};
 use holdfast_kube::keyring::{Reason, Unopened};
 use holdfast_kube::layout::Layout;
+use holdfast_kube::providers::Providers;
 use holdfast_kube::{DecodeError, Keyring, Object, ReadError, Unknown};
 use holdfast_vault::access::sha256;
 use serde::Serialize;
@@ -55,6 +56,8 @@ type Visit<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 pub(super) struct Keys {
     /// They open the values.
     pub(super) opening: Keyring,
+    /// Set if they come from one file, with which an API server must work.
+    pub(super) named: Option<Providers>,
     /// Those in the vault, if they are others.
     pub(super) stored: Option<Keyring>,
 }
@@ -65,6 +68,8 @@ pub(super) struct Census {
     pub(super) objects: Objects,
     /// For each id in `not_decrypted`, an etcd key and why its value stayed encrypted.
     pub(super) unopened: BTreeMap<String, (String, Reason)>,
+    /// What the named file lacks for a resource, each with a value that needs it.
+    pub(super) unlisted: BTreeMap<String, String>,
     /// The ids of the keys that the vault's files lack.
     lacking: BTreeMap<String, u64>,
     /// The first damaged value.
@@ -148,6 +153,10 @@ impl Census {
         match read {
             Ok(object) => {
                 self.add_object(&object);
+                let unlisted = keys.named.as_ref().and_then(|it| it.lacking(folder, key, value));
+                if let Some(what) = unlisted.filter(|_| self.unlisted.len() < MOST_NAMES) {
+                    self.unlisted.entry(shown(what.as_bytes())).or_insert_with(|| shown(key));
+                }
                 if self.folders.len() < MOST_NAMES {
                     self.folders.insert(shown(folder.as_bytes()));
                 }

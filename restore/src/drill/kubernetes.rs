@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_kube::encryption::{Key, keys_in, with_keys};
+use holdfast_kube::encryption::{Key, with_keys};
 use holdfast_kube::keyring::Reason;
+use holdfast_kube::providers::Providers;
 use holdfast_vault::chain::Chain;
 use zeroize::Zeroizing;
 
@@ -83,7 +84,7 @@ impl DrillRun<'_> {
         let keys = match &self.given.configuration {
             Some(content) => Keys {
                 opening: keys::from_content(content, connect),
-                named: Some(keys_in(content)),
+                named: Some(Providers::of(content)),
                 stored: chain.stores_files().then_some(stored),
             },
             None => Keys { opening: stored, named: None, stored: None },
@@ -122,6 +123,14 @@ impl DrillRun<'_> {
         if objects.with_unknown_fields > 0 {
             let count = text::count(objects.with_unknown_fields, "object");
             self.note(&format!("in {count}, fields that this version does not know were skipped"));
+        }
+        let providers = self.given.configuration.as_ref().map(|it| Providers::of(it));
+        if let Some(name) = providers.as_ref().and_then(Providers::masked) {
+            let reason = format!(
+                "no API server starts with this encryption configuration: {name:?} \
+                 stands after a wildcard that covers it"
+            );
+            return Err(fail(Level::L7, reason));
         }
         if let Some(obstacle) =
             obstacle(census, self.request.kubernetes.encryption_config.as_deref())?
@@ -187,6 +196,14 @@ fn obstacle(census: &Census, file: Option<&Path>) -> LevelResult<Option<String>>
     if let Some(file) = file.filter(|_| is_locked) {
         let reason = format!("{} does not open all values. They need {unopened}", file.display());
         return Err(fail(Level::L7, reason));
+    }
+    if let Some(file) = file.filter(|_| !census.unlisted.is_empty()) {
+        let lacking = census.unlisted.iter().map(|(what, key)| format!("{what}, such as {key}"));
+        let (file, lacking) = (file.display(), some_of(lacking, "; "));
+        return Err(fail(
+            Level::L7,
+            format!("an API server could not read all values with {file}. It must list {lacking}"),
+        ));
     }
     let undecoded = text::count(census.objects.not_decoded, "value");
     if let Some(damage) = census.damage() {

@@ -144,11 +144,18 @@ async fn a_real_cluster_passes_l7_with_its_keys_and_fails_with_a_file_that_lacks
     assert_eq!(levels(&report), ("L6", Some("L7")));
     assert_says(&report["failure"], "the key aescbc:v1:key1 of 150 values");
     assert!(!report["control_plane"].to_string().contains("key1"), "the vault has it");
-    let misplaced = std::fs::read_to_string(KEYS).unwrap().replace("secrets", "configmaps");
-    let report =
-        drill(&site, &["--encryption-config", &file(&site, "other.yaml", &misplaced)]).await;
-    assert_eq!(levels(&report), ("L6", Some("L7")));
-    assert_says(&report["failure"], "which is not listed for the resource secrets");
+    let right = std::fs::read_to_string(KEYS).unwrap();
+    let entry =
+        |name: &str| format!("- {{resources: ['{name}'], providers: [{{identity: {{}}}}]}}\n");
+    let after = |name| right.replacen("resources:\n", &format!("resources:\n{}", entry(name)), 1);
+    for (content, reason) in [
+        (right.replace("secrets", "pods"), "It must list the key aescbc:v1:key1 for secrets"),
+        (after("*.*"), "stands after a wildcard"),
+    ] {
+        let report = drill(&site, &["--encryption-config", &file(&site, "x.yaml", &content)]).await;
+        assert_eq!(levels(&report), ("L6", Some("L7")));
+        assert_says(&report["failure"], reason);
+    }
     let text = site.succeed(&site.on_vault(&["drill"])).await.out;
     assert!(text.contains("verified up to L7, without an API server"), "{text}");
     site.assert_not_printed(&[b"VRsWi8cgPRUCW6DrAMlZdD1Dtl9QRTBs8V0J"]);
@@ -280,10 +287,12 @@ async fn a_real_api_server_lists_the_pods_and_reads_a_secret() {
     let runs = isolated(&site).await;
     assert!(served["secret_read"].is_string() && !runs(), "{report:#}");
 
-    // The key is in this file, but not for Secrets. Only the API server minds that.
+    // Only the API server gets this file, which has no key for Secrets.
     let keys = std::fs::read_to_string(KEYS).unwrap().replace("[secrets]", "[jobs.batch]");
     let keys = file(&site, "other.yaml", &keys);
-    let report = drill(&site, &["--api-server", &program, "--encryption-config", &keys]).await;
+    let server = peer("kube-apiserver").display().to_string();
+    let program = watched(&site, &format!("{server} \"$@\" --encryption-provider-config={keys}"));
+    let report = drill(&site, &["--api-server", &program]).await;
     assert_eq!(levels(&report), ("L6", Some("L7")), "{report:#}");
     assert_says(&report["failure"], "/api/v1/secrets");
 }

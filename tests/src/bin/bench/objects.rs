@@ -142,7 +142,7 @@ impl Bench<'_> {
                 let started = SystemTime::now();
                 let mut run = measure(command.args(questions[at]), &self.vault.path(OUTPUT))?;
                 if at == 2 {
-                    // Upstream's time also ends with the answer, and not with the end of its servers.
+                    // Upstream's time also ends with the answer, while its servers still run.
                     runs[4].extend((round > 0).then_some(run));
                     run.took =
                         self.vault.path(OUTPUT).metadata()?.modified()?.duration_since(started)?;
