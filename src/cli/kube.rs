@@ -115,11 +115,17 @@ impl Source {
         Progress::reading("Reading", self.vault.store(), 0)
     }
 
-    /// Warns if the newest state, which has this time, is not that of the running cluster.
-    fn warn_if_old(&self, time_ms: i64) {
-        if super::now_ms() - time_ms > OLD_MS && !self.vault.store().is_temporary() {
+    /// The warning if the newest state, which has this time, is not that of the running cluster.
+    fn age_warning(&self, time_ms: i64) -> Option<String> {
+        (super::now_ms() - time_ms > OLD_MS && !self.vault.store().is_temporary()).then(|| {
             let time = holdfast_restore::text::time(time_ms);
-            eprintln!("WARNING: the backup's newest state is from {time}; it has no later change");
+            format!("the backup's newest state is from {time}; it has no later change or deletion")
+        })
+    }
+
+    fn warn_if_old(&self, time_ms: i64) {
+        if let Some(warning) = self.age_warning(time_ms) {
+            eprintln!("WARNING: {warning}");
         }
     }
 

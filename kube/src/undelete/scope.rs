@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::stateful;
 use crate::State;
 use crate::deletions::{is_release_record, release_of};
-use crate::layout::{DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::resources::Resource;
 
 pub(super) struct Scope {
@@ -49,7 +49,13 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
             open.extend(state.entries(&Resource::of_definition(&definition).folder, None));
         }
         if let Some(set) = (entry.folder == "statefulsets").then(|| entry.object().ok()).flatten() {
-            for claim in stateful::claims(&set).filter_map(|it| state.get(&it.1)) {
+            let mounted = stateful::claims(&set).filter_map(|it| state.get(&it.1));
+            // One without replicas needs its claims when it gets some again.
+            let idle = (set.json["spec"]["replicas"] == 0)
+                .then(|| state.entries(CLAIMS, Some(entry.namespace)));
+            let idle =
+                idle.into_iter().flatten().filter(|it| stateful::is_claim_of(&set, &it.place()));
+            for claim in mounted.chain(idle) {
                 claims.insert(claim.place());
                 open.push(claim);
             }

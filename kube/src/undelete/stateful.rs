@@ -62,7 +62,8 @@ impl Plan<'_> {
                     && !get_at(self.client, self.state, &claim).await.is_ok_and(|it| it.is_some())
                 {
                     self.steps[at].action = Action::Blocked(format!(
-                        "{} was deleted before it; undelete that first, or give --lost-volumes empty",
+                        "{} is gone and not in this plan; undelete that first, or give \
+                         --lost-volumes empty",
                         title(&claim)
                     ));
                     break;

@@ -1,18 +1,22 @@
 //! Finds what was deleted from a namespace or of a definition just before that went too, as
 //! `kubectl delete -f FOLDER` does it. Whoever names the one expects the other back as well.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
     Deletion, Trace, is_container, is_going, is_inside, is_near, recorded_release,
 };
 use holdfast_kube::layout::{CLAIMS, Place};
-use holdfast_kube::undelete::volume_of;
+use holdfast_kube::print::title;
+use holdfast_kube::undelete::{is_unfinished, volume_of};
 use holdfast_kube::{Object, State};
+use holdfast_vault::log::Writes;
 
 use super::deletions::Past;
 use super::moment::{GUESSED, Moment, MomentError, SERIES_MS, minute_before};
+use super::object;
 use super::state::{KeyTest, among};
+use crate::browse::BrowseError;
 use crate::text;
 
 /// Each deletion needs a state of its own.
@@ -69,6 +73,42 @@ fn just_before(roots: &[Trace], mut all: Vec<Deletion>) -> (Vec<Deletion>, Vec<D
 }
 
 impl Past<'_> {
+    /// Warns of containers that had been deleted before, and were not brought back by an undelete.
+    /// They may be nearly empty successors of what the operator wants.
+    pub(super) async fn warn_of_predecessors(
+        &self,
+        moment: &mut Moment,
+        roots: &[Trace],
+    ) -> Result<(), BrowseError> {
+        let containers = roots.iter().filter(|it| is_container(&it.place.folder));
+        let mut open = BTreeMap::from_iter(containers.map(|it| (it.place.clone(), it.began)));
+        let is_one = among(open.keys().cloned().collect());
+        let mut history =
+            self.history(move |it| if is_one(it) { Writes::All } else { Writes::None });
+        while !open.is_empty()
+            && let Some(change) = history.next().await?
+        {
+            let (place, at) = (self.reader.layout.place(&change.entry.key), self.mark(&change));
+            let is_earlier = |it: &Place| {
+                open.get(it).is_some_and(|began| at < *began && at.revision < began.revision)
+            };
+            let Some(place) = place.filter(is_earlier) else { continue };
+            if change.deleted {
+                moment.warn(&format!(
+                    "{} had been deleted and created again before; this plan has only what it had \
+                     since then. `holdfast kube deleted` lists both deletions",
+                    title(&place)
+                ));
+            }
+            if change.deleted
+                || object(self.reader, &change.entry).is_ok_and(|it| is_unfinished(&it))
+            {
+                open.remove(&place);
+            }
+        }
+        Ok(())
+    }
+
     /// Adds to a moment what its containers had lost just before, each object in its last version.
     /// What was made anew meanwhile stays as the moment has it, except for a claim that has lost
     /// its volume that way.

@@ -48,8 +48,8 @@ pub enum MomentError {
     Unknown(String),
     /// One state cannot be right for both.
     #[error(
-        "{0} and {1} were deleted at different times; undelete them one after the other, or give \
-         one moment for all with --time or --revision"
+        "{0} and {1} were deleted at different times, or with other deletions in between; \
+         undelete them one after the other, or give one moment for all with --time or --revision"
     )]
     Apart(String, String),
     /// Only the operator knows whether it was in use, or was a remnant.
@@ -307,6 +307,7 @@ impl Past<'_> {
             moment.warn(&doubt);
         }
         self.add_emptied(&mut moment, &traces, deletions).await?;
+        self.warn_of_predecessors(&mut moment, &traces).await?;
         Ok(Some(moment))
     }
 
@@ -342,6 +343,11 @@ impl Past<'_> {
             is_before_deletion: true,
             ..Moment::at(selected, reason)
         };
+        if moment.reason == BEFORE_GAP {
+            moment.warn(
+                "it may lack what was changed or created between that state and the deletion",
+            );
+        }
         if first.last_active.is_none() {
             let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
             moment.warn(&format!("{} {doubt}", title(&first.place)));

@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
-use holdfast_kube::undelete::{self, Identity, Options, Plan, Step};
+use holdfast_kube::undelete::{self, Identity, Options, Plan};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::point::Points;
@@ -149,10 +149,13 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let mut choice = search.choose().await?;
     let destination = destination(arguments, &client, &choice).await?;
     search.check_is_newest(&choice, &client).await?;
+    search.check_is_shared(&choice, &client).await?;
+    let end = points.restorable.spans.last().filter(|_| arguments.which.is_default());
+    choice.warnings.extend(end.and_then(|it| source.age_warning(it.end().time_ms)));
 
     let mut plan =
         Plan::make(&choice.state, &choice.roots, &client, arguments.options(&selection)).await?;
-    choice.check_is_shared(&plan)?;
+
     let Losses { since, mut along, mut doubts } = search.losses(&choice, &plan).await?;
     doubts.retain(|it| !choice.warnings.contains(it));
     choice.is_blind |= !doubts.is_empty();
@@ -175,12 +178,8 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     }
     let Choice { state, time, reason, .. } = earlier.unwrap_or(&choice);
     plan.warnings.extend(choice.warnings.iter().cloned());
-    let is_newest = arguments.which.is_default() && !choice.is_before_deletion && earlier.is_none();
-    if is_newest && plan.steps.iter().any(Step::is_missing) {
-        plan.warnings.push(format!(
-            "the backup does not have this deletion, so it may lack what was changed or created \
-             after {time}"
-        ));
+    if arguments.which.is_default() && earlier.is_none() {
+        plan.warnings.extend(choice.unseen_warning(&plan));
     }
 
     if taken.is_none() {

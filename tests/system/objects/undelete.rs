@@ -543,7 +543,18 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     cluster.kubectl("delete pvc/data-early-1");
     cluster.kubectl("delete sts/early");
     let early = failure(&cluster.undelete("sts/early --dry-run").await);
-    assert_has(&early, &["persistentvolumeclaim default/data-early-1 was deleted before it"]);
+    assert_has(
+        &early,
+        &["persistentvolumeclaim default/data-early-1 is gone and not in this plan"],
+    );
+
+    start_stateful_set(&cluster, "idle").await;
+    let keep = json!({"spec": {"replicas": 0, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}}});
+    cluster.kubectl(&format!("patch sts/idle -p {keep}"));
+    cluster.kubectl("delete sts/idle --cascade=foreground");
+    cluster.kubectl("delete pvc/data-idle-1");
+    let idle = out(cluster.undelete("sts/idle --dry-run").await);
+    assert_has(&idle, &["create     persistentvolumeclaim default/data-idle-1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -576,12 +587,28 @@ async fn each_of_several_objects_comes_back_with_what_it_had_at_its_own_deletion
     let plan = cluster.undelete("--helm-release blog --dry-run").await;
     assert_has(&messages(&plan), &["another deletion took objects from it just before"]);
 
+    for line in ["create ns stays", "create cm a -n stays", "create ns goes", "delete ns goes"] {
+        cluster.kubectl(line);
+    }
+    cluster.kubectl("annotate cm a -n stays v=2");
+    cluster.kubectl("delete cm a -n stays");
+    let stale = failure(&cluster.undelete("ns/goes ns/stays").await);
+    assert_has(&stale, &["configmap stays/a must not come from the moment before another"]);
+
+    let copy = "namespace goes had been deleted and created again before";
+    out(cluster.undelete("ns/goes --wait 1s").await);
+    cluster.kubectl("delete ns goes");
+    assert!(!messages(&cluster.undelete("ns/goes --dry-run").await).contains(copy));
+    cluster.kubectl("create ns goes");
+    cluster.kubectl("delete ns goes");
+    assert_has(&messages(&cluster.undelete("ns/goes --dry-run").await), &[copy]);
+
     cluster.kubectl("delete cm first");
     cluster.stored().await;
     let line = cluster.line(&cluster.undelete_line("cm/first cm/owner"));
     drop(cluster.agent);
     run(&mut cluster.api.kubectl(&words("delete cm owner")));
-    assert_has(&failure(&on_vault(&site, &line).await), &["undelete it by itself"]);
+    assert_has(&failure(&on_vault(&site, &line).await), &["must not come from the moment"]);
 }
 
 /// What is named still exists, or comes with more than itself.

@@ -10,7 +10,7 @@ use holdfast_kube::deletions::{Trace, is_short_lived, recorded_release};
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
 use holdfast_kube::selection::{Selection, Target};
-use holdfast_kube::undelete::{Action, Loss, Plan, first_loss};
+use holdfast_kube::undelete::{Action, Loss, Plan, Step, first_loss};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::objects::moment::{Moment, Series};
@@ -67,18 +67,6 @@ impl Choice {
         }
     }
 
-    /// Refuses to take an object from the moment before another one's deletion, if the backup
-    /// does not show that they went together.
-    pub(super) fn check_is_shared(&self, plan: &Plan<'_>) -> anyhow::Result<()> {
-        match plan.steps.iter().find(|it| it.is_missing() && self.undeleted.contains(&it.place)) {
-            None => Ok(()),
-            Some(step) => bail!(
-                "{} is missing too, and the backup does not have its deletion; undelete it by itself",
-                title(&step.place)
-            ),
-        }
-    }
-
     /// The warning of the first of these deletions that is not undone.
     pub(super) async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
         let (trace, fate) = match first_loss(client, &self.state, traces).await? {
@@ -99,6 +87,17 @@ impl Choice {
             title(&trace.place),
             time.unwrap_or_default()
         ))
+    }
+
+    /// For a plan that creates objects from the newest state.
+    pub(super) fn unseen_warning(&self, plan: &Plan<'_>) -> Option<String> {
+        (!self.is_before_deletion && plan.steps.iter().any(Step::is_missing)).then(|| {
+            format!(
+                "the backup does not have this deletion, so it may lack what was changed or \
+                 created after {}",
+                self.time
+            )
+        })
     }
 
     fn unless_empty(self) -> anyhow::Result<Choice> {
@@ -220,6 +219,30 @@ impl Search<'_> {
         let planned = BTreeSet::from_iter(planned.map(|it| &it.place));
         losses.since.retain(|it| !planned.contains(&it.place));
         Ok(losses)
+    }
+
+    /// Refuses to change an object that the backup still has, or its contents, to what they were
+    /// before the deletion of another one.
+    pub(super) async fn check_is_shared(
+        &self,
+        choice: &Choice,
+        client: &Client,
+    ) -> anyhow::Result<()> {
+        let roots = Vec::from_iter(choice.undeleted.iter().cloned());
+        let Some(first) = roots.first() else { return Ok(()) };
+        let options = self.arguments.options(self.selection);
+        let plan = Plan::make(&choice.state, &roots, client, options).await?;
+        let is_changed = |it: &&Step| it.action.writes() && it.action != Action::Finish;
+        match plan.steps.iter().find(is_changed) {
+            None => Ok(()),
+            Some(step) => bail!(
+                "the backup's newest state has {}{}, so {} must not come from the moment before \
+                 another deletion; undelete them one after the other",
+                title(first),
+                if roots.len() > 1 { " and more of what you named" } else { "" },
+                title(&step.place)
+            ),
+        }
     }
 
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.
