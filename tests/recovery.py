@@ -209,13 +209,14 @@ def expired_in_place():
 
 
 def dropped_key():
-    """The key of the Secrets was replaced too early. The data stays, and the key returns from the vault."""
+    """The key of the Secrets was dropped too early, and so was `identity` for values in clear. The data stays."""
     marks = Marks()
     on("cp2", f"""sed -i '/providers:/q' {KEYS}; indent=$(grep -o '^ *' <(tail -n 1 {KEYS}))
         echo "$indent  - aescbc: {{keys: [{{name: too-early, secret: $(head -c 32 /dev/urandom | base64)}}]}}" >>{KEYS}
+        sed -i 's/\\bsecrets\\b/clusterroles.rbac.authorization.k8s.io/' {KEYS}
         pkill -9 -x kube-apiserver""")
     report = recovers("cp2", "keep")
-    expect(any("older keys" in it for it in report["plan"]["warnings"]), report["plan"])
+    expect(any("older keys" in it and "identity" in it for it in report["plan"]["warnings"]), report["plan"])
     marks.check()
     pathlib.Path(os.environ["RIG"], "shared/keys.yaml").write_text(on("cp1", f"cat {KEYS}") + "\n")
     on("cp2", f"cp /shared/keys.yaml {KEYS}; pkill -9 -x kube-apiserver")

@@ -16,6 +16,9 @@ use zeroize::Zeroizing;
 
 use crate::decode::has_mark;
 
+/// As [`flow`] writes it.
+const IDENTITY: &str = r#"{"identity": {}}"#;
+
 /// A KMS plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plugin {
@@ -105,6 +108,36 @@ pub(crate) fn keys_of(entry: &Node) -> Vec<Key> {
 }
 
 impl Key {
+    /// The provider that reads values in clear.
+    pub(crate) fn identity() -> Key {
+        Key {
+            id: "identity".to_owned(),
+            is_first: false,
+            plugin: None,
+            secret: Zeroizing::default(),
+            provider: IDENTITY.to_owned().into(),
+            resources: Vec::new(),
+        }
+    }
+
+    /// The same key in an entry for one resource.
+    pub(crate) fn only_for(&self, resource: &str) -> Key {
+        Key { resources: vec![resource.to_owned()], is_first: false, ..self.clone() }
+    }
+
+    fn bytes(&self) -> Option<Zeroizing<Vec<u8>>> {
+        base64::engine::general_purpose::STANDARD
+            .decode(self.secret.trim())
+            .ok()
+            .map(Zeroizing::new)
+    }
+
+    /// Whether its secret has a length that its provider takes.
+    pub(crate) fn is_sound(&self) -> bool {
+        let lengths: &[_] = if self.id.starts_with("secretbox:") { &[32] } else { &[16, 24, 32] };
+        self.plugin.is_some() || self.bytes().is_some_and(|it| lengths.contains(&it.len()))
+    }
+
     /// The secret as it stands in its file; empty for a plugin.
     pub fn secret(&self) -> &str {
         &self.secret
@@ -133,8 +166,7 @@ impl Key {
     /// The plain value. A plugin gives none here: see [`crate::Keyring`].
     pub fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let sealed = self.sealed_part(value)?;
-        let secret = base64::engine::general_purpose::STANDARD.decode(self.secret.trim());
-        let secret = Zeroizing::new(secret.ok()?);
+        let secret = self.bytes()?;
         match self.id.split_once(':')?.0 {
             "aesgcm" => open_gcm(&secret, key, sealed),
             "aescbc" => open_cbc(&secret, sealed),
@@ -198,12 +230,15 @@ pub fn with_keys(content: &[u8], more: &[Key]) -> Option<Zeroizing<String>> {
             |name: &&String| entries.iter().flat_map(|it| &it.0).all(|it| !covers(it, name));
         let new: Vec<_> = key.resources.iter().filter(is_new).cloned().collect();
         if !new.is_empty() {
-            entries.push((new, vec![Zeroizing::new("identity: {}".to_owned())]));
+            entries.push((new, vec![Zeroizing::new(IDENTITY.to_owned())]));
         }
         let overlaps =
             |it: &String| key.resources.iter().any(|own| covers(it, own) || covers(own, it));
         let concerned = entries.iter_mut().filter(|(resources, _)| resources.iter().any(overlaps));
-        for (_, providers) in concerned.take(if is_plugin { 1 } else { usize::MAX }) {
+        let mut concerned = Vec::from_iter(concerned);
+        concerned
+            .sort_by_key(|(resources, _)| !resources.iter().any(|it| key.resources.contains(it)));
+        for (_, providers) in concerned.into_iter().take(if is_plugin { 1 } else { usize::MAX }) {
             providers.extend((!providers.contains(&key.provider)).then(|| key.provider.clone()));
         }
     }

@@ -13,18 +13,38 @@ struct Entry {
     resources: Vec<String>,
     keys: Vec<Key>,
     has_identity: bool,
+    fault: Option<&'static str>,
 }
 
 /// The entries of one file.
 pub struct Providers(Vec<Entry>);
 
-/// The names of the resources that are stored in a folder, as far as they are known.
-fn names(folder: &str) -> Vec<String> {
-    match (Resources::built_in().in_folder(folder), folder.split_once('/')) {
-        _ if folder == "events" => vec!["events".into(), "events.events.k8s.io".into()],
-        (Some(resource), _) => vec![resource.qualified(&resource.plural)],
-        (None, Some((group, plural))) => vec![format!("{plural}.{group}")],
-        (None, None) => Vec::new(),
+/// The name of the resource that is stored in a folder, if it is known.
+fn resource_in(folder: &str) -> Option<String> {
+    match Resources::built_in().in_folder(folder) {
+        Some(resource) => Some(resource.qualified(&resource.plural)),
+        None => folder.split_once('/').map(|(group, plural)| format!("{plural}.{group}")),
+    }
+}
+
+/// The common mistakes in an entry.
+fn fault(entry: &Node) -> Option<&'static str> {
+    let (providers, names) = (entry.field("providers").items(), resources_of(entry));
+    let overlaps = |name: &String| names.iter().filter(|it| covers(it, name)).count() > 1;
+    let has_cache = |kms: &Node| {
+        kms.field("apiVersion").scalar() == Some("v2") && kms.field("cachesize").scalar().is_some()
+    };
+    if providers.iter().any(|it| matches!(it, Node::Map(fields) if fields.len() > 1)) {
+        Some("an item of `providers` has several providers")
+    } else if providers.iter().any(|it| has_cache(it.field("kms"))) {
+        Some("a KMS v2 provider has a cachesize")
+    } else if names.iter().any(overlaps) {
+        Some("the resources of an entry overlap")
+    } else {
+        keys_of(entry)
+            .iter()
+            .any(|it| !it.is_sound())
+            .then_some("a secret has a wrong length or is not base64")
     }
 }
 
@@ -34,6 +54,7 @@ impl Providers {
         let entry = |entry: &Node| Entry {
             resources: resources_of(entry),
             keys: keys_of(entry),
+            fault: fault(entry),
             has_identity: entry
                 .field("providers")
                 .items()
@@ -44,13 +65,15 @@ impl Providers {
         Providers(read_document(content).map(|it| entries(&it.root)).unwrap_or_default())
     }
 
-    /// A resource that stands after a wildcard which covers it. No API server starts with that.
-    pub fn masked(&self) -> Option<&str> {
+    /// Why no API server starts with this file, as far as that is known here.
+    pub fn fault(&self) -> Option<String> {
         let all = Vec::from_iter(self.0.iter().flat_map(|it| &it.resources));
         let is_masked = |(at, name): &(usize, &&String)| {
             all[..*at].iter().any(|earlier| earlier.starts_with("*.") && covers(earlier, name))
         };
-        all.iter().enumerate().find(is_masked).map(|it| it.1.as_str())
+        let masked = all.iter().enumerate().find(is_masked);
+        let masked = masked.map(|it| format!("{:?} stands after a wildcard that covers it", it.1));
+        self.0.iter().find_map(|it| it.fault).map(str::to_owned).or(masked)
     }
 
     fn entries_for(&self, name: &str) -> Vec<&Entry> {
@@ -63,24 +86,44 @@ impl Providers {
 
     /// What the file lacks for the value of this etcd key, which lies in `folder`.
     pub fn lacking(&self, folder: &str, key: &[u8], value: &[u8]) -> Option<String> {
-        let (names, is_encrypted) = (names(folder), value.starts_with(MARK));
-        let reads = |name: &String| match self.entries_for(name) {
-            all if is_encrypted => {
-                all.iter().flat_map(|it| &it.keys).any(|it| it.opens(key, value))
-            }
-            all => all.is_empty() || all.iter().any(|it| it.has_identity),
-        };
-        let name = names.first().filter(|_| !names.iter().any(reads))?;
-        Some(match key_id(value) {
-            Some(id) => format!("the key {id} for {name}"),
-            None => format!("the provider identity for {name}"),
-        })
+        let name = resource_in(folder)?;
+        let all = self.entries_for(&name);
+        match value.starts_with(MARK) {
+            true if all.iter().flat_map(|it| &it.keys).any(|it| it.opens(key, value)) => None,
+            true => Some(format!("the key {} for {name}", key_id(value).unwrap_or_default())),
+            false => lacks_identity(&all).then(|| format!("the provider identity for {name}")),
+        }
     }
+
+    /// The providers of this file that it must also list for a folder whose values name this key, or
+    /// are in clear. `Err`: that cannot be done, since a KMS plugin may stand only once in a file.
+    ///
+    /// # Errors
+    /// The id of that plugin's key.
+    pub fn to_add(&self, folder: &str, id: Option<&str>) -> Result<Vec<Key>, String> {
+        let Some(name) = resource_in(folder) else { return Ok(Vec::new()) };
+        let own = self.entries_for(&name);
+        let Some(id) = id else {
+            return Ok(Vec::from_iter(
+                lacks_identity(&own).then(|| Key::identity().only_for(&name)),
+            ));
+        };
+        let listed = Vec::from_iter(own.iter().flat_map(|it| &it.keys).filter(|it| it.has_id(id)));
+        let all =
+            self.0.iter().flat_map(|it| &it.keys).filter(|it| it.has_id(id) && listed.is_empty());
+        all.map(|it| it.plugin.is_none().then(|| it.only_for(&name)).ok_or_else(|| id.to_owned()))
+            .collect()
+    }
+}
+
+fn lacks_identity(entries: &[&Entry]) -> bool {
+    !entries.is_empty() && !entries.iter().any(|it| it.has_identity)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::encryption::{keys_in, with_keys};
 
     const PLUGIN: &str = "{kms: {apiVersion: v2, name: p}}";
     const CLEAR: &str = "{identity: {}}";
@@ -108,7 +151,47 @@ mod tests {
         let twice = file(&[("secrets", PLUGIN), ("secrets", CLEAR)]);
         assert!(sealed(&twice, "secrets") && clear(&twice, "secrets"));
         assert!(clear(&twice, "pods") && !sealed(&twice, "pods") && !sealed(&twice, "events"));
-        assert_eq!((exempt.masked(), twice.masked()), (None, None));
-        assert_eq!(file(&[("*.", PLUGIN), ("secrets", CLEAR)]).masked(), Some("secrets"));
+        assert_eq!((exempt.fault(), twice.fault()), (None, None));
+    }
+
+    #[test]
+    fn common_mistakes_are_found() {
+        for (entries, fault) in [
+            (&[("*.", PLUGIN), ("secrets", CLEAR)][..], "stands after a wildcard"),
+            (&[("secrets', '*.*", CLEAR)], "overlap"),
+            (&[("secrets", "{kms: {apiVersion: v2, cachesize: 1}}")], "cachesize"),
+            (&[("secrets", "{kms: {name: p}, identity: {}}")], "several providers"),
+            (&[("secrets", "{aesgcm: {keys: [{name: k, secret: c2hvcnQ=}]}}")], "wrong length"),
+        ] {
+            assert!(file(entries).fault().is_some_and(|it| it.contains(fault)), "{fault}");
+        }
+    }
+
+    #[test]
+    fn a_file_gets_the_providers_that_earlier_values_need() {
+        let key = "{aesgcm: {keys: [{name: k, secret: c2VjcmV0}]}}";
+        let content = format!(
+            "resources: [{{resources: [secrets], providers: [{key}]}}, \
+        {{resources: [jobs.batch], providers: [{PLUGIN}]}}]"
+        );
+        let needs = [("secrets", None), ("pods", None), ("configmaps", Some("aesgcm:v1:k"))];
+        let more = |content: &str| {
+            let file = Providers::of(content.as_bytes());
+            Vec::from_iter(needs.iter().flat_map(|it| file.to_add(it.0, it.1).unwrap()))
+        };
+        assert_eq!(more(&content).len(), 2);
+        assert!(more(&with_keys(content.as_bytes(), &more(&content)).unwrap()).is_empty());
+        assert!(Providers::of(content.as_bytes()).to_add("pods", Some("kms:v2:p:1")).is_err());
+    }
+
+    #[test]
+    fn an_added_plugin_stands_in_the_entry_of_its_own_resources() {
+        let old = format!("resources: [{{resources: ['*.*'], providers: [{PLUGIN}]}}]");
+        let new = format!("resources: [{{resources: [secrets], providers: [{CLEAR}]}}]");
+        let merged = with_keys(new.as_bytes(), &keys_in(old.as_bytes())).unwrap();
+        assert_eq!(
+            Providers::of(merged.as_bytes()).lacking("pods", b"", b"k8s:enc:kms:v2:p:"),
+            None
+        );
     }
 }

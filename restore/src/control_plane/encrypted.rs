@@ -1,11 +1,13 @@
-//! Keeps examples of the live values of each of the API server's keys, while records pass.
+//! Finds out, while records pass, which of the API server's keys the live values need: it keeps
+//! examples for each key, and notes in which folders it is used.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use holdfast_vault::access::sha256;
 
 use holdfast_kube::encryption::Key;
 use holdfast_kube::key_ids::{LIMIT, MARK, key_id};
+use holdfast_kube::layout::Layout;
 
 /// A value that the API server has encrypted.
 #[derive(Debug, Clone)]
@@ -68,6 +70,40 @@ impl Examples {
     }
 }
 
+/// A folder, and the id of a key that a value in it names; `None` for a value in clear.
+pub type Need = (String, Option<String>);
+
+/// The most needs that are told apart.
+const MOST_NEEDS: usize = 16_384;
+
+/// The needs of the live values.
+#[derive(Default)]
+pub struct Needs {
+    layout: Layout,
+    numbers: BTreeMap<Need, usize>,
+    /// For the digest of each etcd key, the number of its need.
+    live: HashMap<[u8; 32], usize>,
+}
+
+impl Needs {
+    /// Takes the next record; a deletion has an empty value.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
+        let Some([folder, ..]) = self.layout.parts(key) else { return };
+        let (need, count) = ((folder.to_owned(), key_id(value)), self.numbers.len());
+        if value.is_empty() || count >= MOST_NEEDS && !self.numbers.contains_key(&need) {
+            self.live.remove(&sha256(key));
+        } else {
+            self.live.insert(sha256(key), *self.numbers.entry(need).or_insert(count));
+        }
+    }
+
+    /// Each of them once.
+    pub fn finish(self) -> Vec<Need> {
+        let live = BTreeSet::from_iter(self.live.into_values());
+        self.numbers.into_iter().filter(|it| live.contains(&it.1)).map(|it| it.0).collect()
+    }
+}
+
 /// The ids of these values, each once.
 pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Encrypted>) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(values.into_iter().map(|it| it.id.clone())))
@@ -76,6 +112,24 @@ pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Encrypted>) -> Vec<String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_live_values_have_needs() {
+        let (mut needs, sealed) = (Needs::default(), "k8s:enc:aescbc:v1:k:x");
+        for (key, value) in [
+            ("secrets/a/b", "k8s"),
+            ("secrets/a/b", sealed),
+            ("pods/a/b", "k8s"),
+            ("jobs/a/b", "k8s"),
+            ("jobs/a/b", ""),
+        ] {
+            needs.add(format!("/registry/{key}").as_bytes(), value.as_bytes());
+        }
+        assert_eq!(
+            needs.finish(),
+            [("pods".into(), None), ("secrets".into(), Some("aescbc:v1:k".into()))]
+        );
+    }
 
     #[test]
     fn a_deleted_value_is_no_example() {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_vault::access::sha256;
 use serde::Serialize;
 use serde_json::Value;
@@ -119,9 +120,22 @@ impl ApiServerProgram {
     }
 }
 
-/// The end of the API server's log.
-pub(super) fn log_tail(sandbox: &Path) -> String {
-    tail(&sandbox.join(probe::LOG))
+/// The end of the API server's log. It quotes a configuration that it refuses.
+pub(super) fn log_tail(sandbox: &Path, configuration: &[u8]) -> String {
+    without_secrets(&Zeroizing::new(tail(&sandbox.join(probe::LOG))), &keys_in(configuration))
+}
+
+/// Also hides a part of a secret, since the log is cut anywhere.
+fn without_secrets(log: &str, keys: &[Key]) -> String {
+    let is_outside = |it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it);
+    let hide = |part: &str| {
+        let word = part.trim_end_matches(is_outside);
+        match word.len() >= 8 && keys.iter().any(|it| it.secret().contains(word)) {
+            true => ["***", &part[word.len()..]].concat(),
+            false => part.to_owned(),
+        }
+    };
+    log.split_inclusive(is_outside).map(hide).collect()
 }
 
 /// A command without our environment, which can have a store's credentials.
@@ -186,6 +200,14 @@ impl fmt::Display for Served {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn the_log_shows_no_secret() {
+        let keys =
+            keys_in(b"resources: [{providers: [{aesgcm: {keys: [{secret: G/Ct+182TadS3ou=}]}}]}]");
+        let log = r#"182TadS3ou= failed: {\"Secret\":\"G/Ct+182TadS3ou=\"}"#;
+        assert_eq!(without_secrets(log, &keys), r#"***= failed: {\"Secret\":\"***=\"}"#);
+    }
 
     #[test]
     fn other_counts_and_other_data_than_the_decoded_ones_fail() {

@@ -125,11 +125,9 @@ impl DrillRun<'_> {
             self.note(&format!("in {count}, fields that this version does not know were skipped"));
         }
         let providers = self.given.configuration.as_ref().map(|it| Providers::of(it));
-        if let Some(name) = providers.as_ref().and_then(Providers::masked) {
-            let reason = format!(
-                "no API server starts with this encryption configuration: {name:?} \
-                 stands after a wildcard that covers it"
-            );
+        if let Some(fault) = providers.as_ref().and_then(Providers::fault) {
+            let reason =
+                format!("no API server starts with this encryption configuration: {fault}");
             return Err(fail(Level::L7, reason));
         }
         if let Some(obstacle) =
@@ -165,7 +163,7 @@ impl DrillRun<'_> {
         let (sandbox, deadline) = (self.sandbox.path(), self.request.boot_deadline);
         self.began = Instant::now();
         let configuration = given.unwrap_or_else(of_stored_keys);
-        match program.serve(sandbox, expected, configuration, deadline).await {
+        match program.serve(sandbox, expected, configuration.clone(), deadline).await {
             Ok(served) => {
                 self.step("API server", &served.to_string());
                 if let Some(objects) = &mut self.report.kubernetes {
@@ -177,7 +175,8 @@ impl DrillRun<'_> {
                  none can be made here ({reason}); under systemd, add the drop-in drill-api-server.conf"
             )),
             Err(NotServed::Failed(reason)) => {
-                self.note(&format!("the end of the API server's log: {}", api_server::log_tail(sandbox)));
+                let log = api_server::log_tail(sandbox, &configuration);
+self.note(&format!("the end of the API server's log: {log}"));
                 return Err(fail(Level::L7, reason));
             }
         }

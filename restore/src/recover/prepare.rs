@@ -4,6 +4,7 @@
 //! missing. On a new one the vault's replace what packages have installed. They are always the
 //! newest ones, so that all nodes agree; only encryption keys are taken from older versions.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
 use holdfast_vault::chain::Chain;
@@ -19,6 +20,7 @@ use crate::control_plane::encrypted::{Encrypted, ids_of};
 use crate::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
 use holdfast_kube::encryption::{Key, keys_in, with_keys};
+use holdfast_kube::providers::Providers;
 
 /// Who this machine is.
 #[derive(Debug, Clone)]
@@ -280,14 +282,24 @@ impl Prepared {
                 more.push(key);
             }
         }
+        let (mut missing, merged) =
+            (ids_of(closed), with_keys(&content, &more).unwrap_or_default());
+        let providers = Providers::of(merged.as_bytes());
+        for (folder, id) in &contents.needs {
+            match providers.to_add(folder, id.as_deref()) {
+                Ok(keys) => more.extend(keys),
+                Err(id) => missing.extend((!missing.contains(&id)).then_some(id)),
+            }
+        }
         if let Some(text) = with_keys(&content, &more).filter(|_| !more.is_empty()) {
             self.files.rewrite(&path, text.as_bytes());
-            let ids = Vec::from_iter(more.iter().map(|key| key.id.as_str())).join(", ");
+            let ids = BTreeSet::from_iter(more.iter().map(|key| key.id.as_str()));
+            let ids = Vec::from_iter(ids).join(", ");
             self.warnings.push(format!(
                 "{path} gets the older keys {ids}, for reading; remove them only after every \
-                 encrypted object was written again"
+                 object that needs them was written again"
             ));
         }
-        Ok(ids_of(closed))
+        Ok(missing)
     }
 }
