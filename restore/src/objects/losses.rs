@@ -1,5 +1,5 @@
-//! Finds what was deleted from a namespace, a definition, a Helm release or a StatefulSet that
-//! exists. Without that, an undelete of it would find nothing to do and call it whole.
+//! Finds what was deleted from a namespace, a definition, a Helm release or a StatefulSet, and
+//! is not in its plan. Without that, an undelete would call it whole.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,8 @@ use holdfast_kube::{Object, State};
 use super::deletions::{Past, Since};
 use super::moment::listed_around;
 use crate::point::PointError;
+
+const STATEFUL_SETS: &str = "statefulsets";
 
 /// What some objects may lack, newest first: the deleted objects that are still gone, and the
 /// claims that had a volume.
@@ -30,13 +32,15 @@ enum Holder<'a> {
     /// The namespace and name of a Helm release.
     Release(&'a str, &'a str),
     StatefulSet(&'a Place, Object),
+    /// One that comes back needs all its claims, whenever they went.
+    MissingSet(Object),
 }
 
 impl<'a> Holder<'a> {
     fn of(place: &'a Place, state: &State) -> Option<Holder<'a>> {
         match &*place.folder {
             folder if is_container(folder) => Some(Holder::Container(place)),
-            "statefulsets" => Some(Holder::StatefulSet(place, state.object(place)?)),
+            STATEFUL_SETS => Some(Holder::StatefulSet(place, state.object(place)?)),
             _ => Some(Holder::Release(&place.namespace, recorded_release(place.parts())?)),
         }
     }
@@ -48,6 +52,7 @@ impl<'a> Holder<'a> {
                 trace.release().is_some_and(|it| it.0 == *namespace && it.1 == *name)
             }
             Holder::StatefulSet(_, set) => is_claim_of(set, &trace.place),
+            Holder::MissingSet(set) => !trace.is_back && is_claim_of(set, &trace.place),
         }
     }
 
@@ -56,33 +61,47 @@ impl<'a> Holder<'a> {
         match self {
             Holder::Container(place) | Holder::StatefulSet(place, _) => trace.place == **place,
             Holder::Release(..) => trace.is_uninstall() && self.had(trace),
+            Holder::MissingSet(_) => false,
         }
+    }
+
+    fn exists(&self) -> bool {
+        !matches!(self, Holder::MissingSet(_))
     }
 }
 
 impl Past<'_> {
-    /// What was deleted from these objects of a state.
+    /// What was deleted from some objects of a state: from those that the cluster has, and from the
+    /// StatefulSets among those that it lacks.
     ///
     /// # Errors
     /// See [`PointError`].
-    pub async fn losses(&self, places: &[&Place], state: &State) -> Result<Losses, PointError> {
-        let holders = places.iter().filter_map(|it| Some((*it, Holder::of(it, state)?)));
+    pub async fn losses(
+        &self,
+        kept: &[&Place],
+        missing: &[&Place],
+        state: &State,
+    ) -> Result<Losses, PointError> {
+        let sets = missing.iter().filter(|it| it.folder == STATEFUL_SETS);
+        let sets = sets.filter_map(|it| Some((*it, Holder::MissingSet(state.object(it)?))));
+        let holders = kept.iter().filter_map(|it| Some((*it, Holder::of(it, state)?))).chain(sets);
         let (places, mut holders): (Vec<_>, Vec<_>) = holders.unzip();
         if holders.is_empty() {
             return Ok(Losses::default());
         }
-        let ends_all = |it: &Trace| holders.iter().all(|holder| holder.ends_with(it));
+        let ends_all =
+            |it: &Trace| holders.iter().all(|holder| !holder.exists() || holder.ends_with(it));
         let mut found = self.deletions(Since::default(), listed_around(&places), ends_all).await?;
         let may_lack = |it: &&Trace| !it.is_back && !it.had_finished() || it.volume().is_some();
         let lacking = found.traces.iter().filter(may_lack).map(|it| (it.place.clone(), it.clone()));
         let (lacking, mut losses) = (BTreeMap::from_iter(lacking), Losses::default());
-        let mut oldest = Mark::default();
+        let mut oldest = holders.iter().any(Holder::exists).then(Mark::default);
         for deletion in group(std::mem::take(&mut found.traces)).iter().rev() {
             let is_ended =
                 |it: &mut Holder<'_>| deletion.roots.iter().any(|root| it.ends_with(root));
             let ended = Vec::from_iter(holders.extract_if(.., is_ended));
-            if holders.is_empty() && !ended.is_empty() {
-                oldest = deletion.began;
+            if !ended.is_empty() && !holders.iter().any(Holder::exists) {
+                oldest = Some(deletion.began);
             }
             if deletion.is_routine || deletion.has_record_back {
                 continue;
@@ -97,6 +116,6 @@ impl Past<'_> {
                 losses.along.extend(is_of(&ended).then(|| trace.clone()));
             }
         }
-        Ok(Losses { doubts: found.obstacles(oldest), ..losses })
+        Ok(Losses { doubts: oldest.map(|it| found.obstacles(it)).unwrap_or_default(), ..losses })
     }
 }

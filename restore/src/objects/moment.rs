@@ -79,8 +79,8 @@ pub struct Moment {
     pub reason: String,
     /// The objects that were deleted.
     pub roots: BTreeSet<Place>,
-    /// Those of them that exist as far as the backup knows.
-    pub undeleted: BTreeSet<Place>,
+    /// Those of them that a later state has, so that they may be kept but not taken from this one.
+    pub outlasting: BTreeSet<Place>,
     /// The objects that are taken from a later revision.
     pub limits: Limits,
     /// Whether it was chosen for a deletion that the backup has.
@@ -96,7 +96,7 @@ impl Moment {
             selected,
             reason,
             roots: BTreeSet::new(),
-            undeleted: BTreeSet::new(),
+            outlasting: BTreeSet::new(),
             limits: Limits::new(),
             is_before_deletion: false,
             additions: Vec::new(),
@@ -377,6 +377,25 @@ impl Past<'_> {
         Ok(())
     }
 
+    /// For objects without a deletion, each with its newest write: the oldest of their last states.
+    async fn oldest_last_state(
+        &self,
+        objects: &BTreeMap<Place, Mark>,
+    ) -> Result<Moment, MomentError> {
+        let mut states = Vec::new();
+        for (place, write) in objects {
+            let (selected, reason) = self.last_state(place, None, write.history).await?;
+            let base = self.chain.catalogue().get(selected.number).map_or(0, |it| it.revision);
+            states.push(((write.history, selected.revision(base)), place, selected, reason));
+        }
+        states.sort_by_key(|it| it.0);
+        let mut states = states.into_iter();
+        let (oldest, _, selected, reason) =
+            states.next().ok_or_else(|| MomentError::Unknown("such an object".to_owned()))?;
+        let outlasting = states.filter(|it| it.0 != oldest).map(|it| it.1.clone()).collect();
+        Ok(Moment { outlasting, ..Moment::at(selected, reason) })
+    }
+
     /// For the newest deletion of named objects.
     ///
     /// # Errors
@@ -405,18 +424,13 @@ impl Past<'_> {
         {
             return Err(MomentError::Apart(title(&a.place), title(&b.place)));
         }
-        let undeleted = others.keys().cloned().collect();
+        let outlasting = others.keys().cloned().collect();
         if !traces.is_empty() && !others.is_empty() {
             self.add_those_that_are_back(&mut traces, &mut others).await?;
         }
-        let oldest = others.iter().min_by_key(|it| it.1.history);
-        let mut moment = match (self.moment(traces).await?, oldest) {
-            (Some(moment), _) => moment,
-            (None, Some((place, write))) => {
-                let (selected, reason) = self.last_state(place, None, write.history).await?;
-                Moment::at(selected, reason)
-            }
-            (None, None) => return Err(MomentError::Unknown("such an object".to_owned())),
+        let mut moment = match self.moment(traces).await? {
+            Some(moment) => Moment { outlasting, ..moment },
+            None => self.oldest_last_state(&others).await?,
         };
         let own = self.chain.catalogue().get(moment.selected.number).map(|it| &it.lineage_id[..]);
         for (place, write) in others {
@@ -425,7 +439,7 @@ impl Past<'_> {
             }
             moment.roots.insert(place);
         }
-        moment.undeleted = undeleted;
+
         if let Some(place) = doubtful {
             moment.warn(&format!(
                 "the backup has only snapshots for a time after this deletion; {} may have been \

@@ -61,6 +61,9 @@ pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> 
     let source = arguments.source.open().await?;
     let selected = arguments.which.select(source.vault.chain()).await?;
     let state = source.state(&selected, &Selection::default()).await?;
+    if arguments.which.is_default() {
+        source.warn_if_old(state.time_ms);
+    }
     let count = state.all().count();
     if count == 0 {
         source.check_is_kubernetes(&selected).await?;

@@ -176,7 +176,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
             earlier = None;
         }
     }
-    let Choice { state, time, reason, .. } = earlier.unwrap_or(&choice);
+    let chosen @ Choice { state, time, reason, .. } = earlier.unwrap_or(&choice);
     plan.warnings.extend(choice.warnings.iter().cloned());
     if arguments.which.is_default() && earlier.is_none() {
         plan.warnings.extend(choice.unseen_warning(&plan));
@@ -200,7 +200,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         _ if taken.is_some() => Some(Caveat::Emptied),
         _ => choice.is_blind.then_some(Caveat::Blind),
     };
-    carry_out(arguments, &plan, &plain(client.config().server()), state.revision, caveat).await
+    carry_out(arguments, &plan, &plain(client.config().server()), chosen, caveat).await
 }
 
 /// Describes the cluster, or refuses it if it may not be that of the backup.
@@ -243,10 +243,12 @@ async fn carry_out(
     arguments: &UndeleteArguments,
     plan: &Plan<'_>,
     server: &str,
-    revision: i64,
+    choice: &Choice,
     caveat: Option<Caveat>,
 ) -> anyhow::Result<ExitCode> {
-    let mut result = json!({"revision": revision, "server": server, "warnings": plan.warnings, "plan": plan.to_json()});
+    let (revision, warnings) =
+        (choice.state.revision, [&choice.printed[..], &plan.warnings].concat());
+    let mut result = json!({"revision": revision, "server": server, "warnings": warnings, "plan": plan.to_json()});
     let mut is_whole = !plan.is_blocked();
     if !plan.writes() && is_whole && caveat == Some(Caveat::Blind) {
         is_whole = false;

@@ -424,6 +424,9 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     out(cluster.undelete(&format!("cm --all -n gap --revision {revision} --wait 1s")).await);
     cluster.kubectl("get cm x -n gap");
 
+    let stale = failure(&cluster.undelete("ns/half ns/default").await);
+    assert_has(&stale, &["configmap default/y must not come from the moment"]);
+
     // As an earlier run leaves it.
     cluster.kubectl("create ns half --field-manager holdfast-undelete");
     assert_has(&out(cluster.undelete("ns/half --wait 1s").await), &["restored   configmap half/z"]);
@@ -551,10 +554,18 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     start_stateful_set(&cluster, "idle").await;
     let keep = json!({"spec": {"replicas": 0, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Retain"}}});
     cluster.kubectl(&format!("patch sts/idle -p {keep}"));
+    cluster.kubectl("delete pods -l app=idle --ignore-not-found");
+    cluster.kubectl("delete pvc/data-idle-0");
     cluster.kubectl("delete sts/idle --cascade=foreground");
     cluster.kubectl("delete pvc/data-idle-1");
     let idle = out(cluster.undelete("sts/idle --dry-run").await);
-    assert_has(&idle, &["create     persistentvolumeclaim default/data-idle-1"]);
+    assert_has(
+        &idle,
+        &[
+            "create     persistentvolumeclaim default/data-idle-1",
+            "data-idle-0 was deleted from what you named",
+        ],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

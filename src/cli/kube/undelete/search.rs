@@ -7,13 +7,14 @@ use anyhow::{bail, ensure};
 use holdfast_kube::State;
 use holdfast_kube::client::Client;
 use holdfast_kube::deletions::{Trace, is_short_lived, recorded_release};
-use holdfast_kube::layout::Place;
+use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::print::title;
 use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::undelete::{Action, Loss, Plan, Step, first_loss};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::objects::moment::{Moment, Series};
+use holdfast_restore::point::WARNING;
 use holdfast_restore::text;
 use std::collections::BTreeSet;
 
@@ -37,32 +38,35 @@ pub(super) struct Choice {
     /// Whether it has more than the state of its revision.
     pub(super) has_additions: bool,
     pub(super) warnings: Vec<String>,
+    /// The warnings that were printed when it was chosen.
+    pub(super) printed: Vec<String>,
     /// If it is the newest state: the last deletion of these objects, which were created again.
     pub(super) undone: Option<Moment>,
     /// Whether the backup may lack the deletion that is meant.
     pub(super) is_blind: bool,
-    /// If it is before a deletion: the roots that exist as far as the backup knows.
-    undeleted: BTreeSet<Place>,
+    /// The roots that a later state has.
+    outlasting: BTreeSet<Place>,
     /// If it is before the last deletions of a selection: the objects that these have taken.
     gone: BTreeSet<Place>,
 }
 
 impl Choice {
-    fn new(state: State, roots: Vec<Place>, mut moment: Moment) -> Choice {
-        moment.undeleted.retain(|_| moment.is_before_deletion);
+    fn new(state: State, roots: Vec<Place>, moment: Moment) -> Choice {
+        let notes = moment.selected.notes.iter().filter_map(|it| it.strip_prefix(WARNING));
         // A snapshot does not tell when its earlier revisions were written.
         let limit = if moment.selected.trim_to.is_some() { "before " } else { "" };
         Choice {
             time: format!("{limit}{}", text::time(state.time_ms)),
             state,
             roots,
+            printed: notes.map(str::to_owned).collect(),
             has_additions: !moment.additions.is_empty(),
             reason: moment.reason,
             is_before_deletion: moment.is_before_deletion,
             warnings: Vec::new(),
             undone: None,
             is_blind: moment.selected.is_ambiguous,
-            undeleted: moment.undeleted,
+            outlasting: moment.outlasting,
             gone: BTreeSet::new(),
         }
     }
@@ -78,7 +82,7 @@ impl Choice {
         };
         let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
         let whole = match self.undone {
-            Some(_) => ". That was also deleted as a whole, and created again",
+            Some(_) => ". Some of that was also deleted as a whole",
             None => "",
         };
         Some(format!(
@@ -203,44 +207,50 @@ impl Search<'_> {
         Ok(Choice::new(state, roots, moment))
     }
 
-    /// What the objects that were named and that the plan keeps may have lost.
+    /// What the named objects that the plan keeps, and the StatefulSets that it creates, may lack.
     pub(super) async fn losses(&self, choice: &Choice, plan: &Plan<'_>) -> anyhow::Result<Losses> {
         // A broad selection means the objects that match, not what is in them.
         let is_named = self.selection.has_names() || self.arguments.helm_release.is_some();
-        if !is_named || !self.arguments.which.is_default() {
+        if !self.arguments.which.is_default() {
             return Ok(Losses::default());
         }
         let _progress = self.source.progress();
         let roots = BTreeSet::from_iter(&choice.roots);
         let kept = plan.steps.iter().filter(|it| matches!(it.action, Action::Keep(_)));
-        let kept = kept.map(|it| &it.place).filter(|it| roots.contains(it));
-        let mut losses = self.past.losses(&Vec::from_iter(kept), &choice.state).await?;
+        let kept = kept.map(|it| &it.place).filter(|it| is_named && roots.contains(it));
+        let missing = plan.steps.iter().filter(|it| it.is_missing()).map(|it| &it.place);
+        let namespaces = missing.clone().filter(|it| it.folder == NAMESPACES).map(|it| &it.name);
+        let namespaces = BTreeSet::from_iter(namespaces);
+        let missing = Vec::from_iter(missing.filter(|it| !namespaces.contains(&it.namespace)));
+        let mut losses = self.past.losses(&Vec::from_iter(kept), &missing, &choice.state).await?;
         let planned = plan.steps.iter().filter(|it| it.action.writes());
         let planned = BTreeSet::from_iter(planned.map(|it| &it.place));
         losses.since.retain(|it| !planned.contains(&it.place));
         Ok(losses)
     }
 
-    /// Refuses to change an object that the backup still has, or its contents, to what they were
-    /// before the deletion of another one.
+    /// Refuses to take an object or its contents from the moment of another one, if the backup has
+    /// a later state with it.
     pub(super) async fn check_is_shared(
         &self,
         choice: &Choice,
         client: &Client,
     ) -> anyhow::Result<()> {
-        let roots = Vec::from_iter(choice.undeleted.iter().cloned());
+        let roots = Vec::from_iter(choice.outlasting.iter().cloned());
         let Some(first) = roots.first() else { return Ok(()) };
         let options = self.arguments.options(self.selection);
         let plan = Plan::make(&choice.state, &roots, client, options).await?;
-        let is_changed = |it: &&Step| it.action.writes() && it.action != Action::Finish;
+        let is_own = |it: &Place| choice.roots.contains(it) && !choice.outlasting.contains(it);
+        let is_changed =
+            |it: &&Step| it.action.writes() && it.action != Action::Finish && !is_own(&it.place);
         match plan.steps.iter().find(is_changed) {
             None => Ok(()),
             Some(step) => bail!(
-                "the backup's newest state has {}{}, so {} must not come from the moment before \
-                 another deletion; undelete them one after the other",
+                "{} must not come from the moment before another deletion, since the backup has a \
+                 later state with {}{}; undelete them one after the other",
+                title(&step.place),
                 title(first),
-                if roots.len() > 1 { " and more of what you named" } else { "" },
-                title(&step.place)
+                if roots.len() > 1 { " and more of what you named" } else { "" }
             ),
         }
     }
