@@ -95,11 +95,11 @@ impl Providers {
         }
     }
 
-    /// The providers of this file that it must also list for a folder whose values name this key, or
-    /// are in clear. `Err`: that cannot be done, since a KMS plugin may stand only once in a file.
+    /// The providers that this file must also list for a folder, whose values name this key or are
+    /// in clear.
     ///
     /// # Errors
-    /// The id of that plugin's key.
+    /// The id, if it is that of a KMS plugin in another entry. A plugin may stand only once.
     pub fn to_add(&self, folder: &str, id: Option<&str>) -> Result<Vec<Key>, String> {
         let Some(name) = resource_in(folder) else { return Ok(Vec::new()) };
         let own = self.entries_for(&name);
