@@ -110,6 +110,19 @@ pub(crate) fn is_finished_pod(object: &Object) -> bool {
         && ["Succeeded", "Failed"].contains(&object.text("/status/phase"))
 }
 
+/// The controller of Endpoints leaves no owner, but names a pod beside each address.
+fn has_manual_addresses(object: &Object) -> bool {
+    let has_no_pod = |subset: &Value| {
+        let lists = [&subset["addresses"], &subset["notReadyAddresses"]];
+        lists.into_iter().filter_map(Value::as_array).flatten().any(|it| it["targetRef"].is_null())
+    };
+    match object.built_in_kind() {
+        "EndpointSlice" => object.controller().is_none(),
+        "Endpoints" => object.list("/subsets").iter().any(has_no_pod),
+        _ => false,
+    }
+}
+
 fn is_uninstalled(object: &Object) -> bool {
     is_release_record(object) && object.label("status").starts_with("uninstall")
 }
@@ -172,6 +185,8 @@ pub struct Relations {
     /// It is the record of the version that runs, which Helm never prunes.
     is_deployed: bool,
     had_finished: bool,
+    /// It has addresses of a Service that no controller has written.
+    has_manual_addresses: bool,
     volume: Option<Place>,
     /// Its labels.
     pub labels: Value,
@@ -252,6 +267,7 @@ impl Trace {
             is_record: is_release_record(object),
             is_deployed: object.label("status") == "deployed",
             had_finished: is_finished_pod(object),
+            has_manual_addresses: has_manual_addresses(object),
             volume: volume_of(object),
             is_uninstalled: is_uninstalled(object)
                 || self.relations.as_ref().is_some_and(|it| it.is_uninstalled),
@@ -266,7 +282,8 @@ impl Trace {
 
     /// Whether its controller, or Helm, removes such objects in the normal course of things.
     pub fn is_routine(&self) -> bool {
-        let is_derived = ["services/endpoints", "endpointslices"].contains(&&*self.place.folder);
+        let is_derived = ["services/endpoints", "endpointslices"].contains(&&*self.place.folder)
+            && !self.relations.as_ref().is_some_and(|it| it.has_manual_addresses);
         // No controller makes a claim's files again, and those of a pod's own claim do not last.
         let is_made = |kind: &String| self.place.folder != CLAIMS || kind == "Pod";
         let is_managed = |it: &Relations| {

@@ -1,6 +1,6 @@
 //! Finds what goes when some objects are deleted: the contents of a namespace, the objects of a
-//! definition, the dependents of an owner, the objects of a Helm release, and the claims that a
-//! StatefulSet cannot do without.
+//! definition, the dependents of an owner, the objects of a Helm release, the Endpoints of a
+//! Service, the tokens of an account, and the claims that a StatefulSet cannot do without.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -26,7 +26,9 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
             unreadable.push(entry.place());
             continue;
         };
-        for owner in object.owners().iter().filter_map(|it| it["uid"].as_str()) {
+        let account = Some(object.annotation("kubernetes.io/service-account.uid"));
+        let account = account.filter(|it| entry.folder == "secrets" && !it.is_empty());
+        for owner in object.owners().iter().filter_map(|it| it["uid"].as_str()).chain(account) {
             dependents.entry(owner.to_owned()).or_default().push(entry);
         }
         if let Some(release) = release_of(&object) {
@@ -42,6 +44,9 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
         }
         if entry.folder == NAMESPACES {
             open.extend(state.all().filter(|it| it.namespace == entry.name));
+        }
+        if entry.folder == "services/specs" {
+            open.extend(state.get(&Place::new("services/endpoints", entry.namespace, entry.name)));
         }
         if let Some(definition) =
             (entry.folder == DEFINITIONS).then(|| entry.object().ok()).flatten()

@@ -371,6 +371,33 @@ async fn single_objects_come_back_with_their_dependents() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kube-apiserver"]
+async fn what_belongs_to_an_object_without_an_owner_comes_back_with_it() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::start(&site).await;
+    cluster.kubectl("delete -n shop svc/outside sa/app");
+    cluster.until("wait -n shop secret/app-token --for delete --timeout 5s", "").await;
+    out(cluster.undelete("svc/outside sa/app -n shop --wait 1s").await);
+    cluster.until("get -n shop secret/app-token -o yaml", "  token: ").await;
+    assert_has(&cluster.kubectl("get -n shop ep/outside"), &["192.0.2.7"]);
+
+    cluster.create(&json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+        "metadata": {"name": "manual", "namespace": "shop"}, "addressType": "IPv4",
+        "endpoints": [{"addresses": ["192.0.2.8"]}]}));
+    cluster.kubectl("delete -n shop endpointslice/manual ep/outside ep/web");
+    cluster.stored().await;
+    let listed = out(cluster.kube("deleted --objects").await);
+    assert_has(&listed, &["endpointslice shop/manual"]);
+    assert!(!listed.contains("shop/web"), "{listed}");
+    cluster.kubectl("delete ns/shop --wait=false");
+    let plan = cluster.undelete("ns/shop --dry-run").await.out;
+    assert_has(
+        &plan,
+        &["create     endpointslice shop/manual", "create     endpoints shop/outside"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
 async fn what_happened_since_a_deletion_is_not_taken_for_its_undoing() {
     let site = Site::on_disk();
     let mut cluster = Cluster::empty(&site).await;

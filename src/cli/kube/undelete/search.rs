@@ -249,7 +249,7 @@ impl Search<'_> {
                 "{} must not come from the moment before another deletion, since the backup has a \
                  later state with {}{}; undelete them one after the other",
                 title(&step.place),
-                title(first),
+                if *first == step.place { "it".to_owned() } else { title(first) },
                 if roots.len() > 1 { " and more of what you named" } else { "" }
             ),
         }
