@@ -120,8 +120,9 @@ impl Key {
         }
     }
 
-    /// The same key in an entry for one resource.
-    pub(crate) fn only_for(&self, resource: &str) -> Key {
+    /// The same key in an entry for one resource, or one wildcard.
+    #[must_use]
+    pub fn only_for(&self, resource: &str) -> Key {
         Key { resources: vec![resource.to_owned()], is_first: false, ..self.clone() }
     }
 

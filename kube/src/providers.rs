@@ -3,11 +3,15 @@
 //! It takes the entries that name the resource, else those with `*.GROUP`, else those with `*.*`.
 //! A value in clear needs `identity` among their providers, unless there is no such entry.
 
+use std::collections::BTreeSet;
+
 use holdfast_policies::document::{Node, read_document};
 
 use crate::encryption::{Key, covers, keys_of, resources_of};
 use crate::key_ids::{MARK, key_id};
 use crate::resources::Resources;
+
+const KINDS: [&str; 5] = ["aescbc", "aesgcm", "secretbox", "kms", "identity"];
 
 struct Entry {
     resources: Vec<String>,
@@ -17,7 +21,10 @@ struct Entry {
 }
 
 /// The entries of one file.
-pub struct Providers(Vec<Entry>);
+pub struct Providers {
+    entries: Vec<Entry>,
+    is_readable: bool,
+}
 
 /// The name of the resource that is stored in a folder, if it is known.
 fn resource_in(folder: &str) -> Option<String> {
@@ -34,7 +41,10 @@ fn fault(entry: &Node) -> Option<&'static str> {
     let has_cache = |kms: &Node| {
         kms.field("apiVersion").scalar() == Some("v2") && kms.field("cachesize").scalar().is_some()
     };
-    if providers.iter().any(|it| matches!(it, Node::Map(fields) if fields.len() > 1)) {
+    if providers
+        .iter()
+        .any(|it| KINDS.iter().filter(|kind| matches!(it.field(kind), Node::Map(_))).count() > 1)
+    {
         Some("an item of `providers` has several providers")
     } else if providers.iter().any(|it| has_cache(it.field("kms"))) {
         Some("a KMS v2 provider has a cachesize")
@@ -62,24 +72,35 @@ impl Providers {
                 .any(|it| matches!(it.field("identity"), Node::Map(_))),
         };
         let entries = |root: &Node| root.field("resources").items().iter().map(entry).collect();
-        Providers(read_document(content).map(|it| entries(&it.root)).unwrap_or_default())
+        let entries: Option<Vec<_>> = read_document(content).ok().map(|it| entries(&it.root));
+        Providers { is_readable: entries.is_some(), entries: entries.unwrap_or_default() }
     }
 
     /// Why no API server starts with this file, as far as that is known here.
     pub fn fault(&self) -> Option<String> {
-        let all = Vec::from_iter(self.0.iter().flat_map(|it| &it.resources));
+        if !self.is_readable {
+            return Some("it is not valid YAML".to_owned());
+        }
+        let keys = self.entries.iter().flat_map(|it| &it.keys);
+        let plugins = Vec::from_iter(keys.map(|it| &it.id).filter(|it| it.starts_with("kms:v2:")));
+        if BTreeSet::from_iter(&plugins).len() < plugins.len() {
+            return Some("a KMS plugin stands in it twice".to_owned());
+        }
+        let all = Vec::from_iter(self.entries.iter().flat_map(|it| &it.resources));
         let is_masked = |(at, name): &(usize, &&String)| {
             all[..*at].iter().any(|earlier| earlier.starts_with("*.") && covers(earlier, name))
         };
         let masked = all.iter().enumerate().find(is_masked);
         let masked = masked.map(|it| format!("{:?} stands after a wildcard that covers it", it.1));
-        self.0.iter().find_map(|it| it.fault).map(str::to_owned).or(masked)
+        self.entries.iter().find_map(|it| it.fault).map(str::to_owned).or(masked)
     }
 
     fn entries_for(&self, name: &str) -> Vec<&Entry> {
         let group = format!("*.{}", name.split_once('.').map_or("", |it| it.1));
         let with = |pattern: &str| {
-            Vec::from_iter(self.0.iter().filter(|it| it.resources.iter().any(|it| it == pattern)))
+            Vec::from_iter(
+                self.entries.iter().filter(|it| it.resources.iter().any(|it| it == pattern)),
+            )
         };
         [name, &group, "*.*"].into_iter().map(with).find(|it| !it.is_empty()).unwrap_or_default()
     }
@@ -95,24 +116,15 @@ impl Providers {
         }
     }
 
-    /// The providers that this file must also list for a folder, whose values name this key or are
-    /// in clear.
-    ///
-    /// # Errors
-    /// The id, if it is that of a KMS plugin in another entry. A plugin may stand only once.
-    pub fn to_add(&self, folder: &str, id: Option<&str>) -> Result<Vec<Key>, String> {
-        let Some(name) = resource_in(folder) else { return Ok(Vec::new()) };
-        let own = self.entries_for(&name);
-        let Some(id) = id else {
-            return Ok(Vec::from_iter(
-                lacks_identity(&own).then(|| Key::identity().only_for(&name)),
-            ));
+    /// The provider that it must also list for the resource of that value: `identity`, or a key of
+    /// another entry. That cannot be done with a KMS plugin, which may stand only once.
+    pub fn to_add(&self, folder: &str, key: &[u8], value: &[u8]) -> Option<Key> {
+        self.lacking(folder, key, value)?;
+        let found = match value.starts_with(MARK) {
+            true => self.entries.iter().flat_map(|it| &it.keys).find(|it| it.opens(key, value))?,
+            false => &Key::identity(),
         };
-        let listed = Vec::from_iter(own.iter().flat_map(|it| &it.keys).filter(|it| it.has_id(id)));
-        let all =
-            self.0.iter().flat_map(|it| &it.keys).filter(|it| it.has_id(id) && listed.is_empty());
-        all.map(|it| it.plugin.is_none().then(|| it.only_for(&name)).ok_or_else(|| id.to_owned()))
-            .collect()
+        Some(found.only_for(&resource_in(folder)?))
     }
 }
 
@@ -124,6 +136,9 @@ fn lacks_identity(entries: &[&Entry]) -> bool {
 mod tests {
     use super::*;
     use crate::encryption::{keys_in, with_keys};
+    use base64::{Engine, engine::general_purpose::STANDARD};
+    use crypto_secretbox::XSalsa20Poly1305;
+    use crypto_secretbox::aead::{Aead, KeyInit};
 
     const PLUGIN: &str = "{kms: {apiVersion: v2, name: p}}";
     const CLEAR: &str = "{identity: {}}";
@@ -159,6 +174,8 @@ mod tests {
         for (entries, fault) in [
             (&[("*.", PLUGIN), ("secrets", CLEAR)][..], "stands after a wildcard"),
             (&[("secrets', '*.*", CLEAR)], "overlap"),
+            (&[("secrets", PLUGIN), ("pods", PLUGIN)], "twice"),
+            (&[("secrets", "{")], "not valid YAML"),
             (&[("secrets", "{kms: {apiVersion: v2, cachesize: 1}}")], "cachesize"),
             (&[("secrets", "{kms: {name: p}, identity: {}}")], "several providers"),
             (&[("secrets", "{aesgcm: {keys: [{name: k, secret: c2hvcnQ=}]}}")], "wrong length"),
@@ -169,19 +186,35 @@ mod tests {
 
     #[test]
     fn a_file_gets_the_providers_that_earlier_values_need() {
-        let key = "{aesgcm: {keys: [{name: k, secret: c2VjcmV0}]}}";
+        // One name, two secrets.
+        let key = |byte: u8| {
+            format!(
+                "{{secretbox: {{keys: [{{name: k, secret: '{}'}}]}}}}",
+                STANDARD.encode([byte; 32])
+            )
+        };
         let content = format!(
-            "resources: [{{resources: [secrets], providers: [{key}]}}, \
-        {{resources: [jobs.batch], providers: [{PLUGIN}]}}]"
+            "resources: [{{resources: [secrets], providers: [{}]}}, \
+     {{resources: [configmaps], providers: [{}]}}]",
+            key(1),
+            key(2)
         );
-        let needs = [("secrets", None), ("pods", None), ("configmaps", Some("aesgcm:v1:k"))];
+        let sealed =
+            XSalsa20Poly1305::new(&[2; 32].into()).encrypt(&[0; 24].into(), &b"x"[..]).unwrap();
+        let sealed = [b"k8s:enc:secretbox:v1:k:", &[0; 24][..], &sealed].concat();
+        let values = [
+            ("secrets", &b""[..]),
+            ("pods", b""),
+            ("secrets", &sealed),
+            ("configmaps", &sealed),
+            ("jobs", &sealed),
+        ];
         let more = |content: &str| {
             let file = Providers::of(content.as_bytes());
-            Vec::from_iter(needs.iter().flat_map(|it| file.to_add(it.0, it.1).unwrap()))
+            Vec::from_iter(values.iter().filter_map(|it| file.to_add(it.0, b"", it.1)))
         };
-        assert_eq!(more(&content).len(), 2);
+        assert_eq!(more(&content).len(), 3);
         assert!(more(&with_keys(content.as_bytes(), &more(&content)).unwrap()).is_empty());
-        assert!(Providers::of(content.as_bytes()).to_add("pods", Some("kms:v2:p:1")).is_err());
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::files::{FileSet, Files};
 use super::layout::{AUTHORITIES, Layout, server_token};
 use crate::text;
 use holdfast_kube::encryption::{Key, keys_in};
+use holdfast_kube::providers::Providers;
 
 /// A certificate that ends within this time is reported.
 const SOON_MS: i64 = 30 * 86_400_000;
@@ -188,11 +189,12 @@ impl Coverage {
         if !all.iter().all(|it| has_left(&it.2)) {
             all.retain(|it| !has_left(&it.2));
         }
-        for (node, files, _) in &all {
+        for (node, files, layout) in &all {
             found.nodes.push(node.node.clone());
 
             let describe = |path, reason| format!("{path} of {} ({reason})", node.node);
             found.missing.extend(node.lacking().map(|it| describe(&it.path, &it.reason)));
+            found.missing.extend(unusable_configuration(node, files, layout));
             found.expiring.extend(expiring(node, files, now_ms));
         }
         let kubeadm = all.iter().rfind(|it| it.2.api_server().is_some());
@@ -271,6 +273,13 @@ impl Coverage {
         };
         Some(format!("the certificate {path} of {node} {verb} {}{more}", text::time(*until_ms)))
     }
+}
+
+/// A running API server does not notice a mistake in its file, but a recovered one does not start.
+fn unusable_configuration(node: &NodeFiles, files: &FileSet, layout: &Layout) -> Option<String> {
+    let path = layout.encryption_file()?;
+    let fault = Providers::of(&files.content(&path)?).fault()?;
+    Some(format!("a {path} of {} with which an API server starts ({fault})", node.node))
 }
 
 fn expiring(node: &NodeFiles, files: &FileSet, now_ms: i64) -> Vec<Expiry> {

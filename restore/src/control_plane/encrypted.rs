@@ -1,135 +1,96 @@
-//! Finds out, while records pass, which of the API server's keys the live values need: it keeps
-//! examples for each key, and notes in which folders it is used.
+//! Keeps examples of the live values that an API server must read, while records pass: some for
+//! each folder and each of its keys, and for the values in clear.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use holdfast_vault::access::sha256;
 
 use holdfast_kube::encryption::Key;
-use holdfast_kube::key_ids::{LIMIT, MARK, key_id};
+use holdfast_kube::key_ids::key_id;
 use holdfast_kube::layout::Layout;
 
-/// A value that the API server has encrypted.
+/// A value that the API server has written.
 #[derive(Debug, Clone)]
-pub struct Encrypted {
-    /// The id of its key.
-    pub id: String,
-    key: Vec<u8>,
-    value: Vec<u8>,
+pub struct Example {
+    /// The folder of its resource; empty below an unusual prefix.
+    pub folder: String,
+    /// The id of its key; `None` if it is in clear.
+    pub id: Option<String>,
+    /// Its etcd key.
+    pub key: Vec<u8>,
+    /// Empty if it is in clear.
+    pub value: Vec<u8>,
 }
 
-impl Encrypted {
+impl Example {
     /// Whether this key opens it.
     pub fn opens_with(&self, key: &Key) -> bool {
         key.opens(&self.key, &self.value)
     }
 }
 
-/// The most examples that are kept for an id.
+/// The most examples that are kept for a folder and an id.
 const MOST: usize = 8;
+/// The most such pairs.
+const MOST_GROUPS: usize = 4_096;
 
-/// The oldest and the last live values under each id. One name may stand for several secrets.
+/// The oldest and the last live values of each group. One name may stand for several secrets.
 #[derive(Default)]
 pub struct Examples {
-    ids: Vec<OfId>,
-    /// For the digest of each etcd key with an encrypted value, its place in `ids`.
+    layout: Layout,
+    groups: Vec<Group>,
+    /// The place in `groups` of each folder and id.
+    places: BTreeMap<(String, Option<String>), usize>,
+    /// The same for the digest of each live etcd key.
     uses: HashMap<[u8; 32], usize>,
 }
 
-struct OfId {
-    live: Vec<Encrypted>,
+struct Group {
+    live: Vec<Example>,
     /// It stands in if all of those are gone, while others live.
-    first: Encrypted,
+    first: Example,
 }
 
 impl Examples {
     /// Takes the next record; a deletion has an empty value.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
-        if !self.uses.is_empty()
-            && let Some(at) = self.uses.remove(&sha256(key))
-        {
-            self.ids[at].live.retain(|it| it.key != key);
+        let digest = sha256(key);
+        if let Some(at) = self.uses.remove(&digest) {
+            self.groups[at].live.retain(|it| it.key != key);
         }
-        let Some(id) = value.starts_with(MARK).then(|| key_id(value)).flatten() else { return };
-        let at = self.ids.iter().position(|it| it.first.id == id).unwrap_or(self.ids.len());
-        let example = Encrypted { id, key: key.to_vec(), value: value.to_vec() };
-        if at == self.ids.len() && at < LIMIT {
-            self.ids.push(OfId { live: Vec::new(), first: example.clone() });
+        let (folder, id) = (self.layout.parts(key).map_or("", |it| it[0]), key_id(value));
+        if value.is_empty() || folder.is_empty() && id.is_none() {
+            return;
         }
-        let Some(OfId { live, .. }) = self.ids.get_mut(at) else { return };
-        live.truncate(MOST - 1);
-        live.push(example);
-        self.uses.insert(sha256(key), at);
+        let value = if id.is_some() { value.to_vec() } else { Vec::new() };
+        let example = Example { folder: folder.to_owned(), id, key: key.to_vec(), value };
+        let name = (example.folder.clone(), example.id.clone());
+        if !self.places.contains_key(&name) && self.groups.len() < MOST_GROUPS {
+            self.places.insert(name.clone(), self.groups.len());
+            self.groups.push(Group { live: Vec::new(), first: example.clone() });
+        }
+        let Some(&at) = self.places.get(&name) else { return };
+        self.groups[at].live.truncate(MOST - 1);
+        self.groups[at].live.push(example);
+        self.uses.insert(digest, at);
     }
 
-    /// Those of the ids that a live value has.
-    pub fn finish(self) -> Vec<Encrypted> {
-        let is_used = |(at, _): &(usize, OfId)| self.uses.values().any(|it| it == at);
-        let used = self.ids.into_iter().enumerate().filter(is_used);
+    /// Those of the groups that have a live value.
+    pub fn finish(self) -> Vec<Example> {
+        let live = BTreeSet::from_iter(self.uses.into_values());
+        let used = self.groups.into_iter().enumerate().filter(|it| live.contains(&it.0));
         used.flat_map(|(_, it)| if it.live.is_empty() { vec![it.first] } else { it.live }).collect()
     }
 }
 
-/// A folder, and the id of a key that a value in it names; `None` for a value in clear.
-pub type Need = (String, Option<String>);
-
-/// The most needs that are told apart.
-const MOST_NEEDS: usize = 16_384;
-
-/// The needs of the live values.
-#[derive(Default)]
-pub struct Needs {
-    layout: Layout,
-    numbers: BTreeMap<Need, usize>,
-    /// For the digest of each etcd key, the number of its need.
-    live: HashMap<[u8; 32], usize>,
-}
-
-impl Needs {
-    /// Takes the next record; a deletion has an empty value.
-    pub fn add(&mut self, key: &[u8], value: &[u8]) {
-        let Some([folder, ..]) = self.layout.parts(key) else { return };
-        let (need, count) = ((folder.to_owned(), key_id(value)), self.numbers.len());
-        if value.is_empty() || count >= MOST_NEEDS && !self.numbers.contains_key(&need) {
-            self.live.remove(&sha256(key));
-        } else {
-            self.live.insert(sha256(key), *self.numbers.entry(need).or_insert(count));
-        }
-    }
-
-    /// Each of them once.
-    pub fn finish(self) -> Vec<Need> {
-        let live = BTreeSet::from_iter(self.live.into_values());
-        self.numbers.into_iter().filter(|it| live.contains(&it.1)).map(|it| it.0).collect()
-    }
-}
-
 /// The ids of these values, each once.
-pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Encrypted>) -> Vec<String> {
-    Vec::from_iter(BTreeSet::from_iter(values.into_iter().map(|it| it.id.clone())))
+pub fn ids_of<'a>(values: impl IntoIterator<Item = &'a Example>) -> Vec<String> {
+    Vec::from_iter(BTreeSet::from_iter(values.into_iter().filter_map(|it| it.id.clone())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_live_values_have_needs() {
-        let (mut needs, sealed) = (Needs::default(), "k8s:enc:aescbc:v1:k:x");
-        for (key, value) in [
-            ("secrets/a/b", "k8s"),
-            ("secrets/a/b", sealed),
-            ("pods/a/b", "k8s"),
-            ("jobs/a/b", "k8s"),
-            ("jobs/a/b", ""),
-        ] {
-            needs.add(format!("/registry/{key}").as_bytes(), value.as_bytes());
-        }
-        assert_eq!(
-            needs.finish(),
-            [("pods".into(), None), ("secrets".into(), Some("aescbc:v1:k".into()))]
-        );
-    }
 
     #[test]
     fn a_deleted_value_is_no_example() {
@@ -140,5 +101,23 @@ mod tests {
         examples.add(b"b", b"");
         examples.add(b"c", b"plain");
         assert_eq!(Vec::from_iter(examples.finish().into_iter().map(|it| it.key)), [b"a"]);
+    }
+
+    #[test]
+    fn each_folder_has_examples_of_its_own() {
+        let (mut examples, sealed) = (Examples::default(), "k8s:enc:aescbc:v1:k:x");
+        let mut add = |key: &str, value: &str| {
+            examples.add(format!("/registry/{key}").as_bytes(), value.as_bytes());
+        };
+        add("pods/a/b", "k8s");
+        add("secrets/a/b", "k8s");
+        for number in 0..4 * MOST {
+            let key =
+                if number == 2 * MOST { "secrets/a/b".into() } else { format!("jobs/a/{number}") };
+            add(&key, sealed);
+        }
+        let groups = examples.finish().into_iter().map(|it| (it.folder, it.id.is_some()));
+        let expected = [("jobs", true), ("pods", false), ("secrets", true)];
+        assert_eq!(BTreeSet::from_iter(groups), expected.map(|it| (it.0.into(), it.1)).into());
     }
 }

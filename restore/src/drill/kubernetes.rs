@@ -157,6 +157,7 @@ impl DrillRun<'_> {
             return Ok(());
         }
         let of_stored_keys = || {
+            let keys = Vec::from_iter(keys.iter().map(|it| it.only_for("*.*")));
             let text = with_keys(b"resources: []", &keys).filter(|_| !keys.is_empty());
             Zeroizing::new(text.map(|it| it.as_bytes().to_vec()).unwrap_or_default())
         };

@@ -12,7 +12,7 @@ use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use serde::Serialize;
 
-use crate::control_plane::encrypted::{Encrypted, Examples, Need, Needs};
+use crate::control_plane::encrypted::{Example, Examples};
 use crate::fetch::{FetchError, blocking};
 
 /// How many of the oldest, and of the newest, records are compared.
@@ -64,9 +64,8 @@ pub struct Contents {
     pub(super) bootstrap: BTreeSet<Vec<u8>>,
     pub(super) oldest: BTreeMap<Vec<u8>, Version>,
     pub(super) newest: VecDeque<(Vec<u8>, Version)>,
-    /// The last value of each encryption key that a live value needs.
-    pub(super) encrypted: Vec<Encrypted>,
-    pub(super) needs: Vec<Need>,
+    /// Values that show which of the API server's keys the live ones need.
+    pub(super) examples: Vec<Example>,
     pub(super) config_maps: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -110,14 +109,12 @@ impl Contents {
         };
         blocking(move || {
             let (mut examples, mut installed) = (Examples::default(), HashSet::new());
-            let mut needs = Needs::default();
             while let Some(record) = stream.next()? {
                 let content = KeyValue::decode(record.value).unwrap_or_default();
                 if record.main <= revision && !content.key.is_empty() {
                     let value = (!record.tombstone).then_some(content.value);
                     contents.add(content.create_revision, record.main, content.key, value);
                     examples.add(content.key, value.unwrap_or_default());
-                    needs.add(content.key, value.unwrap_or_default());
                     match value {
                         _ if !shows_installation(content.key) => false,
                         Some(_) => installed.insert(sha256(content.key)),
@@ -127,8 +124,7 @@ impl Contents {
             }
             stream.finish()?;
             Ok(Contents {
-                encrypted: examples.finish(),
-                needs: needs.finish(),
+                examples: examples.finish(),
                 is_installed: !installed.is_empty(),
                 ..contents
             })

@@ -16,7 +16,7 @@ use super::settings::{self, replace_word};
 use super::{RecoverError, failed};
 use crate::control_plane::certificate::Certificate;
 use crate::control_plane::coverage::{find_keys, keys_of};
-use crate::control_plane::encrypted::{Encrypted, ids_of};
+use crate::control_plane::encrypted::{Example, ids_of};
 use crate::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
 use holdfast_kube::encryption::{Key, keys_in, with_keys};
@@ -268,27 +268,30 @@ impl Prepared {
         if layout.api_server().is_none() {
             return Ok(Vec::new());
         }
-        let opens = |key: &Key, it: &&Encrypted| it.opens_with(key);
-        let is_closed = |it: &&Encrypted| !own.iter().any(|key| opens(key, it));
-        let mut closed = Vec::from_iter(contents.encrypted.iter().filter(is_closed));
+        let opens = |key: &Key, it: &&Example| it.opens_with(key);
+        let is_closed = |it: &&Example| it.id.is_some() && !own.iter().any(|key| opens(key, it));
+        let mut closed = Vec::from_iter(contents.examples.iter().filter(is_closed));
         let path = layout.encryption_file();
         let Some((content, path)) = path.as_ref().and_then(|it| self.files.content(it)).zip(path)
         else {
             return Ok(ids_of(closed));
         };
+        if let Some(fault) = Providers::of(&content).fault() {
+            self.warnings
+                .push(format!("the API server will not start until {path} is corrected: {fault}"));
+        }
         let mut more = find_keys(chain, &mut closed, opens).await.map_err(failed)?;
         for key in others.iter().flat_map(keys_of).filter(|key| key.is_first) {
             if !own.contains(&key) && !more.contains(&key) {
                 more.push(key);
             }
         }
-        let (mut missing, merged) =
-            (ids_of(closed), with_keys(&content, &more).unwrap_or_default());
+        let Some(merged) = with_keys(&content, &more) else { return Ok(ids_of(closed)) };
         let providers = Providers::of(merged.as_bytes());
-        for (folder, id) in &contents.needs {
-            match providers.to_add(folder, id.as_deref()) {
-                Ok(keys) => more.extend(keys),
-                Err(id) => missing.extend((!missing.contains(&id)).then_some(id)),
+        for example @ Example { folder, key, value, .. } in &contents.examples {
+            match providers.to_add(folder, key, value) {
+                Some(key) if key.plugin.is_some() => closed.push(example),
+                key => more.extend(key),
             }
         }
         if let Some(text) = with_keys(&content, &more).filter(|_| !more.is_empty()) {
@@ -300,6 +303,6 @@ impl Prepared {
                  object that needs them was written again"
             ));
         }
-        Ok(missing)
+        Ok(ids_of(closed))
     }
 }
