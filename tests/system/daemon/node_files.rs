@@ -77,6 +77,16 @@ async fn status_and_drills_say_what_a_recovery_would_lack() {
     assert!(printed(&site, "drill").await.contains("can be recovered from the vault alone"));
     printed(&site, "status").await;
 
+    let sound = std::fs::read_to_string(site.path("node/etc/keys/enc.yaml")).unwrap();
+    save(&site, "etc/keys/enc.yaml", format!("{sound}\n\t{{"));
+    site.back_up().await;
+    let broken = status(&site).await;
+    assert!(
+        broken["ok"] == false && broken["problems"].to_string().contains("not valid YAML"),
+        "{broken}"
+    );
+    save(&site, "etc/keys/enc.yaml", sound);
+
     let of_other_secret = format!("k8s:enc:aescbc:v1:api:{}", "x".repeat(48));
     write(&etcd.client(), [put("/registry/secrets/a/b", &of_other_secret, 0)]).await;
     site.back_up().await;
