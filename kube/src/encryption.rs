@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use aws_lc_rs::{aead, cipher, iv::FixedLength};
 use base64::Engine;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use crypto_secretbox::XSalsa20Poly1305;
 use crypto_secretbox::aead::{Aead, KeyInit};
 use holdfast_policies::document::{Node, read_document};
@@ -127,10 +128,24 @@ impl Key {
     }
 
     fn bytes(&self) -> Option<Zeroizing<Vec<u8>>> {
-        base64::engine::general_purpose::STANDARD
-            .decode(self.secret.trim())
+        // As lenient as the API server.
+        let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+        let text = Zeroizing::new(self.secret.trim().replace(['\r', '\n'], ""));
+        GeneralPurpose::new(&base64::alphabet::STANDARD, config)
+            .decode(&*text)
             .ok()
             .map(Zeroizing::new)
+    }
+
+    /// Whether an API server must not try both on one value. aescbc cannot tell a wrong key, and
+    /// the first one that gives a valid padding is taken.
+    pub fn collides_with(&self, other: &Key) -> bool {
+        self.id == other.id && self.id.starts_with("aescbc:") && self != other
+    }
+
+    /// Whether its entry is for this resource.
+    pub(crate) fn is_for(&self, resource: &str) -> bool {
+        self.resources.iter().any(|it| covers(it, resource))
     }
 
     /// Whether its secret has a length that its provider takes.

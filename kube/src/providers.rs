@@ -43,9 +43,9 @@ fn fault(entry: &Node) -> Option<&'static str> {
     };
     if providers
         .iter()
-        .any(|it| KINDS.iter().filter(|kind| matches!(it.field(kind), Node::Map(_))).count() > 1)
+        .any(|it| KINDS.iter().filter(|kind| matches!(it.field(kind), Node::Map(_))).count() != 1)
     {
-        Some("an item of `providers` has several providers")
+        Some("an item of `providers` has no provider, or several providers")
     } else if providers.iter().any(|it| has_cache(it.field("kms"))) {
         Some("a KMS v2 provider has a cachesize")
     } else if names.iter().any(overlaps) {
@@ -109,8 +109,11 @@ impl Providers {
     pub fn lacking(&self, folder: &str, key: &[u8], value: &[u8]) -> Option<String> {
         let name = resource_in(folder)?;
         let all = self.entries_for(&name);
+        let keys = Vec::from_iter(all.iter().flat_map(|it| &it.keys));
         match value.starts_with(MARK) {
-            true if all.iter().flat_map(|it| &it.keys).any(|it| it.opens(key, value)) => None,
+            true if keys.iter().any(|it| it.opens(key, value)) => {
+                collision(&keys, folder, key, value)
+            }
             true => Some(format!("the key {} for {name}", key_id(value).unwrap_or_default())),
             false => lacks_identity(&all).then(|| format!("the provider identity for {name}")),
         }
@@ -126,6 +129,17 @@ impl Providers {
         };
         Some(found.only_for(&resource_in(folder)?))
     }
+}
+
+/// What must be listed if the key of a value comes after one that it collides with. An API server
+/// then fails on one in 256 such values.
+pub fn collision(keys: &[&Key], folder: &str, key: &[u8], value: &[u8]) -> Option<String> {
+    let keys = Vec::from_iter(keys.iter().filter(|it| it.sealed_part(value).is_some()));
+    let at = keys.iter().position(|it| keys.len() > 1 && it.opens(key, value))?;
+    let name = resource_in(folder)?;
+    keys[..at].iter().any(|it| it.collides_with(keys[at]) && it.is_for(&name)).then(|| {
+        format!("the key {} for {name} without another secret of that name before it", keys[at].id)
+    })
 }
 
 fn lacks_identity(entries: &[&Entry]) -> bool {
@@ -215,6 +229,25 @@ mod tests {
         };
         assert_eq!(more(&content).len(), 3);
         assert!(more(&with_keys(content.as_bytes(), &more(&content)).unwrap()).is_empty());
+    }
+
+    #[test]
+    fn a_key_of_aescbc_must_not_follow_another_of_its_name() {
+        use aws_lc_rs::cipher::{AES_256, PaddedBlockEncryptingKey, UnboundCipherKey};
+        let cipher = UnboundCipherKey::new(&AES_256, &[1; 32]).unwrap();
+        let mut sealed = b"k8s\0".to_vec();
+        let context =
+            PaddedBlockEncryptingKey::cbc_pkcs7(cipher).unwrap().encrypt(&mut sealed).unwrap();
+        let value =
+            [b"k8s:enc:aescbc:v1:k:", <&[u8]>::try_from(&context).unwrap(), &sealed].concat();
+        let [right, wrong] = [1, 2].map(|it| {
+            format!("{{aescbc: {{keys: [{{name: k, secret: '{}'}}]}}}}", STANDARD.encode([it; 32]))
+        });
+        let reads =
+            |entries: &[(&str, &str)]| file(entries).lacking("secrets", b"", &value).is_none();
+        assert!(reads(&[("secrets", &right), ("secrets", &wrong)]));
+        assert!(reads(&[("pods", &wrong), ("secrets", &right)]));
+        assert!(!reads(&[("secrets", &wrong), ("secrets", &right)]));
     }
 
     #[test]

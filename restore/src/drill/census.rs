@@ -10,7 +10,7 @@ use holdfast_core::hashkv::RecordSource;
 use holdfast_kube::key_ids::{EncryptionKeys, MARK, key_id};
 use holdfast_kube::keyring::{Reason, Unopened};
 use holdfast_kube::layout::Layout;
-use holdfast_kube::providers::Providers;
+use holdfast_kube::providers::{Providers, collision};
 use holdfast_kube::{DecodeError, Keyring, Object, ReadError, Unknown};
 use holdfast_vault::access::sha256;
 use serde::Serialize;
@@ -68,7 +68,7 @@ pub(super) struct Census {
     pub(super) objects: Objects,
     /// For each id in `not_decrypted`, an etcd key and why its value stayed encrypted.
     pub(super) unopened: BTreeMap<String, (String, Reason)>,
-    /// What the named file lacks for a resource, each with a value that needs it.
+    /// What an API server's file would lack for a resource, each with a value that needs it.
     pub(super) unlisted: BTreeMap<String, String>,
     /// The ids of the keys that the vault's files lack.
     lacking: BTreeMap<String, u64>,
@@ -153,7 +153,16 @@ impl Census {
         match read {
             Ok(object) => {
                 self.add_object(&object);
-                let unlisted = keys.named.as_ref().and_then(|it| it.lacking(folder, key, value));
+                let unlisted = match &keys.named {
+                    Some(file) => file.lacking(folder, key, value),
+                    None if is_encrypted => {
+                        collision(&Vec::from_iter(&keys.opening.keys()), folder, key, value)
+                            .inspect(|_| {
+                                count(&mut self.lacking, &key_id(value).unwrap_or_default())
+                            })
+                    }
+                    None => None,
+                };
                 if let Some(what) = unlisted.filter(|_| self.unlisted.len() < MOST_NAMES) {
                     self.unlisted.entry(shown(what.as_bytes())).or_insert_with(|| shown(key));
                 }

@@ -157,8 +157,10 @@ impl DrillRun<'_> {
             return Ok(());
         }
         let of_stored_keys = || {
-            let keys = Vec::from_iter(keys.iter().map(|it| it.only_for("*.*")));
-            let text = with_keys(b"resources: []", &keys).filter(|_| !keys.is_empty());
+            let (mut own, any): (Vec<_>, Vec<_>) =
+                keys.iter().cloned().partition(|key| keys.iter().any(|it| it.collides_with(key)));
+            own.extend(any.iter().map(|it| it.only_for("*.*")));
+            let text = with_keys(b"resources: []", &own).filter(|_| !own.is_empty());
             Zeroizing::new(text.map(|it| it.as_bytes().to_vec()).unwrap_or_default())
         };
         let (sandbox, deadline) = (self.sandbox.path(), self.request.boot_deadline);
@@ -197,13 +199,12 @@ fn obstacle(census: &Census, file: Option<&Path>) -> LevelResult<Option<String>>
         let reason = format!("{} does not open all values. They need {unopened}", file.display());
         return Err(fail(Level::L7, reason));
     }
-    if let Some(file) = file.filter(|_| !census.unlisted.is_empty()) {
-        let lacking = census.unlisted.iter().map(|(what, key)| format!("{what}, such as {key}"));
-        let (file, lacking) = (file.display(), some_of(lacking, "; "));
-        return Err(fail(
-            Level::L7,
-            format!("an API server could not read all values with {file}. It must list {lacking}"),
-        ));
+    let unlisted = census.unlisted.iter().map(|(what, key)| format!("{what}, such as {key}"));
+    let unlisted = some_of(unlisted, "; ");
+    if let Some(file) = file.filter(|_| !unlisted.is_empty()).map(Path::display) {
+        let reason =
+            format!("an API server could not read all values with {file}. It must list {unlisted}");
+        return Err(fail(Level::L7, reason));
     }
     let undecoded = text::count(census.objects.not_decoded, "value");
     if let Some(damage) = census.damage() {
@@ -219,6 +220,7 @@ fn obstacle(census: &Census, file: Option<&Path>) -> LevelResult<Option<String>>
             "encrypted values need {unopened}. Give the API server's file with --encryption-config or \
              drill.encryptionConfig, or store it with `controlPlane:`"
         )),
+        _ if !unlisted.is_empty() => Some(format!("an API server needs {unlisted}")),
         Some(value) => Some(format!("cannot decode {undecoded}, such as {value}")),
         None if census.objects.kinds.is_empty() => {
             Some("no object of a known kind was found".into())

@@ -294,6 +294,16 @@ impl Prepared {
                 key => more.extend(key),
             }
         }
+        let providers = Providers::of(with_keys(&content, &more).unwrap_or(merged).as_bytes());
+        let open = contents.examples.iter().filter(|it| closed.iter().all(|own| own.id != it.id));
+        let lacking = BTreeSet::from_iter(
+            open.filter_map(|it| providers.lacking(&it.folder, &it.key, &it.value)),
+        );
+        self.warnings.extend(
+            lacking.iter().map(|it| {
+                format!("the API server will not read all objects until {path} lists {it}")
+            }),
+        );
         if let Some(text) = with_keys(&content, &more).filter(|_| !more.is_empty()) {
             self.files.rewrite(&path, text.as_bytes());
             let ids = BTreeSet::from_iter(more.iter().map(|key| key.id.as_str()));
