@@ -16,7 +16,7 @@ pub use merge::merge;
 pub use watch::Watch;
 
 use crate::Object;
-use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{ACCOUNTS, CLAIMS, DEFINITIONS, NAMESPACES, Place, SERVICES};
 use crate::undelete::{is_unfinished, volume_of};
 
 /// Deletions in one namespace are one event if they are at most this far apart.
@@ -123,6 +123,17 @@ fn has_manual_addresses(object: &Object) -> bool {
     }
 }
 
+/// The Service or the account that needs an object without being its owner.
+fn part_of(object: &Object) -> Option<Place> {
+    let (folder, name) = match object.built_in_kind() {
+        "Secret" => (ACCOUNTS, object.annotation("kubernetes.io/service-account.name")),
+        _ if !has_manual_addresses(object) => return None,
+        "Endpoints" => (SERVICES, object.name()),
+        _ => (SERVICES, object.label("kubernetes.io/service-name")),
+    };
+    (!name.is_empty()).then(|| Place::new(folder, object.namespace(), name))
+}
+
 fn is_uninstalled(object: &Object) -> bool {
     is_release_record(object) && object.label("status").starts_with("uninstall")
 }
@@ -187,6 +198,7 @@ pub struct Relations {
     had_finished: bool,
     /// It has addresses of a Service that no controller has written.
     has_manual_addresses: bool,
+    part_of: Option<Place>,
     volume: Option<Place>,
     /// Its labels.
     pub labels: Value,
@@ -268,6 +280,7 @@ impl Trace {
             is_deployed: object.label("status") == "deployed",
             had_finished: is_finished_pod(object),
             has_manual_addresses: has_manual_addresses(object),
+            part_of: part_of(object),
             volume: volume_of(object),
             is_uninstalled: is_uninstalled(object)
                 || self.relations.as_ref().is_some_and(|it| it.is_uninstalled),
@@ -306,6 +319,11 @@ impl Trace {
     /// Whether it is a pod that had run to its end.
     pub fn had_finished(&self) -> bool {
         self.relations.as_ref().is_some_and(|it| it.had_finished)
+    }
+
+    /// The Service whose hand-written addresses it has, or the account whose token it is.
+    pub fn part_of(&self) -> Option<&Place> {
+        self.relations.as_ref()?.part_of.as_ref()
     }
 
     /// Its volume, if it is a claim that had one.
@@ -403,11 +421,16 @@ fn causes(traces: &[Trace]) -> Vec<Option<usize>> {
         let mut owners =
             relations.into_iter().flat_map(|it| &it.owners).filter_map(|it| by_uid.get(it));
         let service =
-            (folder == "services/endpoints").then(|| Place::new("services/specs", namespace, name));
+            (folder == "services/endpoints").then(|| Place::new(SERVICES, namespace, name));
         during(by_place.get(&Place::new(NAMESPACES, "", namespace)), -1)
             .or_else(|| during(by_place.get(&Place::new(DEFINITIONS, "", &definition?)), -1))
             .or_else(|| owners.find(|at| **at != own && traces[**at].began <= trace.began).copied())
-            .or_else(|| during(by_place.get(&service?), COLLECTED_MS))
+            .or_else(|| {
+                // Addresses that were written after the Service had gone did not go with it.
+                let written = trace.last_active.filter(|_| trace.part_of().is_some()).unwrap_or(0);
+                during(by_place.get(&service?), COLLECTED_MS)
+                    .filter(|at| written < traces[*at].ended.revision)
+            })
             .or_else(|| {
                 let uninstall = during(uninstalls.get(&relations?.release), SERIES_MS);
                 uninstall.filter(|at| !trace.is_uninstall() || traces[*at].began == trace.began)

@@ -14,6 +14,10 @@ const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
 pub const NAMESPACES: &str = "namespaces";
 /// The folder of PersistentVolumeClaims.
 pub const CLAIMS: &str = "persistentvolumeclaims";
+/// The folder of Services.
+pub const SERVICES: &str = "services/specs";
+/// The folder of ServiceAccounts.
+pub const ACCOUNTS: &str = "serviceaccounts";
 /// The folder of CustomResourceDefinitions.
 pub const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 

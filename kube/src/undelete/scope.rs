@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::stateful;
 use crate::State;
 use crate::deletions::{is_release_record, release_of};
-use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place, SERVICES};
 use crate::resources::Resource;
 
 pub(super) struct Scope {
@@ -45,7 +45,7 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
         if entry.folder == NAMESPACES {
             open.extend(state.all().filter(|it| it.namespace == entry.name));
         }
-        if entry.folder == "services/specs" {
+        if entry.folder == SERVICES {
             open.extend(state.get(&Place::new("services/endpoints", entry.namespace, entry.name)));
         }
         if let Some(definition) =

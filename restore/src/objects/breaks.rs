@@ -101,7 +101,8 @@ impl Past<'_> {
         let cause = if from.history == to.history { GoneIn::Gap } else { GoneIn::Restore };
         let traces = old.all().filter_map(|entry| {
             let place = entry.place();
-            let (is_gone, object) = (has_gone(&place)?, entry.metadata().ok());
+            let (is_gone, object) =
+                (has_gone(&place)?, entry.object().or_else(|_| entry.metadata()).ok());
             let has_successor = version(&place)
                 .is_some_and(|(release, own)| highest.get(&release).is_some_and(|it| *it > own));
             let last = (entry.revision(), object.as_ref());

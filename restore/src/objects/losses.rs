@@ -1,18 +1,16 @@
-//! Finds what was deleted from a namespace, a definition, a Helm release or a StatefulSet, and
-//! is not in its plan. Without that, an undelete would call it whole.
+//! Finds what was deleted from a namespace, a definition, a Helm release or an object that needs
+//! others, and is not in its plan. Without that, an undelete would call it whole.
 
 use std::collections::BTreeMap;
 
 use holdfast_kube::deletions::{Mark, Trace, group, is_container, is_inside, recorded_release};
-use holdfast_kube::layout::Place;
+use holdfast_kube::layout::{ACCOUNTS, Place, SERVICES};
 use holdfast_kube::undelete::is_claim_of;
 use holdfast_kube::{Object, State};
 
 use super::deletions::{Past, Since};
 use super::moment::listed_around;
 use crate::point::PointError;
-
-const STATEFUL_SETS: &str = "statefulsets";
 
 /// What some objects may lack, newest first: the deleted objects that are still gone, and the
 /// claims that had a volume.
@@ -31,17 +29,27 @@ enum Holder<'a> {
     Container(&'a Place),
     /// The namespace and name of a Helm release.
     Release(&'a str, &'a str),
-    StatefulSet(&'a Place, Object),
-    /// One that comes back needs all its claims, whenever they went.
-    MissingSet(Object),
+    /// A StatefulSet with its claims, a Service with its addresses, or an account with its tokens.
+    Kept(&'a Place, Object),
+    /// Such an object that comes back. It needs all of those, whenever they went.
+    Missing(&'a Place, Object),
+}
+
+/// The object at a place, if it needs others that it does not own.
+fn with_parts(place: &Place, state: &State) -> Option<Object> {
+    match &*place.folder {
+        "statefulsets" | ACCOUNTS => state.object(place),
+        SERVICES => state.object(place).filter(|it| it.json["spec"]["selector"].is_null()),
+        _ => None,
+    }
 }
 
 impl<'a> Holder<'a> {
-    fn of(place: &'a Place, state: &State) -> Option<Holder<'a>> {
-        match &*place.folder {
-            folder if is_container(folder) => Some(Holder::Container(place)),
-            STATEFUL_SETS => Some(Holder::StatefulSet(place, state.object(place)?)),
-            _ => Some(Holder::Release(&place.namespace, recorded_release(place.parts())?)),
+    fn kept(place: &'a Place, state: &State) -> Option<Holder<'a>> {
+        match recorded_release(place.parts()) {
+            Some(name) => Some(Holder::Release(&place.namespace, name)),
+            None if is_container(&place.folder) => Some(Holder::Container(place)),
+            None => Some(Holder::Kept(place, with_parts(place, state)?)),
         }
     }
 
@@ -51,28 +59,30 @@ impl<'a> Holder<'a> {
             Holder::Release(namespace, name) => {
                 trace.release().is_some_and(|it| it.0 == *namespace && it.1 == *name)
             }
-            Holder::StatefulSet(_, set) => is_claim_of(set, &trace.place),
-            Holder::MissingSet(set) => !trace.is_back && is_claim_of(set, &trace.place),
+            Holder::Missing(..) if trace.is_back => false,
+            Holder::Kept(place, object) | Holder::Missing(place, object) => {
+                trace.part_of() == Some(place) || is_claim_of(object, &trace.place)
+            }
         }
     }
 
     /// Whether it is its own deletion.
     fn ends_with(&self, trace: &Trace) -> bool {
         match self {
-            Holder::Container(place) | Holder::StatefulSet(place, _) => trace.place == **place,
+            Holder::Container(place) | Holder::Kept(place, _) => trace.place == **place,
             Holder::Release(..) => trace.is_uninstall() && self.had(trace),
-            Holder::MissingSet(_) => false,
+            Holder::Missing(..) => false,
         }
     }
 
     fn exists(&self) -> bool {
-        !matches!(self, Holder::MissingSet(_))
+        !matches!(self, Holder::Missing(..))
     }
 }
 
 impl Past<'_> {
-    /// What was deleted from some objects of a state: from those that the cluster has, and from the
-    /// StatefulSets among those that it lacks.
+    /// What was deleted from some objects of a state: those that the cluster has, and those that it
+    /// lacks.
     ///
     /// # Errors
     /// See [`PointError`].
@@ -82,9 +92,11 @@ impl Past<'_> {
         missing: &[&Place],
         state: &State,
     ) -> Result<Losses, PointError> {
-        let sets = missing.iter().filter(|it| it.folder == STATEFUL_SETS);
-        let sets = sets.filter_map(|it| Some((*it, Holder::MissingSet(state.object(it)?))));
-        let holders = kept.iter().filter_map(|it| Some((*it, Holder::of(it, state)?))).chain(sets);
+        let missing = missing
+            .iter()
+            .filter_map(|it| Some((*it, Holder::Missing(it, with_parts(it, state)?))));
+        let holders =
+            kept.iter().filter_map(|it| Some((*it, Holder::kept(it, state)?))).chain(missing);
         let (places, mut holders): (Vec<_>, Vec<_>) = holders.unzip();
         if holders.is_empty() {
             return Ok(Losses::default());

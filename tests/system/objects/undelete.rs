@@ -380,6 +380,15 @@ async fn what_belongs_to_an_object_without_an_owner_comes_back_with_it() {
     cluster.until("get -n shop secret/app-token -o yaml", "  token: ").await;
     assert_has(&cluster.kubectl("get -n shop ep/outside"), &["192.0.2.7"]);
 
+    for (part, whole) in [("secret/app-token", "sa/app"), ("ep/outside", "svc/outside")] {
+        cluster.kubectl(&format!("delete -n shop {part} {whole}"));
+        let (line, lost) =
+            (format!("{whole} -n shop --wait 1s"), ["was deleted from what you named"]);
+        assert_has(&out(cluster.undelete(&line).await), &lost);
+        assert_has(&failure(&cluster.undelete(&line).await), &lost);
+        out(cluster.undelete(&format!("{part} -n shop --wait 1s")).await);
+    }
+
     cluster.create(&json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
         "metadata": {"name": "manual", "namespace": "shop"}, "addressType": "IPv4",
         "endpoints": [{"addresses": ["192.0.2.8"]}]}));
@@ -425,11 +434,14 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     }
     cluster.kubectl("create ns half");
     cluster.kubectl("create cm z -n half");
+    cluster
+        .create(&json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "manual"},
+    "subsets": [{"addresses": [{"ip": "192.0.2.7"}]}]}));
     cluster.stored().await;
     let Cluster { api, agent, mut etcd, pki, .. } = cluster;
     drop(agent);
     run(&mut api.kubectl(&words("delete cm x -n gap")));
-    for line in ["delete cm y", "delete ns half"] {
+    for line in ["delete cm y", "delete ns half", "delete ep manual"] {
         run(&mut api.kubectl(&words(line)));
     }
     drop(api);
@@ -438,6 +450,7 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     let (api, agent) = (start_api_server(&site, &etcd, &pki), active(&site).await);
     let mut cluster = Cluster { api, agent, site: &site, etcd, pki };
 
+    assert_has(&out(cluster.kube("deleted --objects").await), &["endpoints default/manual"]);
     let shell = failure(&cluster.undelete("ns/team").await);
     assert_has(&shell, &["create     configmap team/kept", "was created again after"]);
     let both = cluster.undelete("cm/a cm/b --wait 1s").await;

@@ -207,7 +207,7 @@ impl Search<'_> {
         Ok(Choice::new(state, roots, moment))
     }
 
-    /// What the named objects that the plan keeps, and the StatefulSets that it creates, may lack.
+    /// What the named objects that the plan keeps, and those that it creates, may lack.
     pub(super) async fn losses(&self, choice: &Choice, plan: &Plan<'_>) -> anyhow::Result<Losses> {
         // A broad selection means the objects that match, not what is in them.
         let is_named = self.selection.has_names() || self.arguments.helm_release.is_some();
