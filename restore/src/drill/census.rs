@@ -158,7 +158,7 @@ impl Census {
                     None if is_encrypted => {
                         collision(&Vec::from_iter(&keys.opening.keys()), folder, key, value)
                             .inspect(|_| {
-                                count(&mut self.lacking, &key_id(value).unwrap_or_default())
+                                count(&mut self.lacking, &key_id(value).unwrap_or_default());
                             })
                     }
                     None => None,
