@@ -106,7 +106,8 @@ impl Place {
     fn config(&self) -> Config {
         let public = self.recovery_key.recipient().to_text();
         let text = format!(
-            "etcd: {{endpoints: ['{}']}}\nvault:\n  url: {}\n  encryptionConfig: keys.yaml\n  \
+            "etcd: {{endpoints: ['{}'], requestTimeout: 1m}}\n\
+             vault:\n  url: {}\n  encryptionConfig: keys.yaml\n  \
              recoveryRecipient: {public}\nstateDirectory: state\n",
             self.url,
             self.site.url()

@@ -64,7 +64,7 @@ impl Site {
     /// it runs.
     pub fn config(&self, endpoint: &str, more: &str) -> Config {
         let text = format!(
-            "etcd:\n  endpoints: ['{endpoint}']\nvault:\n  url: {}\n  \
+            "etcd:\n  endpoints: ['{endpoint}']\n  requestTimeout: 1m\nvault:\n  url: {}\n  \
              encryptionConfig: keys.yaml\nstateDirectory: state\n{more}",
             self.url()
         );
