@@ -15,6 +15,7 @@ use zeroize::Zeroizing;
 
 use crate::encryption::{Key, Plugin, open_gcm};
 use crate::key_ids::{MARK, key_id};
+use crate::providers::collision;
 
 /// The most answers of plugins that are kept. An API server makes one seed per start.
 const MOST_SECRETS: usize = 4_096;
@@ -125,6 +126,11 @@ impl Keyring {
     /// The keys that it has so far.
     pub fn keys(&self) -> Vec<Key> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// What a file of its keys would lack for a value, because an earlier one has its key's name.
+    pub fn collision(&self, folder: &str, key: &[u8], value: &[u8]) -> Option<String> {
+        collision(&*self.keys.lock().unwrap_or_else(PoisonError::into_inner), folder, key, value)
     }
 
     /// The plain value of an etcd key. It may wait for a KMS plugin.

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use holdfast_policies::document::{Node, read_document};
+use zeroize::Zeroizing;
 
-use crate::encryption::{Key, covers, keys_of, resources_of};
+use crate::encryption::{Key, covers, keys_of, resources_of, with_keys};
 use crate::key_ids::{MARK, key_id};
 use crate::resources::Resources;
 
@@ -17,13 +18,13 @@ struct Entry {
     resources: Vec<String>,
     keys: Vec<Key>,
     has_identity: bool,
-    fault: Option<&'static str>,
 }
 
 /// The entries of one file.
 pub struct Providers {
     entries: Vec<Entry>,
-    is_readable: bool,
+    /// Why the file cannot be read, or the first mistake within one entry.
+    fault: Option<String>,
 }
 
 /// The name of the resource that is stored in a folder, if it is known.
@@ -64,23 +65,28 @@ impl Providers {
         let entry = |entry: &Node| Entry {
             resources: resources_of(entry),
             keys: keys_of(entry),
-            fault: fault(entry),
             has_identity: entry
                 .field("providers")
                 .items()
                 .iter()
                 .any(|it| matches!(it.field("identity"), Node::Map(_))),
         };
-        let entries = |root: &Node| root.field("resources").items().iter().map(entry).collect();
-        let entries: Option<Vec<_>> = read_document(content).ok().map(|it| entries(&it.root));
-        Providers { is_readable: entries.is_some(), entries: entries.unwrap_or_default() }
+        match read_document(content) {
+            Ok(document) => {
+                let all = document.root.field("resources").items();
+                let fault = all.iter().find_map(fault).map(str::to_owned);
+                Providers { entries: all.iter().map(entry).collect(), fault }
+            }
+            Err(error) => {
+                let line = error.line().map(|it| format!(" at line {it}")).unwrap_or_default();
+                let fault = Some(format!("it cannot be read{line}: {error}"));
+                Providers { entries: Vec::new(), fault }
+            }
+        }
     }
 
     /// Why no API server starts with this file, as far as that is known here.
     pub fn fault(&self) -> Option<String> {
-        if !self.is_readable {
-            return Some("it is not valid YAML".to_owned());
-        }
         let keys = self.entries.iter().flat_map(|it| &it.keys);
         let plugins = Vec::from_iter(keys.map(|it| &it.id).filter(|it| it.starts_with("kms:v2:")));
         if BTreeSet::from_iter(&plugins).len() < plugins.len() {
@@ -92,7 +98,7 @@ impl Providers {
         };
         let masked = all.iter().enumerate().find(is_masked);
         let masked = masked.map(|it| format!("{:?} stands after a wildcard that covers it", it.1));
-        self.entries.iter().find_map(|it| it.fault).map(str::to_owned).or(masked)
+        self.fault.clone().or(masked)
     }
 
     fn entries_for(&self, name: &str) -> Vec<&Entry> {
@@ -112,7 +118,7 @@ impl Providers {
         let keys = Vec::from_iter(all.iter().flat_map(|it| &it.keys));
         match value.starts_with(MARK) {
             true if keys.iter().any(|it| it.opens(key, value)) => {
-                collision(&keys, folder, key, value)
+                collision(keys, folder, key, value)
             }
             true => Some(format!("the key {} for {name}", key_id(value).unwrap_or_default())),
             false => lacks_identity(&all).then(|| format!("the provider identity for {name}")),
@@ -131,10 +137,37 @@ impl Providers {
     }
 }
 
+/// A file with the keys `more`, and with the providers that some values need besides. Those are
+/// added to `more`. A value is given with its folder and its etcd key.
+pub fn completed<'a>(
+    content: &[u8],
+    more: &mut Vec<Key>,
+    values: impl IntoIterator<Item = (&'a str, &'a [u8], &'a [u8])>,
+) -> Option<Zeroizing<String>> {
+    let providers = Providers::of(with_keys(content, more)?.as_bytes());
+    let needed = values.into_iter().filter_map(|it| providers.to_add(it.0, it.1, it.2));
+    more.extend(needed.filter(|it| it.plugin.is_none()));
+    with_keys(content, more)
+}
+
+/// A file with which an API server reads any resource with these keys. Colliding ones stay in the
+/// entries of their own resources.
+pub fn for_reading(keys: &[Key]) -> Option<Zeroizing<String>> {
+    let (mut own, any): (Vec<_>, Vec<_>) =
+        keys.iter().cloned().partition(|key| keys.iter().any(|it| it.collides_with(key)));
+    own.extend(any.iter().map(|it| it.only_for("*.*")));
+    with_keys(b"resources: []", &own).filter(|_| !own.is_empty())
+}
+
 /// What must be listed if the key of a value comes after one that it collides with. An API server
 /// then fails on one in 256 such values.
-pub fn collision(keys: &[&Key], folder: &str, key: &[u8], value: &[u8]) -> Option<String> {
-    let keys = Vec::from_iter(keys.iter().filter(|it| it.sealed_part(value).is_some()));
+pub(crate) fn collision<'a>(
+    keys: impl IntoIterator<Item = &'a Key>,
+    folder: &str,
+    key: &[u8],
+    value: &[u8],
+) -> Option<String> {
+    let keys = Vec::from_iter(keys.into_iter().filter(|it| it.sealed_part(value).is_some()));
     let at = keys.iter().position(|it| keys.len() > 1 && it.opens(key, value))?;
     let name = resource_in(folder)?;
     keys[..at].iter().any(|it| it.collides_with(keys[at]) && it.is_for(&name)).then(|| {
@@ -149,7 +182,8 @@ fn lacks_identity(entries: &[&Entry]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encryption::{keys_in, with_keys};
+    use crate::encryption::keys_in;
+    use crate::keyring::Keyring;
     use base64::{Engine, engine::general_purpose::STANDARD};
     use crypto_secretbox::XSalsa20Poly1305;
     use crypto_secretbox::aead::{Aead, KeyInit};
@@ -189,7 +223,8 @@ mod tests {
             (&[("*.", PLUGIN), ("secrets", CLEAR)][..], "stands after a wildcard"),
             (&[("secrets', '*.*", CLEAR)], "overlap"),
             (&[("secrets", PLUGIN), ("pods", PLUGIN)], "twice"),
-            (&[("secrets", "{")], "not valid YAML"),
+            (&[("secrets", "{")], "cannot be read at line 2"),
+            (&[("secrets", &" ".repeat(1 << 20))], "larger than 1 MiB"),
             (&[("secrets", "{kms: {apiVersion: v2, cachesize: 1}}")], "cachesize"),
             (&[("secrets", "{kms: {name: p}, identity: {}}")], "several providers"),
             (&[("secrets", "{aesgcm: {keys: [{name: k, secret: c2hvcnQ=}]}}")], "wrong length"),
@@ -223,12 +258,12 @@ mod tests {
             ("configmaps", &sealed),
             ("jobs", &sealed),
         ];
-        let more = |content: &str| {
-            let file = Providers::of(content.as_bytes());
-            Vec::from_iter(values.iter().filter_map(|it| file.to_add(it.0, b"", it.1)))
+        let complete = |content: &str| {
+            let (mut more, values) = (Vec::new(), values.map(|it| (it.0, &b""[..], it.1)));
+            (completed(content.as_bytes(), &mut more, values).unwrap(), more.len())
         };
-        assert_eq!(more(&content).len(), 3);
-        assert!(more(&with_keys(content.as_bytes(), &more(&content)).unwrap()).is_empty());
+        let (merged, count) = complete(&content);
+        assert_eq!((count, complete(&merged).1), (3, 0));
     }
 
     #[test]
@@ -248,6 +283,19 @@ mod tests {
         assert!(reads(&[("secrets", &right), ("secrets", &wrong)]));
         assert!(reads(&[("pods", &wrong), ("secrets", &right)]));
         assert!(!reads(&[("secrets", &wrong), ("secrets", &right)]));
+
+        // The stored files of two nodes, or of two times.
+        for (resource, collides) in [("pods", false), ("secrets", true)] {
+            let stored = [(resource, &wrong), ("secrets", &right)].map(|(name, key)| {
+                keys_in(
+                    format!("resources: [{{resources: [{name}], providers: [{key}]}}]").as_bytes(),
+                )
+            });
+            let keyring = Keyring::new(stored.concat(), None);
+            assert_eq!(keyring.collision("secrets", b"", &value).is_some(), collides);
+            let made = Providers::of(for_reading(&keyring.keys()).unwrap().as_bytes());
+            assert_eq!(made.lacking("secrets", b"", &value).is_some(), collides);
+        }
     }
 
     #[test]

@@ -279,7 +279,7 @@ impl Coverage {
 fn unusable_configuration(node: &NodeFiles, files: &FileSet, layout: &Layout) -> Option<String> {
     let path = layout.encryption_file()?;
     let fault = Providers::of(&files.content(&path)?).fault()?;
-    Some(format!("a {path} of {} with which an API server starts ({fault})", node.node))
+    Some(format!("a valid {path} of {} ({fault})", node.node))
 }
 
 fn expiring(node: &NodeFiles, files: &FileSet, now_ms: i64) -> Vec<Expiry> {

@@ -10,7 +10,7 @@ use holdfast_core::hashkv::RecordSource;
 use holdfast_kube::key_ids::{EncryptionKeys, MARK, key_id};
 use holdfast_kube::keyring::{Reason, Unopened};
 use holdfast_kube::layout::Layout;
-use holdfast_kube::providers::{Providers, collision};
+use holdfast_kube::providers::Providers;
 use holdfast_kube::{DecodeError, Keyring, Object, ReadError, Unknown};
 use holdfast_vault::access::sha256;
 use serde::Serialize;
@@ -156,10 +156,9 @@ impl Census {
                 let unlisted = match &keys.named {
                     Some(file) => file.lacking(folder, key, value),
                     None if is_encrypted => {
-                        collision(&Vec::from_iter(&keys.opening.keys()), folder, key, value)
-                            .inspect(|_| {
-                                count(&mut self.lacking, &key_id(value).unwrap_or_default());
-                            })
+                        keys.opening.collision(folder, key, value).inspect(|_| {
+                            count(&mut self.lacking, &key_id(value).unwrap_or_default());
+                        })
                     }
                     None => None,
                 };

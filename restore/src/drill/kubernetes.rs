@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_kube::encryption::{Key, with_keys};
+use holdfast_kube::encryption::Key;
 use holdfast_kube::keyring::Reason;
-use holdfast_kube::providers::Providers;
+use holdfast_kube::providers::{Providers, for_reading};
 use holdfast_vault::chain::Chain;
 use zeroize::Zeroizing;
 
@@ -153,14 +153,14 @@ impl DrillRun<'_> {
             given.is_some() || census.objects.decrypted.keys().any(|id| key.has_id(id))
         });
         if keys.iter().flat_map(|key| &key.plugin).any(|it| it.endpoint.contains("///@")) {
-            self.note("no API server was started: a KMS plugin has an abstract socket, which cannot be reached from another network namespace");
+            self.note(
+                "no API server was started: a KMS plugin has an abstract socket, which cannot be \
+                 reached from another network namespace",
+            );
             return Ok(());
         }
         let of_stored_keys = || {
-            let (mut own, any): (Vec<_>, Vec<_>) =
-                keys.iter().cloned().partition(|key| keys.iter().any(|it| it.collides_with(key)));
-            own.extend(any.iter().map(|it| it.only_for("*.*")));
-            let text = with_keys(b"resources: []", &own).filter(|_| !own.is_empty());
+            let text = for_reading(&keys);
             Zeroizing::new(text.map(|it| it.as_bytes().to_vec()).unwrap_or_default())
         };
         let (sandbox, deadline) = (self.sandbox.path(), self.request.boot_deadline);
@@ -174,12 +174,13 @@ impl DrillRun<'_> {
                 }
             }
             Err(NotServed::NoNamespace(reason)) => self.note(&format!(
-                "no API server was started: it may only run in a network namespace of its own, and \
-                 none can be made here ({reason}); under systemd, add the drop-in drill-api-server.conf"
+                "no API server was started: it may only run in a network namespace of its own, \
+                 and none can be made here ({reason}); under systemd, add the drop-in \
+                 drill-api-server.conf"
             )),
             Err(NotServed::Failed(reason)) => {
                 let log = api_server::log_tail(sandbox, &configuration);
-self.note(&format!("the end of the API server's log: {log}"));
+                self.note(&format!("the end of the API server's log: {log}"));
                 return Err(fail(Level::L7, reason));
             }
         }

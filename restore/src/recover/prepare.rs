@@ -19,8 +19,8 @@ use crate::control_plane::coverage::{find_keys, keys_of};
 use crate::control_plane::encrypted::{Example, ids_of};
 use crate::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
-use holdfast_kube::encryption::{Key, keys_in, with_keys};
-use holdfast_kube::providers::Providers;
+use holdfast_kube::encryption::{Key, keys_in};
+use holdfast_kube::providers::{Providers, completed};
 
 /// Who this machine is.
 #[derive(Debug, Clone)]
@@ -286,15 +286,12 @@ impl Prepared {
                 more.push(key);
             }
         }
-        let Some(merged) = with_keys(&content, &more) else { return Ok(ids_of(closed)) };
-        let providers = Providers::of(merged.as_bytes());
-        for example @ Example { folder, key, value, .. } in &contents.examples {
-            match providers.to_add(folder, key, value) {
-                Some(key) if key.plugin.is_some() => closed.push(example),
-                key => more.extend(key),
-            }
-        }
-        let providers = Providers::of(with_keys(&content, &more).unwrap_or(merged).as_bytes());
+        let values = contents.examples.iter().map(|it| (&*it.folder, &*it.key, &*it.value));
+        let Some(text) = completed(&content, &mut more, values) else { return Ok(ids_of(closed)) };
+        let providers = Providers::of(text.as_bytes());
+        closed.extend(contents.examples.iter().filter(|it| {
+            providers.to_add(&it.folder, &it.key, &it.value).is_some_and(|key| key.plugin.is_some())
+        }));
         let open = contents.examples.iter().filter(|it| closed.iter().all(|own| own.id != it.id));
         let lacking = BTreeSet::from_iter(
             open.filter_map(|it| providers.lacking(&it.folder, &it.key, &it.value)),
@@ -304,13 +301,13 @@ impl Prepared {
                 format!("the API server will not read all objects until {path} lists {it}")
             }),
         );
-        if let Some(text) = with_keys(&content, &more).filter(|_| !more.is_empty()) {
+        if !more.is_empty() {
             self.files.rewrite(&path, text.as_bytes());
             let ids = BTreeSet::from_iter(more.iter().map(|key| key.id.as_str()));
             let ids = Vec::from_iter(ids).join(", ");
             self.warnings.push(format!(
-                "{path} gets the older keys {ids}, for reading; remove them only after every \
-                 object that needs them was written again"
+                "{path} gets older keys or providers for reading: {ids}. Remove them only after \
+                 every object that needs them was written again"
             ));
         }
         Ok(ids_of(closed))
