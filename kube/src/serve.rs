@@ -51,6 +51,11 @@ impl Server {
     /// The port is in use, or the system gives no random bytes.
     pub async fn bind(port: u16) -> io::Result<Server> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
+        // The library takes a tenth of a second for its first random bytes.
+        tokio::task::spawn_blocking(|| Server::with_secrets(listener)).await?
+    }
+
+    fn with_secrets(listener: TcpListener) -> io::Result<Server> {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])
             .map_err(io::Error::other)?;
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());

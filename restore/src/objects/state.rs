@@ -19,6 +19,8 @@ use crate::select::Selected;
 use crate::spool::{Spool, SpoolWriter};
 
 const MEMORY_BYTES: usize = 16 << 20;
+/// There is no delay to bridge, and new pages of memory cost more than the decryption.
+const LOCAL_WINDOW_BYTES: u64 = 8 << 20;
 const MOST_KEYS: usize = 4_000_000;
 /// Up to so many named objects are looked up by the indexes.
 const MOST_LOOKED_UP: usize = 4;
@@ -61,7 +63,10 @@ impl Draft {
         is_wanted: KeyTest,
     ) -> Result<Draft, BrowseError> {
         let snapshot = SnapshotReader::open(&mut chain.clone(), selected.number).await?;
-        let options = ReadOptions { verify_digest: false, ..ReadOptions::default() };
+        let mut options = ReadOptions { verify_digest: false, ..ReadOptions::default() };
+        if chain.access().store().local_file("").is_some() {
+            options.window_bytes = LOCAL_WINDOW_BYTES;
+        }
         let mut stream = snapshot.with_tail(selected.log.clone()).records(options);
         let (layout, up_to) = (reader.layout.clone(), selected.trim_to.unwrap_or(i64::MAX));
         blocking(move || {
@@ -91,7 +96,7 @@ impl Draft {
         }
         match &mut self.spool {
             Some(spool) => spool.write(value)?,
-            None => self.memory.extend_from_slice(value),
+            None => append(&mut self.memory, value),
         }
         self.index.insert(key.into(), Slot { revision, offset, length: value.len() });
         (self.index.len() <= MOST_KEYS)
@@ -121,6 +126,18 @@ impl Draft {
             Box::new(values),
         ))
     }
+}
+
+/// A vector that grows by itself would leave copies of Secrets behind, and many more pages.
+fn append(memory: &mut Zeroizing<Vec<u8>>, value: &[u8]) {
+    let needed = memory.len() + value.len();
+    if needed > memory.capacity() {
+        let size = [MEMORY_BYTES >> 8, MEMORY_BYTES >> 3].into_iter().find(|it| *it >= needed);
+        let mut larger = Zeroizing::new(Vec::with_capacity(size.unwrap_or(MEMORY_BYTES)));
+        larger.extend_from_slice(memory);
+        *memory = larger;
+    }
+    memory.extend_from_slice(value);
 }
 
 /// The key of an object in a state.

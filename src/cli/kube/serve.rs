@@ -5,6 +5,7 @@ use super::super::random_token;
 use super::SourceArguments;
 use anyhow::Context;
 use clap::Args;
+use holdfast_kube::State;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::serve::Server;
 use holdfast_restore::plan::shell_line;
@@ -54,20 +55,25 @@ impl Drop for Temporary {
     }
 }
 
-pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> {
-    let port = arguments.port.unwrap_or(0);
-    let server =
-        Server::bind(port).await.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))?;
+async fn read(arguments: &ServeArguments) -> anyhow::Result<State> {
     let source = arguments.source.open().await?;
     let selected = arguments.which.select(source.vault.chain()).await?;
     let state = source.state(&selected, &Selection::default()).await?;
     if arguments.which.is_default() {
         source.warn_if_old(state.time_ms);
     }
-    let count = state.all().count();
-    if count == 0 {
+    if state.all().next().is_none() {
         source.check_is_kubernetes(&selected).await?;
     }
+    Ok(state)
+}
+
+pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> {
+    let port = arguments.port.unwrap_or(0);
+    let server = async {
+        Server::bind(port).await.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))
+    };
+    let (server, state) = futures::try_join!(server, read(arguments))?;
     let [interrupt, terminate, hangup] =
         [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
     let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
@@ -77,7 +83,7 @@ pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> 
         path,
         &server.kubeconfig(&format!("holdfast-revision-{}", state.revision)),
     )?;
-    let (objects, time) = (text::count(count, "object"), text::time(state.time_ms));
+    let (objects, time) = (text::count(state.all().count(), "object"), text::time(state.time_ms));
     eprintln!("Serving {objects} of revision {} ({time}), read-only.", state.revision);
     let client = async {
         let Some((program, rest)) = arguments.command.split_first() else {
