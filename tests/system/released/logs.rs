@@ -136,3 +136,17 @@ async fn a_log_without_its_compactions_is_continued() {
 async fn two_epochs_and_a_spool_are_continued() {
     is_continued("f914213-epochs").await;
 }
+
+#[tokio::test]
+async fn objects_of_an_old_backup_are_read_with_a_warning() {
+    let site = unpack("f914213-epochs");
+    let warning = "WARNING: the backup's newest state is from";
+    for (line, is_warned) in [
+        ("kube get ns", true),
+        ("kube log ns/default", true),
+        ("kube get ns --snapshot latest", false),
+    ] {
+        let said = on_vault(&site, line).await.err;
+        assert_eq!(said.contains(warning), is_warned, "{line}: {said}");
+    }
+}
