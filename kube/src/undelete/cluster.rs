@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AT_ONCE, is_unfinished, volume_of};
 use crate::client::{ApiError, Client, Method};
 use crate::deletions::Trace;
-use crate::layout::{NAMESPACES, Place};
+use crate::layout::{ACCOUNTS, NAMESPACES, Place};
 use crate::resources::Resource;
 use crate::{Object, State};
 
@@ -66,7 +66,7 @@ pub async fn identity(
         Vec::from(["kube-system", "default"].map(|it| Place::new(NAMESPACES, "", it)));
     for root in roots.iter().take(8) {
         witnesses.push(Place::new(NAMESPACES, "", &root.namespace));
-        witnesses.push(Place::new("serviceaccounts", &root.namespace, "default"));
+        witnesses.push(Place::new(ACCOUNTS, &root.namespace, "default"));
     }
     for place in witnesses {
         let Some(old) = state.object(&place) else { continue };

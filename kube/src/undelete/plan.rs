@@ -11,7 +11,7 @@ use super::rules::{self, Stage, Untouched};
 use super::volumes::{self, Binding};
 use super::{AT_ONCE, LostVolumes, Options, helm, is_unfinished, scope};
 use crate::client::{ApiError, Client};
-use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place};
+use crate::layout::{ACCOUNTS, CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::print::title;
 use crate::resources::Resource;
 use crate::{Object, State, Unknown};
@@ -318,8 +318,7 @@ impl<'a> Plan<'a> {
             return Action::Overwrite;
         }
         // A controller makes this account before we can.
-        let is_default_account = (&*step.place.folder, &*step.place.name)
-            == ("serviceaccounts", "default")
+        let is_default_account = (&*step.place.folder, &*step.place.name) == (ACCOUNTS, "default")
             && self.new_namespaces.contains(&step.place.namespace);
         match self.differences(step, old, live) {
             fields

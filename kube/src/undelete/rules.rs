@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::Options;
 use crate::deletions::{is_finished_pod, is_scaled_down_pod};
-use crate::layout::Place;
+use crate::layout::{Place, SERVICES};
 use crate::{Object, State};
 
 /// Gives [`super::MANAGER`] a field in an object that has none.
@@ -77,7 +77,7 @@ pub(super) fn reason_to_skip(
 ) -> Option<&'static str> {
     let controller = old.controller().and_then(|it| it["kind"].as_str());
     let has_selector = || {
-        let service = state.object(&Place::new("services/specs", old.namespace(), old.name()));
+        let service = state.object(&Place::new(SERVICES, old.namespace(), old.name()));
         service.is_some_and(|it| it.json["spec"]["selector"].is_object())
     };
     const MADE: &str = "a controller makes it";

@@ -36,7 +36,10 @@ pub(super) fn limits(roots: &[Trace], deletions: &[Deletion]) -> Limits {
 
 /// Refuses roots of which a later one had lost objects since the first went. It gets the later
 /// writes, but not such deletions.
-pub(super) fn check_shared(roots: &[Trace], deletions: &[Deletion]) -> Result<(), MomentError> {
+pub(super) fn check_no_loss_between(
+    roots: &[Trace],
+    deletions: &[Deletion],
+) -> Result<(), MomentError> {
     let [first, later @ ..] = roots else { return Ok(()) };
     let own = BTreeSet::from_iter(roots.iter().map(|it| &it.place));
     let others = Vec::from_iter(deletions.iter().filter(|it| {

@@ -17,7 +17,7 @@ use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
 use super::emptied::Addition;
-use super::later::{Limits, check_shared, limits};
+use super::later::{Limits, check_no_loss_between, limits};
 use super::object;
 use super::state::{Draft, KeyTest, among, find};
 use crate::browse::{BrowseError, KeyHistory, Keys};
@@ -80,7 +80,7 @@ pub struct Moment {
     /// The objects that were deleted.
     pub roots: BTreeSet<Place>,
     /// Those of them that a later state has, so that they may be kept but not taken from this one.
-    pub outlasting: BTreeSet<Place>,
+    pub later_roots: BTreeSet<Place>,
     /// The objects that are taken from a later revision.
     pub limits: Limits,
     /// Whether it was chosen for a deletion that the backup has.
@@ -96,7 +96,7 @@ impl Moment {
             selected,
             reason,
             roots: BTreeSet::new(),
-            outlasting: BTreeSet::new(),
+            later_roots: BTreeSet::new(),
             limits: Limits::new(),
             is_before_deletion: false,
             additions: Vec::new(),
@@ -299,7 +299,7 @@ impl Past<'_> {
     async fn moment(&self, mut traces: Vec<Trace>) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
         let (deletions, doubts) = self.deletions_around(&traces).await?;
-        check_shared(&traces, &deletions)?;
+        check_no_loss_between(&traces, &deletions)?;
         let Some(mut moment) = self.before_first(&traces, &deletions).await? else {
             return Ok(None);
         };
@@ -392,8 +392,8 @@ impl Past<'_> {
         let mut states = states.into_iter();
         let (oldest, _, selected, reason) =
             states.next().ok_or_else(|| MomentError::Unknown("such an object".to_owned()))?;
-        let outlasting = states.filter(|it| it.0 != oldest).map(|it| it.1.clone()).collect();
-        Ok(Moment { outlasting, ..Moment::at(selected, reason) })
+        let later_roots = states.filter(|it| it.0 != oldest).map(|it| it.1.clone()).collect();
+        Ok(Moment { later_roots, ..Moment::at(selected, reason) })
     }
 
     /// For the newest deletion of named objects.
@@ -424,12 +424,12 @@ impl Past<'_> {
         {
             return Err(MomentError::Apart(title(&a.place), title(&b.place)));
         }
-        let outlasting = others.keys().cloned().collect();
+        let later_roots = others.keys().cloned().collect();
         if !traces.is_empty() && !others.is_empty() {
             self.add_those_that_are_back(&mut traces, &mut others).await?;
         }
         let mut moment = match self.moment(traces).await? {
-            Some(moment) => Moment { outlasting, ..moment },
+            Some(moment) => Moment { later_roots, ..moment },
             None => self.oldest_last_state(&others).await?,
         };
         let own = self.chain.catalogue().get(moment.selected.number).map(|it| &it.lineage_id[..]);

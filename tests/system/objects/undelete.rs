@@ -383,7 +383,7 @@ async fn what_belongs_to_an_object_without_an_owner_comes_back_with_it() {
     for (part, whole) in [("secret/app-token", "sa/app"), ("ep/outside", "svc/outside")] {
         cluster.kubectl(&format!("delete -n shop {part} {whole}"));
         let (line, lost) =
-            (format!("{whole} -n shop --wait 1s"), ["was deleted from what you named"]);
+            (format!("{whole} -n shop --wait 1s"), ["a part of the chosen objects, was deleted"]);
         assert_has(&out(cluster.undelete(&line).await), &lost);
         assert_has(&failure(&cluster.undelete(&line).await), &lost);
         out(cluster.undelete(&format!("{part} -n shop --wait 1s")).await);
@@ -603,7 +603,7 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
         &idle,
         &[
             "create     persistentvolumeclaim default/data-idle-1",
-            "data-idle-0 was deleted from what you named",
+            "data-idle-0, a part of the chosen objects, was deleted",
         ],
     );
 }
@@ -675,7 +675,10 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
         let emptied = failure(&cluster.undelete(line).await);
         assert_has(
             &emptied,
-            &["deployment default/blog was deleted from what you named", "not all that it had"],
+            &[
+                "deployment default/blog, a part of the chosen objects, was deleted",
+                "not all that it had",
+            ],
         );
     }
     out(cluster.undelete("deploy/blog --wait 1s").await);
@@ -709,10 +712,13 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     // The namespace loses the resources of a definition.
     cluster.kubectl("delete crd/databases.example.com");
     let emptied = failure(&cluster.undelete("ns/shop").await);
-    assert_has(&emptied, &["shop/orders was deleted from what you named", "not all that it had"]);
+    assert_has(
+        &emptied,
+        &["shop/orders, a part of the chosen objects, was deleted", "not all that it had"],
+    );
     out(cluster.undelete("crd/databases.example.com --wait 1s").await);
     let whole = cluster.undelete("ns/shop --dry-run").await;
-    assert!(!out(whole).contains("was deleted from what you named"));
+    assert!(!out(whole).contains("a part of the chosen objects, was deleted"));
 
     cluster.patch("cm/settings", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
     cluster.kubectl("delete cm/settings -n shop --wait=false");
@@ -745,7 +751,7 @@ async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
     for line in ["delete cm a -n again", "create ns beside", "delete ns beside"] {
         cluster.kubectl(line);
     }
-    let warning = "configmap again/a was deleted from what you named";
+    let warning = "configmap again/a, a part of the chosen objects, was deleted";
     let alone = failure(&cluster.undelete("ns/again").await);
     assert_has(&alone, &[warning, "also deleted as a whole"]);
     assert!(!alone.contains("--revision"), "{alone}");
@@ -754,7 +760,7 @@ async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
     out(cluster.undelete(both).await);
     assert_has(
         &failure(&cluster.undelete(both).await),
-        &["default/blog was deleted from what you named"],
+        &["default/blog, a part of the chosen objects, was deleted"],
     );
 }
 
@@ -767,7 +773,7 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
         cluster.kubectl(line);
     }
     let both = failure(&cluster.undelete("ns/shell ns/x").await);
-    assert_has(&both, &["configmap shell/a was deleted from what you named"]);
+    assert_has(&both, &["configmap shell/a, a part of the chosen objects, was deleted"]);
 }
 
 async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {

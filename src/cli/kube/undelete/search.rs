@@ -45,7 +45,7 @@ pub(super) struct Choice {
     /// Whether the backup may lack the deletion that is meant.
     pub(super) is_blind: bool,
     /// The roots that a later state has.
-    outlasting: BTreeSet<Place>,
+    later_roots: BTreeSet<Place>,
     /// If it is before the last deletions of a selection: the objects that these have taken.
     gone: BTreeSet<Place>,
 }
@@ -66,7 +66,7 @@ impl Choice {
             warnings: Vec::new(),
             undone: None,
             is_blind: moment.selected.is_ambiguous,
-            outlasting: moment.outlasting,
+            later_roots: moment.later_roots,
             gone: BTreeSet::new(),
         }
     }
@@ -82,12 +82,12 @@ impl Choice {
         };
         let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
         let whole = match self.undone {
-            Some(_) => ". Some of that was also deleted as a whole",
+            Some(_) => ". Some of them were also deleted as a whole",
             None => "",
         };
         Some(format!(
-            "{} was deleted from what you named{}, and {fate}{whole}; `holdfast kube deleted` \
-             lists each deletion with its command",
+            "{}, a part of the chosen objects, was deleted{}, and {fate}{whole}; `holdfast kube \
+             deleted` lists each deletion with its command",
             title(&trace.place),
             time.unwrap_or_default()
         ))
@@ -231,16 +231,16 @@ impl Search<'_> {
 
     /// Refuses to take an object or its contents from the moment of another one, if the backup has
     /// a later state with it.
-    pub(super) async fn check_is_shared(
+    pub(super) async fn check_no_later_state(
         &self,
         choice: &Choice,
         client: &Client,
     ) -> anyhow::Result<()> {
-        let roots = Vec::from_iter(choice.outlasting.iter().cloned());
+        let roots = Vec::from_iter(choice.later_roots.iter().cloned());
         let Some(first) = roots.first() else { return Ok(()) };
         let options = self.arguments.options(self.selection);
         let plan = Plan::make(&choice.state, &roots, client, options).await?;
-        let is_own = |it: &Place| choice.roots.contains(it) && !choice.outlasting.contains(it);
+        let is_own = |it: &Place| choice.roots.contains(it) && !choice.later_roots.contains(it);
         let is_changed =
             |it: &&Step| it.action.writes() && it.action != Action::Finish && !is_own(&it.place);
         match plan.steps.iter().find(is_changed) {
