@@ -10,6 +10,7 @@ use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::num::NonZeroU64;
@@ -56,7 +57,7 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
 
 /// Says where changes may be missing.
 pub(super) fn print_gaps(history: &KeyHistory<'_>) {
-    for obstacle in history.obstacles() {
+    for obstacle in BTreeSet::from_iter(history.obstacles()) {
         eprintln!("WARNING: changes may be missing: {obstacle}");
     }
     if let Some(last) = history.unknown().first().map(|range| range.last) {

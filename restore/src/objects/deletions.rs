@@ -27,6 +27,8 @@ use crate::text;
 const MOST_DELETIONS: usize = 500_000;
 /// The most states that are read for one purpose. Each gap in the log needs another.
 const MOST_STATES: usize = 48;
+/// The most damaged parts that are named.
+const MOST_DAMAGED: usize = 20;
 
 /// Where the search ends.
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,6 +47,8 @@ pub struct Past<'a> {
     pub points: &'a Points<'a>,
     /// What reads its values.
     pub reader: &'a Reader,
+    /// The parts of the log that any search so far could not read.
+    damage: Mutex<BTreeSet<String>>,
 }
 
 /// What a search has found.
@@ -86,6 +90,30 @@ type Traces = BTreeMap<Place, Vec<Trace>>;
 pub(super) type Wanted = Arc<dyn Fn([&str; 3]) -> Writes + Send + Sync>;
 
 impl<'a> Past<'a> {
+    /// Nothing is read yet.
+    pub fn new(chain: &'a Chain, points: &'a Points<'a>, reader: &'a Reader) -> Past<'a> {
+        Past { chain, points, reader, damage: Mutex::default() }
+    }
+
+    /// A warning for each damaged part that was met, unless one of `told` names it.
+    pub fn damage(&self, told: &[String]) -> Vec<String> {
+        let all = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = all.iter().filter(|it| !told.iter().any(|warning| warning.contains(*it)));
+        new.map(|it| format!("changes may be missing: {it}")).collect()
+    }
+
+    /// The next change. All histories are read with this, so that no damage goes untold.
+    pub(super) async fn step(
+        &self,
+        history: &mut KeyHistory<'_>,
+    ) -> Result<Option<KeyChange>, BrowseError> {
+        let change = history.next().await;
+        let mut damage = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = MOST_DAMAGED.saturating_sub(damage.len());
+        damage.extend(history.obstacles().iter().take(room).cloned());
+        change
+    }
+
     /// The ids of the histories, oldest first.
     pub(super) fn lineages(&self) -> Vec<&'a [u8]> {
         let spans = self.points.restorable.spans.iter();
@@ -143,7 +171,7 @@ impl<'a> Past<'a> {
         let is_inside = |it: &KeyChange| {
             it.served_ms.1 >= since.time_ms && it.entry.mod_revision >= since.revision
         };
-        let change = history.next().await?.filter(is_inside);
+        let change = self.step(history).await?.filter(is_inside);
         Ok(change.and_then(|change| Some((self.reader.layout.place(&change.entry.key)?, change))))
     }
 

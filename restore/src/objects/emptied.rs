@@ -86,7 +86,7 @@ impl Past<'_> {
         let mut history =
             self.history(move |it| if is_one(it) { Writes::All } else { Writes::None });
         while !open.is_empty()
-            && let Some(change) = history.next().await?
+            && let Some(change) = self.step(&mut history).await?
         {
             let (place, at) = (self.reader.layout.place(&change.entry.key), self.mark(&change));
             let is_earlier = |it: &Place| {

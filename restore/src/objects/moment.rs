@@ -226,7 +226,7 @@ impl Past<'_> {
                 KeyHistory::new(self.chain, &self.points.restorable, Keys::Exact(key))
                     .with_values();
             let mut found: Option<Trace> = None;
-            while let Some(change) = history.next().await? {
+            while let Some(change) = self.step(&mut history).await? {
                 let (at, read) = (self.mark(&change), object(self.reader, &change.entry).ok());
 
                 let is_of_deletion = change.deleted || read.as_ref().is_some_and(is_going);

@@ -47,11 +47,12 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     let source = arguments.source.open().await?;
     let (chain, progress) = (source.vault.chain(), source.progress());
     let points = Points::find(chain).await?;
-    let past = Past { chain, points: &points, reader: &source.reader };
+    let past = Past::new(chain, &points, &source.reader);
     let since = Since { time_ms: arguments.since.unwrap_or(0), revision: 0 };
     let found = past.deletions(since, listed, |_| false).await?;
     drop(progress);
     let mut warnings = found.warnings(Mark::default());
+    warnings.extend(past.damage(&warnings));
     let unreadable = found.traces.iter().filter(|it| it.is_unreadable()).count();
     warnings.extend((unreadable > 0).then(|| {
         format!(

@@ -70,6 +70,7 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
     if let Some(last) = restorable.spans.last() {
         source.warn_if_old(last.end().time_ms);
     }
+    let mut damage = None;
     for key in source.reader.layout.keys(&place) {
         let mut history = KeyHistory::new(chain, &restorable, Keys::Exact(key)).with_values();
         let mut next = async || -> anyhow::Result<Option<Version>> {
@@ -77,7 +78,10 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
             let read = (!change.deleted).then(|| object(&source.reader, &change.entry));
             Ok(Some((change, read.and_then(|read| problems.check(&place, read)))))
         };
-        let Some(first) = next().await? else { continue };
+        let Some(first) = next().await? else {
+            damage = damage.or(history.obstacles().first().cloned());
+            continue;
+        };
         let (mut current, mut count) = (Some(first), 0);
         let present =
             chain.catalogue().latest().map(|it| it.lineage_id.to_vec()).unwrap_or_default();
@@ -103,7 +107,8 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
         problems.finish()?;
         return Ok(ExitCode::SUCCESS);
     }
-    bail!("the vault holds no change of {}", title(&place))
+    let damage = damage.map(|it| format!(", but changes may be missing: {it}"));
+    bail!("the vault holds no change of {}{}", title(&place), damage.unwrap_or_default())
 }
 
 fn print(

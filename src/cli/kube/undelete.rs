@@ -144,9 +144,10 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let (client, source) = (arguments.client()?, arguments.source.open().await?);
     let chain = source.vault.chain();
     let points = Points::find(chain).await?;
-    let past = Past { chain, points: &points, reader: &source.reader };
+    let past = Past::new(chain, &points, &source.reader);
     let search = Search { arguments, source: &source, selection: &selection, past };
-    let mut choice = search.choose().await?;
+    let tell = |_: &_| search.past.damage(&[]).iter().for_each(|it| eprintln!("WARNING: {it}"));
+    let mut choice = search.choose().await.inspect_err(tell)?;
     let destination = destination(arguments, &client, &choice).await?;
     search.check_is_newest(&choice, &client).await?;
     search.check_no_later_state(&choice, &client).await?;
@@ -189,6 +190,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         taken = choice.loss(along, &client).await;
     }
     plan.warnings.extend(taken.clone());
+    plan.warnings.extend(search.past.damage(&[&chosen.printed[..], &plan.warnings].concat()));
     arguments.say(format_args!(
         "From revision {} ({time}), {reason}.\nInto {destination}.\n{plan}",
         state.revision

@@ -1,7 +1,9 @@
 //! `kube undelete` beside real controllers, whose garbage collector punishes every mistake.
 
 use super::*;
+use crate::daemon::recorded::{Damage, files};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::Stdio;
 
 const TYPES: &str = "deploy,rs,sts,controllerrevisions,jobs,cj,hpa,pdb,svc,ing,netpol,cm,secrets,sa,quota,pvc,roles,rolebindings,db";
@@ -873,4 +875,46 @@ async fn emptied_namespace(cluster: &mut Cluster<'_>) {
     let line =
         cluster.undelete_line(&format!("secret/s -n keys --revision {revision} --overwrite"));
     assert_has(&failure(&on_vault(cluster.site, &format!("kube {line}")).await), &["BLOCKED"]);
+}
+
+/// Runs some commands of kubectl, and gives the log objects that have their writes.
+async fn logged(cluster: &mut Cluster<'_>, lines: &[&str]) -> Vec<PathBuf> {
+    let vault = cluster.site.path("vault");
+    cluster.stored().await;
+    let before = files(&vault, "/log/");
+    for line in lines {
+        cluster.kubectl(line);
+    }
+    cluster.stored().await;
+    let is_complete = |it: &PathBuf| !it.to_string_lossy().contains('#');
+    files(&vault, "/log/")
+        .into_keys()
+        .filter(|it| !before.contains_key(it) && is_complete(it))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn a_damaged_part_of_the_log_is_named_wherever_it_may_hide_a_write() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    let first = ["create cm twice", "create cm late", "create cm a", "create cm b"];
+    logged(&mut cluster, &[&first[..], &["delete cm twice", "delete cm a"]].concat()).await;
+    let hidden =
+        ["create cm twice", "delete cm twice", "label cm late b new=yes", "create cm only"];
+    let hidden = logged(&mut cluster, &hidden).await;
+    logged(&mut cluster, &["delete cm b late"]).await;
+    let damaged = Vec::from_iter(hidden.iter().map(|it| Damage::Flipped.to(it)));
+    // A later deletion, a later write, and the state before a deletion.
+    for objects in ["cm/twice", "cm/a cm/b", "cm/late"] {
+        let output = cluster.undelete(&format!("{objects} --dry-run -o json")).await;
+        assert_has(&messages(&output), &["WARNING: ", "may be missing: "]);
+        if let Ok(result) = serde_json::from_str::<Value>(&output.out) {
+            assert_has(&result["warnings"].to_string(), &["may be missing: "]);
+        }
+    }
+    assert_has(&failure(&cluster.kube("log cm/only").await), &["changes may be missing: "]);
+    drop(damaged);
+    let sound = out(cluster.undelete("cm/twice cm/late --dry-run").await);
+    assert!(!sound.contains("may be missing"), "{sound}");
 }
