@@ -69,6 +69,8 @@ pub struct KeyHistory<'a> {
     wanted: Wanted,
     /// What is still to be read, oldest first.
     parts: Vec<Part<'a>>,
+    /// The parts that end before this time are left out when their turn comes.
+    skipped_before_ms: i64,
     /// What was read and not returned yet, oldest first.
     changes: Vec<KeyChange>,
     unknown: Vec<Unknown>,
@@ -162,6 +164,7 @@ impl<'a> KeyHistory<'a> {
             restorable,
             wanted: Wanted { keys, values: Values::Start },
             parts,
+            skipped_before_ms: i64::MIN,
             changes: Vec::new(),
             unknown: Vec::new(),
             obstacles,
@@ -185,12 +188,19 @@ impl<'a> KeyHistory<'a> {
         &self.obstacles
     }
 
-    /// Leaves out the parts of the vault that end before this time.
+    /// Leaves out the parts of the vault that end before this time. An earlier time brings back
+    /// those that were not passed yet.
     pub fn skip_before(&mut self, time_ms: i64) {
-        self.parts.retain(|part| match part {
-            Part::Snapshot(entry, ..) => entry.time_ms >= time_ms,
-            Part::Log(span, ..) => span.end().time_ms >= time_ms || span.route.complete_ms == 0,
-        });
+        self.skipped_before_ms = time_ms;
+    }
+
+    fn is_skipped(&self, part: &Part<'_>) -> bool {
+        match part {
+            Part::Snapshot(entry, ..) => entry.time_ms < self.skipped_before_ms,
+            Part::Log(span, ..) => {
+                span.end().time_ms < self.skipped_before_ms && span.route.complete_ms != 0
+            }
+        }
     }
 
     /// Leaves out the other histories, and the parts of this one that end below a revision.
@@ -206,7 +216,8 @@ impl<'a> KeyHistory<'a> {
     /// Reads the next snapshot beside the log that follows it. That pays for a caller who will come
     /// to it.
     pub fn read_ahead(&mut self) {
-        let next = self.parts.iter().rposition(|part| matches!(part, Part::Snapshot(..)));
+        let is_due = |part: &Part<'_>| matches!(part, Part::Snapshot(..)) && !self.is_skipped(part);
+        let next = self.parts.iter().rposition(is_due);
         if let Some(at) = next
             && let Part::Snapshot(entry, after, None) = self.parts[at]
         {
@@ -223,6 +234,7 @@ impl<'a> KeyHistory<'a> {
             && let Some(part) = self.parts.pop()
         {
             match part {
+                _ if self.is_skipped(&part) => {}
                 Part::Snapshot(entry, after, scan) => {
                     self.read_snapshot(entry, after, scan).await?;
                 }

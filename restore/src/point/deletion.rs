@@ -23,6 +23,8 @@ const SERIES_REVISIONS: i64 = 100;
 const FOLLOWED: usize = 32;
 /// Such a beginning may be the end of earlier deletions. The walk resumes at most so often.
 const RESUMED: usize = 8;
+/// The most gaps that a warning names.
+const NAMED_GAPS: usize = 5;
 
 /// The first write of a deletion.
 struct Beginning {
@@ -48,8 +50,7 @@ impl Points<'_> {
         let revision = last.entry.mod_revision;
         // Other lineages that were read first are newer.
         let is_later = |range: &&Unknown| range.lineage != last.lineage || range.first > revision;
-        let missing = history.unknown().iter().filter(is_later).map(lacks);
-        let hidden = history.obstacles().iter().cloned().chain(missing).next();
+        let hidden = lacking(history.obstacles(), history.unknown().iter().filter(is_later));
         let (Beginning { first, warnings }, what) = match keys {
             Keys::Exact(_) | Keys::Chosen(_) => {
                 let what = if last.deleted { "was deleted" } else { "was still terminating" };
@@ -255,13 +256,21 @@ async fn walk_series(
     }
     // What is too old was not read.
     let is_near = |range: &&Unknown| range.lineage == first.lineage && range.first <= revision;
-    let missing = history.unknown().iter().filter(is_near).map(lacks);
-    let hidden = history.obstacles()[obstacles..].iter().cloned().chain(missing).next();
+    let hidden =
+        lacking(&history.obstacles()[obstacles..], history.unknown().iter().filter(is_near));
     warnings.extend(doubt);
     warnings.extend(hidden.map(|hidden| format!("{hidden}; the deletion may have begun there")));
     Ok(())
 }
 
-fn lacks(range: &Unknown) -> String {
-    format!("the vault lacks the revisions {} to {}", range.first, range.last)
+/// Names the first obstacle and the newest gaps, if there are any.
+fn lacking<'a>(obstacles: &[String], gaps: impl Iterator<Item = &'a Unknown>) -> Option<String> {
+    let mut ranges = Vec::from_iter(gaps.map(|it| format!("{} to {}", it.first, it.last)));
+    if ranges.len() > NAMED_GAPS {
+        let more = ranges.drain(NAMED_GAPS..).len();
+        ranges.push(format!("and {}", text::count(more, "more range")));
+    }
+    let gaps = (!ranges.is_empty())
+        .then(|| format!("the vault lacks the revisions {}", ranges.join(", ")));
+    obstacles.first().cloned().into_iter().chain(gaps).reduce(|a, b| format!("{a}; {b}"))
 }
