@@ -35,15 +35,16 @@ pub enum PointError {
     History(#[from] BrowseError),
     /// Neither a snapshot nor the log has the revision.
     #[error(
-        "{snapshots}. From the snapshot before it, the revision log reaches revision {reached}: {end}"
+        "{snapshots}. From the snapshot before it, the revision log reaches revision {reached}: {}",
+        obstacle.as_deref().unwrap_or("it ends there")
     )]
     Unreached {
         /// What the snapshots have.
         snapshots: SelectError,
         /// The last revision of the log below the requested one.
         reached: i64,
-        /// Why it ends there.
-        end: String,
+        /// Why it cannot be followed further, if it goes on.
+        obstacle: Option<String>,
     },
     /// The vault knows no deletion of the key. It may be hidden for this reason.
     #[error(
@@ -268,7 +269,7 @@ impl<'a> Points<'a> {
                 Some(tail) => PointError::Unreached {
                     snapshots,
                     reached: tail.through,
-                    end: tail.obstacle.map_or("it ends there".to_owned(), |end| end.to_string()),
+                    obstacle: tail.obstacle.map(|it| it.to_string()),
                 },
                 None => snapshots.into(),
             })?;

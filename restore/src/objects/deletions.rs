@@ -108,10 +108,14 @@ impl<'a> Past<'a> {
         history: &mut KeyHistory<'_>,
     ) -> Result<Option<KeyChange>, BrowseError> {
         let change = history.next().await;
+        self.note_damage(history.obstacles());
+        change
+    }
+
+    pub(super) fn note_damage(&self, obstacles: &[String]) {
         let mut damage = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
         let room = MOST_DAMAGED.saturating_sub(damage.len());
-        damage.extend(history.obstacles().iter().take(room).cloned());
-        change
+        damage.extend(obstacles.iter().take(room).cloned());
     }
 
     /// The ids of the histories, oldest first.

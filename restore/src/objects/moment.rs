@@ -3,7 +3,7 @@
 //! That is the state before the first write of their deletion. A deletion may be too young for the
 //! vault, or lie between two snapshots: then it is the last state that has them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_kube::deletions::{
     Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_near, is_short_lived,
@@ -280,8 +280,16 @@ impl Past<'_> {
             (span.route.through, reason.to_owned())
         });
         let exact = deletion.map(|it| (it.began.revision - 1, before(it.began, it.unseen)));
-        for (revision, reason) in exact.into_iter().chain(ends) {
+        let mut states = VecDeque::from_iter(exact.into_iter().chain(ends));
+        while let Some((revision, reason)) = states.pop_front() {
             let selected = match self.points.at_revision(revision, Some(lineage)).await {
+                Err(PointError::Unreached { reached, obstacle: Some(obstacle), .. })
+                    if reached < revision =>
+                {
+                    self.note_damage(&[obstacle]);
+                    states.push_front((reached, BEFORE_GAP.to_owned()));
+                    continue;
+                }
                 Err(PointError::Select(_) | PointError::Unreached { .. }) => continue,
                 other => other?,
             };

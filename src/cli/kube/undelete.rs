@@ -150,7 +150,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let mut choice = search.choose().await.inspect_err(tell)?;
     let destination = destination(arguments, &client, &choice).await?;
     search.check_is_newest(&choice, &client).await?;
-    search.check_no_later_state(&choice, &client).await?;
+    search.check_no_later_state(&choice, &client).await.inspect_err(tell)?;
     let end = points.restorable.spans.last().filter(|_| arguments.which.is_default());
     choice.warnings.extend(end.and_then(|it| source.age_warning(it.end().time_ms)));
 

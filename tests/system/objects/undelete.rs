@@ -898,12 +898,13 @@ async fn logged(cluster: &mut Cluster<'_>, lines: &[&str]) -> Vec<PathBuf> {
 async fn a_damaged_part_of_the_log_is_named_wherever_it_may_hide_a_write() {
     let site = Site::on_disk();
     let mut cluster = Cluster::empty(&site).await;
-    let first = ["create cm twice", "create cm late", "create cm a", "create cm b"];
+    let first =
+        ["create cm twice", "create cm late", "create cm a", "create cm b", "create cm beside"];
     logged(&mut cluster, &[&first[..], &["delete cm twice", "delete cm a"]].concat()).await;
     let hidden =
         ["create cm twice", "delete cm twice", "label cm late b new=yes", "create cm only"];
     let hidden = logged(&mut cluster, &hidden).await;
-    logged(&mut cluster, &["delete cm b late"]).await;
+    logged(&mut cluster, &["delete cm b late beside"]).await;
     let damaged = Vec::from_iter(hidden.iter().map(|it| Damage::Flipped.to(it)));
     // A later deletion, a later write, and the state before a deletion.
     for objects in ["cm/twice", "cm/a cm/b", "cm/late"] {
@@ -913,6 +914,10 @@ async fn a_damaged_part_of_the_log_is_named_wherever_it_may_hide_a_write() {
             assert_has(&result["warnings"].to_string(), &["may be missing: "]);
         }
     }
+    // The log cannot be followed beyond the damage, whatever that part had.
+    let beside = cluster.undelete("cm/beside --dry-run").await;
+    assert_has(&messages(&beside), &["it may lack what was changed"]);
+    assert_has(&out(beside), &["create     configmap default/beside", "may be missing: "]);
     assert_has(&failure(&cluster.kube("log cm/only").await), &["changes may be missing: "]);
     drop(damaged);
     let sound = out(cluster.undelete("cm/twice cm/late --dry-run").await);
