@@ -283,7 +283,8 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
     }
     let reason = format!(
         "the nearest snapshot that contains revision {revision}; it has the revisions from {} to {}",
-        chosen.compact_revision, chosen.revision
+        chosen.compact_revision.max(1),
+        chosen.revision
     );
     let notes = vec![format!(
         "records above revision {revision} are dropped; leases, users and roles are those of \

@@ -181,7 +181,8 @@ impl Past<'_> {
         } else {
             let count = text::count(count, "object");
             moment.reason += &format!(", and {count} deleted in the minute before");
-            if own.iter().any(|it| it.began.time_ms.is_none()) {
+            let mut marks = own.iter().map(|it| it.began).chain(roots.first().map(|it| it.began));
+            if marks.any(|it| it.time_ms.is_none()) {
                 moment.warn(GUESSED);
             }
         }

@@ -56,6 +56,17 @@ pub(super) fn check_no_loss_between(
 }
 
 impl Past<'_> {
+    /// Refuses roots, oldest first, that have a break between them. A later one would lack the
+    /// writes in there.
+    pub(super) fn check_no_break_between(&self, roots: &[Trace]) -> Result<(), MomentError> {
+        let [first, .., last] = roots else { return Ok(()) };
+        let between = first.began..last.began;
+        match self.breaks(Since::default()).iter().any(|it| between.contains(&it.from)) {
+            true => Err(MomentError::Apart(title(&first.place), title(&last.place))),
+            false => Ok(()),
+        }
+    }
+
     /// Gives each object its last write between a revision and its limit, other than those of a
     /// deletion.
     pub(super) async fn add_later_writes(

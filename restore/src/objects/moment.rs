@@ -48,8 +48,9 @@ pub enum MomentError {
     Unknown(String),
     /// One state cannot be right for both.
     #[error(
-        "{0} and {1} were deleted at different times, or with other deletions in between; \
-         undelete them one after the other, or give one moment for all with --time or --revision"
+        "{0} and {1} were deleted at different times, or with other deletions or a gap in the log \
+         in between; undelete them one after the other, or give one moment for all with --time or \
+         --revision"
     )]
     Apart(String, String),
     /// Only the operator knows whether it was in use, or was a remnant.
@@ -306,6 +307,7 @@ impl Past<'_> {
     /// `None`: there are no traces.
     async fn moment(&self, mut traces: Vec<Trace>) -> Result<Option<Moment>, MomentError> {
         traces.sort_by_key(|it| it.began);
+        self.check_no_break_between(&traces)?;
         let (deletions, doubts) = self.deletions_around(&traces).await?;
         check_no_loss_between(&traces, &deletions)?;
         let Some(mut moment) = self.before_first(&traces, &deletions).await? else {
@@ -353,7 +355,8 @@ impl Past<'_> {
         };
         if moment.reason == BEFORE_GAP {
             moment.warn(
-                "it may lack what was changed or created between that state and the deletion",
+                "it may lack what was changed or created between that state and the deletion, and \
+                 have what was deleted in that time",
             );
         }
         if first.last_active.is_none() {

@@ -8,7 +8,7 @@ use holdfast_core::wire::put_bytes;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{BUNDLED, Etcd, Options};
-use holdfast_tests::recorder::Recorder;
+
 use holdfast_tests::site::{Login, Site};
 
 /// How the API server stores an object.
@@ -219,23 +219,13 @@ async fn a_series_goes_on_from_where_a_slow_object_began_to_terminate() {
     assert_eq!(chosen(&log.site, "--before-delete-prefix p/").await, before);
 }
 
-/// Leaves some revisions out of the log, which goes on after a new snapshot. Gives the first one.
-async fn make_gap(log: &mut Recorded) -> i64 {
-    let first = write(&log.client, [put("other", "", 0)]).await;
-    contents::compact(&log.client, write(&log.client, [put("other", "", 0)]).await).await.unwrap();
-    log.site.back_up().await;
-    let (vault, keys) = (log.site.path("vault"), log.site.keys());
-    log.recorder = Recorder::begin(&vault, &keys, log.client.clone(), DAY).await;
-    first
-}
-
 #[tokio::test]
 async fn a_series_of_more_than_a_minute_goes_on_across_gaps_and_each_gap_is_named() {
     let mut log = Recorded::start().await;
     let (before, _) = log.write(["p/a", "p/b", "p/c"].map(|key| put(key, "", 0))).await;
     let start_ms = between_ms().await;
     log.recorder.record_at(write(&log.client, [delete("p/a")]).await, start_ms).await;
-    let gaps = [make_gap(&mut log).await, make_gap(&mut log).await];
+    let gaps = [log.make_gap().await, log.make_gap().await];
     for (second, key) in [(55, "p/b"), (110, "p/c")] {
         let revision = write(&log.client, [delete(key)]).await;
         log.recorder.record_at(revision, start_ms + second * 1000).await;

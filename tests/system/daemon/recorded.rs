@@ -1,7 +1,7 @@
 //! What the tests of restores from the log share: a log whose objects the test cuts itself, damage
 //! to stores, and what commands say.
 
-use super::logged::{prepare, printed, write};
+use super::logged::{prepare, printed, put, write};
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
@@ -48,6 +48,17 @@ impl Recorded {
     ) -> (i64, PathBuf) {
         let revision = write(&self.client, steps).await;
         (revision, self.recorder.record(revision).await)
+    }
+
+    /// Leaves a revision out of the vault, and gives it. The log goes on after a new snapshot.
+    pub(crate) async fn make_gap(&mut self) -> i64 {
+        let lacking = write(&self.client, [put("other", "", 0)]).await;
+        let next = write(&self.client, [put("other", "", 0)]).await;
+        holdfast_tests::contents::compact(&self.client, next).await.unwrap();
+        self.site.back_up().await;
+        let (vault, keys) = (self.site.path("vault"), self.site.keys());
+        self.recorder = Recorder::begin(&vault, &keys, self.client.clone(), DAY).await;
+        lacking
     }
 }
 

@@ -272,3 +272,24 @@ async fn a_hook_is_told_of_a_deleted_namespace() {
     agent.wait("the hook", |_| text().contains("undelete namespace/shop")).await;
     assert_has(&text(), &[r#""event":"deletion""#]);
 }
+
+/// The later one would lack what was written in the gap.
+#[tokio::test]
+async fn deletions_on_both_sides_of_a_gap_do_not_share_a_moment() {
+    let mut log = Recorded::start().await;
+    log.write(["n/a", "n/b", "n/c"].map(config_map)).await;
+    log.write([gone("configmaps/n/a")]).await;
+    log.make_gap().await;
+    log.write([gone("configmaps/n/b")]).await;
+    log.write([gone("configmaps/n/c")]).await;
+    let server = format!("https://127.0.0.1:{}", free_ports().client);
+    let config = json!({"current-context": "t", "clusters": [{"name": "t", "cluster": {"server": server}}],
+        "contexts": [{"name": "t", "context": {"cluster": "t", "user": "t"}}],
+        "users": [{"name": "t", "user": {"token": "t"}}]});
+    let file = log.site.path("kubeconfig");
+    std::fs::write(&file, config.to_string()).unwrap();
+    for (objects, said) in [("cm/a cm/b", "one after the other"), ("cm/b cm/c", &server)] {
+        let line = format!("kube undelete {objects} -n n --kubeconfig {}", file.display());
+        assert_has(&failure(&on_vault(&log.site, &line).await), &[said]);
+    }
+}
