@@ -51,6 +51,16 @@ impl Past<'_> {
         pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
     }
 
+    /// A warning if the vault lacks the revision after this one.
+    pub fn gap_after(&self, revision: i64) -> Option<String> {
+        let follows = |it: &Break| it.last_lacking.is_some() && it.from.revision == revision + 1;
+        self.breaks(Since::default()).iter().any(follows).then(|| {
+            "a gap in the log follows this state, so it may lack what was changed or created before \
+             a deletion in there"
+                .to_owned()
+        })
+    }
+
     /// The wanted objects that exist before a break, and are gone or replaced after it. Also gives
     /// one that has changed and cannot be read, so that it may have been replaced.
     pub(super) async fn gone_in(

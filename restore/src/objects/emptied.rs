@@ -13,7 +13,7 @@ use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
 use super::deletions::Past;
-use super::moment::{GUESSED, Moment, MomentError, SERIES_MS, minute_before};
+use super::moment::{GUESSED, Moment, MomentError, SERIES_MS};
 use super::object;
 use super::state::{KeyTest, among};
 use crate::browse::BrowseError;
@@ -126,14 +126,6 @@ impl Past<'_> {
                  --deletion {} returns them",
                 other.began.revision
             ));
-        }
-        let container = roots.iter().find(|it| is_container(&it.place.folder)).map(|it| it.began);
-        if container.is_some_and(|it| self.breaks(minute_before(it)).iter().any(|at| at.from < it))
-        {
-            moment.warn(
-                "a gap in the log or a restore lies just before this deletion, and what went \
-                 earlier is not in this plan; `holdfast kube deleted` lists it",
-            );
         }
         if own.is_empty() {
             return Ok(());

@@ -226,10 +226,11 @@ impl Past<'_> {
             let mut history =
                 KeyHistory::new(self.chain, &self.points.restorable, Keys::Exact(key))
                     .with_values();
-            let mut found: Option<Trace> = None;
+            let (mut found, mut created) = (None::<Trace>, None);
             while let Some(change) = self.step(&mut history).await? {
                 let (at, read) = (self.mark(&change), object(self.reader, &change.entry).ok());
 
+                let own = change.entry.create_revision;
                 let is_of_deletion = change.deleted || read.as_ref().is_some_and(is_going);
                 let trace = match &mut found {
                     None if !is_of_deletion && read.as_ref().is_some_and(is_unfinished) => continue,
@@ -238,12 +239,15 @@ impl Past<'_> {
                     // The history before a restore may go on with writes that were abandoned.
                     Some(trace) if at.revision > trace.began.revision => continue,
                     Some(trace) if change.deleted && at.revision < trace.began.revision => break,
+                    // A gap may hide that the name has gone to another object.
+                    Some(_) if !change.deleted && created.is_some_and(|it| it != own) => break,
                     Some(trace) => trace,
                 };
                 if at.revision == trace.began.revision {
                     trace.began = at;
                 }
                 if !change.deleted {
+                    created = Some(own);
                     trace.go_back(at, read.as_ref(), change.entry.version == 1);
                 }
                 if trace.is_complete {
@@ -253,7 +257,9 @@ impl Past<'_> {
             if let Some(trace) = found {
                 let mut gaps =
                     self.breaks(Since::default()).into_iter().filter_map(|it| it.last_lacking);
-                let has_gap = gaps.any(|it| it > trace.ended);
+                // Nothing tells which object went in the first revision after a gap.
+                let ended = (trace.ended.history, trace.ended.revision);
+                let has_gap = gaps.any(|it| (it.history, it.revision + 1) >= ended);
                 return Ok(Some(Last::Deletion(trace.into(), has_gap)));
             }
         }
@@ -315,6 +321,14 @@ impl Past<'_> {
         };
         for doubt in doubts {
             moment.warn(&doubt);
+        }
+        let is_after_break =
+            |it: &Trace| self.breaks(minute_before(it.began)).iter().any(|at| at.from < it.began);
+        if traces.first().is_some_and(is_after_break) {
+            moment.warn(
+                "a gap in the log or a restore lies just before this deletion, and what went \
+                 earlier is not in this plan; `holdfast kube deleted` lists it",
+            );
         }
         self.add_emptied(&mut moment, &traces, deletions).await?;
         self.warn_of_predecessors(&mut moment, &traces).await?;

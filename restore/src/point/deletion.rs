@@ -189,11 +189,16 @@ async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Begin
     let (mut first, obstacles) = (last, history.obstacles().len());
     let mut warnings = Vec::new();
     while first.deleted || first.entry.version > 1 {
+        // A gap may hide that the key was deleted and created again.
+        let is_same = |it: &KeyChange| {
+            !it.deleted
+                && (first.deleted || it.entry.create_revision == first.entry.create_revision)
+        };
         let before = loop {
             match history.next().await? {
                 // An older lineage may have gone on after the restore that began this one.
                 Some(change) if change.entry.mod_revision >= first.entry.mod_revision => {}
-                before => break before.filter(|before| !before.deleted),
+                before => break before.filter(is_same),
             }
         };
         match before {

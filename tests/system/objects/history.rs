@@ -282,14 +282,42 @@ async fn deletions_on_both_sides_of_a_gap_do_not_share_a_moment() {
     log.make_gap().await;
     log.write([gone("configmaps/n/b")]).await;
     log.write([gone("configmaps/n/c")]).await;
+    assert_has(&undelete(&log.site, "cm/a cm/b").await, &["one after the other"]);
+    for objects in ["cm/b cm/c", "cm/b"] {
+        assert_has(
+            &undelete(&log.site, objects).await,
+            &["lies just before this deletion", NO_CLUSTER],
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_is_not_followed_across_a_gap_to_an_earlier_object_of_its_name() {
+    let mut log = Recorded::start().await;
+    let going = || object("configmaps/n/a", "ConfigMap", terminating());
+    log.write([config_map("n/a")]).await;
+    log.write([going()]).await;
+    for step in [gone("configmaps/n/a"), config_map("n/a"), going()] {
+        write(&log.client, [step]).await;
+    }
+    log.make_gap().await;
+    log.write([gone("configmaps/n/a")]).await;
+    assert_has(&undelete(&log.site, "cm/a").await, &["no state with configmap n/a"]);
+    let key = "/registry/configmaps/n/a";
+    let read = on_vault(&log.site, &format!("get {key} --before-delete {key}")).await;
+    assert_has(&failure(&read), &["the deletion began in revision"]);
+}
+
+const NO_CLUSTER: &str = "may not be the cluster";
+
+/// What an undelete in the namespace `n` says before it fails for lack of a cluster.
+async fn undelete(site: &Site, objects: &str) -> String {
     let server = format!("https://127.0.0.1:{}", free_ports().client);
     let config = json!({"current-context": "t", "clusters": [{"name": "t", "cluster": {"server": server}}],
         "contexts": [{"name": "t", "context": {"cluster": "t", "user": "t"}}],
         "users": [{"name": "t", "user": {"token": "t"}}]});
-    let file = log.site.path("kubeconfig");
+    let file = site.path("kubeconfig");
     std::fs::write(&file, config.to_string()).unwrap();
-    for (objects, said) in [("cm/a cm/b", "one after the other"), ("cm/b cm/c", &server)] {
-        let line = format!("kube undelete {objects} -n n --kubeconfig {}", file.display());
-        assert_has(&failure(&on_vault(&log.site, &line).await), &[said]);
-    }
+    let line = format!("kube undelete {objects} -n n --kubeconfig {}", file.display());
+    failure(&on_vault(site, &line).await)
 }

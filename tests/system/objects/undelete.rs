@@ -463,7 +463,8 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     let unseen = failure(&cluster.undelete("cm --all -n gap").await);
     assert_has(&unseen, &["the backup has no deletion of configmap gap/x"]);
     let revision = unseen.split("Add --revision ").nth(1).unwrap().split(' ').next().unwrap();
-    out(cluster.undelete(&format!("cm --all -n gap --revision {revision} --wait 1s")).await);
+    let line = format!("cm --all -n gap --revision {revision} --wait 1s");
+    assert_has(&out(cluster.undelete(&line).await), &["a gap in the log follows this state"]);
     cluster.kubectl("get cm x -n gap");
 
     let stale = failure(&cluster.undelete("ns/half ns/default").await);

@@ -118,7 +118,9 @@ impl Choice {
 impl Search<'_> {
     pub(super) async fn choose(&self) -> anyhow::Result<Choice> {
         if !self.arguments.which.is_default() {
-            return self.at_chosen_state("the moment that was given").await?.unless_empty();
+            let mut choice = self.at_chosen_state("the moment that was given").await?;
+            choice.warnings.extend(self.past.gap_after(choice.state.revision));
+            return choice.unless_empty();
         }
         let progress = self.source.progress();
         if let Some(revision) = self.arguments.deletion {
