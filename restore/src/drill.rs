@@ -47,7 +47,7 @@ pub use census::Objects;
 pub use history::{History, SnapshotTime, stored_reports};
 pub use kubernetes::KubernetesOptions;
 pub use page::{page, page_of_error};
-pub use report::{DrillReport, DrillStep, Failure, Level, Recorded};
+pub use report::{DrillReport, DrillStep, Failure, Level, NO_CHECKSUM, Recorded};
 pub(crate) use sandbox::Sandbox;
 
 use crate::control_plane::coverage::Coverage;

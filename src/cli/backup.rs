@@ -34,6 +34,8 @@ pub(crate) struct Backup {
     pub(crate) vault: Vault,
     /// Where it is; `None` for a file.
     pub(crate) place: Option<VaultPlace>,
+    /// Only a file may lack one.
+    pub(crate) has_checksum: bool,
 }
 
 impl BackupArguments {
@@ -44,11 +46,13 @@ impl BackupArguments {
 
     /// The same, with the temporary files in `directory`.
     pub(crate) async fn open_in(&self, directory: &Path) -> anyhow::Result<Backup> {
-        if let Some(Import { vault, .. }) = self.file.import(&self.vault, directory).await? {
-            return Ok(Backup { vault, place: None });
+        if let Some(Import { vault, has_checksum, .. }) =
+            self.file.import(&self.vault, directory).await?
+        {
+            return Ok(Backup { vault, place: None, has_checksum });
         }
         let place = self.vault.resolve()?;
-        Ok(Backup { vault: place.open().await?, place: Some(place) })
+        Ok(Backup { vault: place.open().await?, place: Some(place), has_checksum: true })
     }
 
     /// The flags that name the same backup in another command.

@@ -7,18 +7,19 @@ use super::progress::Progress;
 use super::runtime;
 use super::store::Output;
 use super::vault::check::tell_agent;
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
 use holdfast_restore::drill::{
-    DrillRequest, History, KubernetesOptions, Recorded, drill, page, page_of_error,
+    DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page, page_of_error,
 };
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
 use holdfast_vault::hidden::LogSearch;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -78,9 +79,21 @@ impl DrillArguments {
 
     fn write_page(&self, page: &str) -> anyhow::Result<()> {
         let Some(file) = &self.report else { return Ok(()) };
+        ensure!(
+            !is_binary(file),
+            "{} is no earlier report; give --report another file",
+            file.display()
+        );
         std::fs::write(file, page)
             .with_context(|| format!("cannot write the report {}", file.display()))
     }
+}
+
+/// Whether a file that exists is no text, such as a snapshot that was named by mistake.
+fn is_binary(path: &Path) -> bool {
+    let mut start = Vec::new();
+    let read = |file: std::fs::File| file.take(4096).read_to_end(&mut start);
+    path.is_file() && std::fs::File::open(path).and_then(read).is_ok() && start.contains(&0)
 }
 
 /// What the agent's drills use for Kubernetes data.
@@ -132,7 +145,7 @@ async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<Exit
 
 async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
-    let Backup { mut vault, place } = arguments.backup.open_in(&parent).await?;
+    let Backup { mut vault, place, has_checksum } = arguments.backup.open_in(&parent).await?;
     let config = place.as_ref().and_then(|place| place.config.as_ref());
     let agent = config.map(|config| config.state_directory.clone());
     let is_replica = match &place {
@@ -168,6 +181,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     report.notes.extend(
         is_replica.then(|| "this store is a replica, to which nothing is written".to_owned()),
     );
+    report.notes.extend((!has_checksum).then(|| NO_CHECKSUM.to_owned()));
     drop(progress);
     if !report.passed() {
         report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref()).await;

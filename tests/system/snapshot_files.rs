@@ -82,6 +82,11 @@ async fn a_snapshot_and_a_bare_database_of_each_version_give_its_hash() {
         files.refuses(&[&database], "a running etcd has this database open");
         files.etcd.stop().await;
         assert!(files.passes(&database).contains("it has no SHA-256"));
+        assert!(files.drill(&[&database, "--report", "page.html"]).status.success());
+        let unchecked = fs::read_to_string(files.path("page.html")).unwrap();
+        assert_eq!([page, unchecked].map(|it| it.matches("no checksum to").count()), [0, 2]);
+        files.refuses(&["s.db", "--report", "s.db"], "s.db is no earlier report");
+        files.passes("s.db");
     }
 }
 

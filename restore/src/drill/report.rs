@@ -16,6 +16,10 @@ pub(super) const LOG_STEP: &str = "revision log";
 /// The name of the step that compares with the source for L5.
 pub(super) const HASH_STEP: &str = "compare HashKV";
 
+/// The note for a file without a SHA-256.
+pub const NO_CHECKSUM: &str =
+    "L1 and L2 do not apply: the file has no SHA-256, so a changed value would not be noticed";
+
 /// Verification levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum Level {
