@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_kube::deletions::{GoneIn, Mark, Trace, is_going, recorded_version};
+use holdfast_kube::deletions::{GoneIn, Mark, Trace, is_going, is_near, recorded_version};
 use holdfast_kube::layout::Place;
 use holdfast_vault::log::Writes;
 use holdfast_vault::restorable::Span;
 
 use super::deletions::{Past, Since, Wanted};
+use super::moment::{SERIES_MS, minute_before};
 use crate::browse::diff::{Change, diff};
 use crate::point::PointError;
 
@@ -49,6 +50,21 @@ impl Past<'_> {
         };
         let pairs = self.points.restorable.spans.windows(2).rev();
         pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
+    }
+
+    /// A warning if the vault does not know the minute before the first write of a deletion.
+    pub(super) fn hole_before(&self, began: Mark) -> Option<&'static str> {
+        if self.breaks(minute_before(began)).iter().any(|it| it.from < began) {
+            return Some(
+                "a gap in the log or a restore lies just before this deletion, and what went \
+                 earlier is not in this plan; `holdfast kube deleted` lists it",
+            );
+        }
+        let first = &self.points.restorable.spans.first()?.base;
+        let start = self.mark_in(&first.lineage_id, first.compact_revision, Some(first.time_ms));
+        (first.compact_revision > 1 && is_near(start, began, SERIES_MS)).then_some(
+            "the backup begins just before this deletion, and what went earlier is not in this plan",
+        )
     }
 
     /// A warning if the vault lacks the revision after this one.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
-    Deletion, Trace, is_container, is_going, is_inside, is_near, recorded_release,
+    Deletion, Mark, Trace, is_container, is_going, is_inside, is_near, recorded_release,
 };
 use holdfast_kube::layout::{CLAIMS, Place};
 use holdfast_kube::print::title;
@@ -12,7 +12,8 @@ use holdfast_kube::undelete::{is_unfinished, volume_of};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
-use super::deletions::Past;
+use super::breaks::Break;
+use super::deletions::{Past, Since};
 use super::moment::{GUESSED, Moment, MomentError, SERIES_MS};
 use super::object;
 use super::state::{KeyTest, among};
@@ -85,28 +86,56 @@ impl Past<'_> {
         let is_one = among(open.keys().cloned().collect());
         let mut history =
             self.history(move |it| if is_one(it) { Writes::All } else { Writes::None });
+        let (mut created, mut successors) = (BTreeMap::new(), Vec::new());
         while !open.is_empty()
             && let Some(change) = self.step(&mut history).await?
         {
             let (place, at) = (self.reader.layout.place(&change.entry.key), self.mark(&change));
-            let is_earlier = |it: &Place| {
-                open.get(it).is_some_and(|began| at < *began && at.revision < began.revision)
+            let Some((&began, place)) = place.and_then(|it| Some((open.get(&it)?, it))) else {
+                continue;
             };
-            let Some(place) = place.filter(is_earlier) else { continue };
-            if change.deleted {
-                moment.warn(&format!(
-                    "{} had been deleted and created again before; this plan has only what it had \
-                     since then. `holdfast kube deleted` lists both deletions",
-                    title(&place)
-                ));
+            if at.revision > began.revision || at.history > began.history {
+                continue;
             }
-            if change.deleted
-                || object(self.reader, &change.entry).is_ok_and(|it| is_unfinished(&it))
-            {
+            if !change.deleted {
+                let first = Mark { revision: change.entry.create_revision, ..at };
+                created.entry(place.clone()).or_insert(first);
+            }
+            let is_undeleted =
+                || object(self.reader, &change.entry).is_ok_and(|it| is_unfinished(&it));
+            if at.revision < began.revision && (change.deleted || is_undeleted()) {
                 open.remove(&place);
+                created.remove(&place);
+                successors.extend(change.deleted.then_some(place));
             }
         }
+        for place in successors.into_iter().chain(self.replaced_in_breaks(created).await) {
+            moment.warn(&format!(
+                "{} had been deleted and created again before; this plan has only what it had \
+                 since then. `holdfast kube deleted` lists both deletions",
+                title(&place)
+            ));
+        }
         Ok(())
+    }
+
+    /// Those of these objects, each with its creation, whose name was taken before the last break
+    /// that began before that.
+    async fn replaced_in_breaks(&self, mut created: BTreeMap<Place, Mark>) -> Vec<Place> {
+        let mut replaced = Vec::new();
+        for Break { from, .. } in self.breaks(Since::default()) {
+            let is_later =
+                |it: &(Place, Mark)| it.1.history >= from.history && it.1.revision >= from.revision;
+            let due: BTreeMap<_, _>;
+            (due, created) = created.into_iter().partition(is_later);
+            if !due.is_empty()
+                && let Ok(before) = self.state_before(from).await
+                && let Ok(state) = self.read_among(&before, due.into_keys().collect()).await
+            {
+                replaced.extend(state.all().map(|it| it.place()));
+            }
+        }
+        replaced
     }
 
     /// Adds to a moment what its containers had lost just before, each object in its last version.

@@ -322,13 +322,8 @@ impl Past<'_> {
         for doubt in doubts {
             moment.warn(&doubt);
         }
-        let is_after_break =
-            |it: &Trace| self.breaks(minute_before(it.began)).iter().any(|at| at.from < it.began);
-        if traces.first().is_some_and(is_after_break) {
-            moment.warn(
-                "a gap in the log or a restore lies just before this deletion, and what went \
-                 earlier is not in this plan; `holdfast kube deleted` lists it",
-            );
+        if let Some(hole) = traces.first().and_then(|it| self.hole_before(it.began)) {
+            moment.warn(hole);
         }
         self.add_emptied(&mut moment, &traces, deletions).await?;
         self.warn_of_predecessors(&mut moment, &traces).await?;

@@ -308,6 +308,30 @@ async fn a_deletion_is_not_followed_across_a_gap_to_an_earlier_object_of_its_nam
     assert_has(&failure(&read), &["the deletion began in revision"]);
 }
 
+#[tokio::test]
+async fn a_plan_says_what_a_gap_or_the_beginning_of_the_backup_may_hide() {
+    let mut log = Recorded::start().await;
+    let namespace = |name| object(&format!("namespaces/{name}"), "Namespace", json!({}));
+    log.write([namespace("again"), namespace("stays"), config_map("n/a")]).await;
+    for step in [gone("namespaces/again"), namespace("again"), namespace("new")] {
+        write(&log.client, [step]).await;
+    }
+    log.make_gap().await;
+    for (name, is_successor) in [("again", true), ("stays", false), ("new", false)] {
+        log.write([object(&format!("namespaces/{name}"), "Namespace", terminating())]).await;
+        log.write([gone(&format!("namespaces/{name}"))]).await;
+        let said = undelete(&log.site, &format!("ns/{name}")).await;
+        assert_eq!(said.contains("deleted and created again before"), is_successor, "{said}");
+        assert!(said.contains(NO_CLUSTER) && !said.contains("the backup begins"), "{said}");
+    }
+
+    let revision = write(&log.client, [gone("configmaps/n/a")]).await;
+    holdfast_tests::contents::compact(&log.client, revision - 1).await.unwrap();
+    let site = Site::on_disk();
+    prepare(&site, &log.etcd).await;
+    assert_has(&undelete(&site, "cm/a").await, &["the backup begins just before this deletion"]);
+}
+
 const NO_CLUSTER: &str = "may not be the cluster";
 
 /// What an undelete in the namespace `n` says before it fails for lack of a cluster.
