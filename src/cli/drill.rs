@@ -80,7 +80,7 @@ impl DrillArguments {
     fn write_page(&self, page: &str) -> anyhow::Result<()> {
         let Some(file) = &self.report else { return Ok(()) };
         ensure!(
-            !is_binary(file),
+            !is_other_file(file),
             "{} is no earlier report; give --report another file",
             file.display()
         );
@@ -89,11 +89,14 @@ impl DrillArguments {
     }
 }
 
-/// Whether a file that exists is no text, such as a snapshot that was named by mistake.
-fn is_binary(path: &Path) -> bool {
+/// Whether a file has something else than a page, such as a snapshot or keys.
+fn is_other_file(path: &Path) -> bool {
+    const PAGE: &[u8] = b"<!doctype html";
     let mut start = Vec::new();
-    let read = |file: std::fs::File| file.take(4096).read_to_end(&mut start);
-    path.is_file() && std::fs::File::open(path).and_then(read).is_ok() && start.contains(&0)
+    let read = |file: std::fs::File| file.take(PAGE.len() as u64).read_to_end(&mut start);
+    path.is_file()
+        && std::fs::File::open(path).and_then(read).is_ok_and(|count| count > 0)
+        && !start.eq_ignore_ascii_case(PAGE)
 }
 
 /// What the agent's drills use for Kubernetes data.

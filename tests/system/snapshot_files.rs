@@ -87,6 +87,8 @@ async fn a_snapshot_and_a_bare_database_of_each_version_give_its_hash() {
         assert_eq!([page, unchecked].map(|it| it.matches("no checksum to").count()), [0, 2]);
         files.refuses(&["s.db", "--report", "s.db"], "s.db is no earlier report");
         files.passes("s.db");
+        fs::write(files.path("keys.yaml"), "resources: []").unwrap();
+        files.refuses(&["s.db", "--report", "keys.yaml"], "keys.yaml is no earlier report");
     }
 }
 
