@@ -22,6 +22,8 @@ pub(super) struct Break {
     pub(super) from: Mark,
     /// The snapshot after it.
     pub(super) to: Mark,
+    /// The first revision that this snapshot has, with its time.
+    resumed: Mark,
 }
 
 /// A folder, a namespace and the name of a Helm release.
@@ -44,9 +46,10 @@ impl Past<'_> {
                 true => Some(Mark { revision: base.compact_revision - 1, ..to }),
                 false => (before.route.complete_ms == 0).then_some(from),
             };
+            let resumed = Mark { revision: base.compact_revision, ..to };
             let is_break = last_lacking.is_none_or(|it| it.revision >= from.revision);
             let is_inside = base.time_ms >= since.time_ms && from.revision >= since.revision;
-            (is_break && is_inside).then_some(Break { last_lacking, from, to })
+            (is_break && is_inside).then_some(Break { last_lacking, from, to, resumed })
         };
         let pairs = self.points.restorable.spans.windows(2).rev();
         pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
@@ -54,7 +57,9 @@ impl Past<'_> {
 
     /// A warning if the vault does not know the minute before the first write of a deletion.
     pub(super) fn hole_before(&self, began: Mark) -> Option<&'static str> {
-        if self.breaks(minute_before(began)).iter().any(|it| it.from < began) {
+        let (all, recent) = (self.breaks(Since::default()), self.breaks(minute_before(began)));
+        let just_ended = all.iter().filter(|it| is_near(it.resumed, began, SERIES_MS));
+        if just_ended.chain(&recent).any(|it| it.from < began) {
             return Some(
                 "a gap in the log or a restore lies just before this deletion, and what went \
                  earlier is not in this plan; `holdfast kube deleted` lists it",

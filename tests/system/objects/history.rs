@@ -332,6 +332,23 @@ async fn a_plan_says_what_a_gap_or_the_beginning_of_the_backup_may_hide() {
     assert_has(&undelete(&site, "cm/a").await, &["the backup begins just before this deletion"]);
 }
 
+/// A deletion that only a snapshot knows is compared by revisions.
+#[tokio::test]
+async fn a_gap_of_many_revisions_that_ends_just_before_a_deletion_gets_a_warning() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let client = etcd.client();
+    write(&client, [config_map("n/a")]).await;
+    prepare(&site, &etcd).await;
+    let mut last = 0;
+    for _ in 0..620 {
+        last = write(&client, [put("other", "", 0)]).await;
+    }
+    holdfast_tests::contents::compact(&client, last).await.unwrap();
+    write(&client, [gone("configmaps/n/a")]).await;
+    site.back_up().await;
+    assert_has(&undelete(&site, "cm/a").await, &["a gap in the log or a restore lies just before"]);
+}
+
 const NO_CLUSTER: &str = "may not be the cluster";
 
 /// What an undelete in the namespace `n` says before it fails for lack of a cluster.
