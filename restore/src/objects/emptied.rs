@@ -73,6 +73,19 @@ fn just_before(roots: &[Trace], mut all: Vec<Deletion>) -> (Vec<Deletion>, Vec<D
     all.into_iter().partition(|it| it.roots.iter().any(is_contained))
 }
 
+/// The last deletion that took something from `roots` many revisions before, at an unknown time.
+fn perhaps_just_before<'d>(roots: &[Trace], all: &'d [Deletion]) -> Option<&'d Deletion> {
+    let first = roots.first()?.began;
+    all.iter().rfind(|it| {
+        it.began.history == first.history
+            && it.began.time_ms.and(first.time_ms).is_none()
+            && !is_near(it.began, first, SERIES_MS)
+            && !it.is_routine
+            && it.unseen().is_none()
+            && roots.iter().any(|root| it.has_taken_from(root))
+    })
+}
+
 impl Past<'_> {
     /// Warns of containers that had been deleted before, and were not brought back by an undelete.
     /// They may be nearly empty successors of what the operator wants.
@@ -147,6 +160,13 @@ impl Past<'_> {
         roots: &[Trace],
         deletions: Vec<Deletion>,
     ) -> Result<(), MomentError> {
+        if let Some(earlier) = perhaps_just_before(roots, &deletions) {
+            moment.warn(&format!(
+                "the deletion in revision {} took objects from it and is not in this plan; a \
+                 snapshot does not tell how long before that was. `holdfast kube deleted` lists it",
+                earlier.began.revision
+            ));
+        }
         let (mut own, mut others) = just_before(roots, deletions);
         others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
         for other in others.iter().take(MOST_DELETIONS) {

@@ -342,9 +342,23 @@ impl Past<'_> {
             return Ok(Default::default());
         };
         let wanted = listed_around(&Vec::from_iter(roots.iter().map(|it| &it.place)));
-        let found = self.deletions(minute_before(first.began), wanted, |_| true).await?;
+        let found =
+            self.deletions(self.longest_minute_before(first.began), wanted, |_| true).await?;
         let doubts = found.obstacles(first.began);
         Ok((group(found.traces), doubts))
+    }
+
+    /// All that may lie in the minute before a write. One without a time may have come right after
+    /// the last state before it.
+    fn longest_minute_before(&self, write: Mark) -> Since {
+        let (spans, lineage) = (&self.points.restorable.spans, self.lineage(write.history));
+        let before = spans
+            .iter()
+            .rfind(|it| it.base.lineage_id == lineage && it.base.revision < write.revision);
+        match write.time_ms.or(before.map(|it| it.end().time_ms)) {
+            Some(time_ms) => Since { time_ms: time_ms - SERIES_MS, revision: 0 },
+            None => Since::default(),
+        }
     }
 
     /// `deletions` tell what went with `roots`.

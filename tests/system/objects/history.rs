@@ -339,14 +339,39 @@ async fn a_gap_of_many_revisions_that_ends_just_before_a_deletion_gets_a_warning
     let client = etcd.client();
     write(&client, [config_map("n/a")]).await;
     prepare(&site, &etcd).await;
-    let mut last = 0;
-    for _ in 0..620 {
-        last = write(&client, [put("other", "", 0)]).await;
-    }
-    holdfast_tests::contents::compact(&client, last).await.unwrap();
+    holdfast_tests::contents::compact(&client, be_busy(&etcd).await).await.unwrap();
     write(&client, [gone("configmaps/n/a")]).await;
     site.back_up().await;
     assert_has(&undelete(&site, "cm/a").await, &["a gap in the log or a restore lies just before"]);
+}
+
+#[tokio::test]
+async fn an_earlier_deletion_at_an_unknown_time_is_named() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let client = etcd.client();
+    let namespace = |name| object(&format!("namespaces/{name}"), "Namespace", json!({}));
+    write(&client, [namespace("n"), namespace("whole"), config_map("n/a")]).await;
+    prepare(&site, &etcd).await;
+    let earlier = write(&client, [gone("configmaps/n/a")]).await;
+    be_busy(&etcd).await;
+    for name in ["n", "whole"] {
+        write(&client, [gone(&format!("namespaces/{name}"))]).await;
+    }
+    site.back_up().await;
+    for (name, is_emptied) in [("n", true), ("whole", false)] {
+        let said = undelete(&site, &format!("ns/{name}")).await;
+        let warning = format!("the deletion in revision {earlier} took objects");
+        assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_emptied, "{said}");
+    }
+}
+
+/// Writes more revisions than count as a minute, and gives the last one.
+async fn be_busy(etcd: &Etcd) -> i64 {
+    let (client, mut last) = (etcd.client(), 0);
+    for _ in 0..620 {
+        last = write(&client, [put("other", "", 0)]).await;
+    }
+    last
 }
 
 const NO_CLUSTER: &str = "may not be the cluster";
