@@ -82,7 +82,7 @@ async fn status_and_drills_say_what_a_recovery_would_lack() {
     site.back_up().await;
     let broken = status(&site).await;
     assert!(
-        broken["ok"] == false && broken["problems"].to_string().contains("not valid YAML"),
+        broken["ok"] == false && broken["problems"].to_string().contains("cannot be read at"),
         "{broken}"
     );
     save(&site, "etc/keys/enc.yaml", sound);
