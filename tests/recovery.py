@@ -211,6 +211,7 @@ def expired_in_place():
 def dropped_key():
     """The key of the Secrets was dropped too early, and so was `identity` for values in clear. The data stays."""
     marks = Marks()
+    eventually(lambda: on("cp2", "pgrep -x kube-apiserver"))
     on("cp2", f"""sed -i '/providers:/q' {KEYS}; indent=$(grep -o '^ *' <(tail -n 1 {KEYS}))
         echo "$indent  - aescbc: {{keys: [{{name: too-early, secret: $(head -c 32 /dev/urandom | base64)}}]}}" >>{KEYS}
         sed -i 's/\\bsecrets\\b/clusterroles.rbac.authorization.k8s.io/' {KEYS}
