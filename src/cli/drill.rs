@@ -81,7 +81,7 @@ impl DrillArguments {
         let Some(file) = &self.report else { return Ok(()) };
         ensure!(
             !is_other_file(file),
-            "{} is no earlier report; give --report another file",
+            "{} exists and is not a report of a drill; give --report another file",
             file.display()
         );
         std::fs::write(file, page)

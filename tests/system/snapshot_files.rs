@@ -85,10 +85,10 @@ async fn a_snapshot_and_a_bare_database_of_each_version_give_its_hash() {
         assert!(files.drill(&[&database, "--report", "page.html"]).status.success());
         let unchecked = fs::read_to_string(files.path("page.html")).unwrap();
         assert_eq!([page, unchecked].map(|it| it.matches("no checksum to").count()), [0, 2]);
-        files.refuses(&["s.db", "--report", "s.db"], "s.db is no earlier report");
+        files.refuses(&["s.db", "--report", "s.db"], "s.db exists and is not a report");
         files.passes("s.db");
         fs::write(files.path("keys.yaml"), "resources: []").unwrap();
-        files.refuses(&["s.db", "--report", "keys.yaml"], "keys.yaml is no earlier report");
+        files.refuses(&["s.db", "--report", "keys.yaml"], "keys.yaml exists and is not a report");
     }
 }
 

@@ -279,3 +279,18 @@ fn lacking<'a>(obstacles: &[String], gaps: impl Iterator<Item = &'a Unknown>) ->
         .then(|| format!("the vault lacks the revisions {}", ranges.join(", ")));
     obstacles.first().cloned().into_iter().chain(gaps).reduce(|a, b| format!("{a}; {b}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_gaps_are_named() {
+        let gap = |it| Unknown { first: it * 10, last: it * 10 + 1, lineage: Vec::new() };
+        let gaps = Vec::from_iter((1..=7).rev().map(gap));
+        let named =
+            "the vault lacks the revisions 70 to 71, 60 to 61, 50 to 51, 40 to 41, 30 to 31";
+        assert_eq!(lacking(&[], gaps[..5].iter()).unwrap(), named);
+        assert_eq!(lacking(&[], gaps.iter()).unwrap(), format!("{named}, and 2 more ranges"));
+    }
+}

@@ -213,7 +213,7 @@ impl Survey {
             file.unwrap_or_else(|| "an --encryption-provider-config of the API server".into());
         let text = format!(
             "the vault's data has values that were encrypted with {missing}, and neither this machine \
-             nor the vault has that key, or it must be added by hand: add it to {file}"
+             nor the vault has that key in a form that `recover` can add; add it to {file}"
         );
         // With another way, the data may be newer than the vault's.
         if way == Way::Restore && !self.request.accepts_missing_keys {
