@@ -145,8 +145,17 @@ pub struct Mark {
     pub history: usize,
     /// Its revision.
     pub revision: i64,
-    /// Milliseconds since 1970; `None` if only a snapshot tells of it.
+    /// When the agent received it, in ms since 1970; `None` if only a snapshot tells of it.
     pub time_ms: Option<i64>,
+    /// The earliest and the latest time at which etcd may have served it.
+    pub served_ms: (i64, i64),
+}
+
+impl Mark {
+    /// A write that etcd served at that time or, without one, at any time.
+    pub fn new(history: usize, revision: i64, time_ms: Option<i64>) -> Mark {
+        Mark { history, revision, time_ms, served_ms: time_ms.map_or((0, i64::MAX), |it| (it, it)) }
+    }
 }
 
 /// The deletion of one object, as far as its writes have been read.
@@ -383,11 +392,19 @@ impl Deletion {
     }
 }
 
-/// Whether `later` is at most `limit_ms` after `earlier`. Without times, each revision counts as
-/// 100 ms.
+/// Whether no time rules out that `later` is at most `limit_ms` after `earlier`.
+pub fn may_be_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
+    match earlier.history == later.history {
+        true => later.served_ms.0.saturating_sub(earlier.served_ms.1) <= limit_ms,
+        false => earlier.history > later.history,
+    }
+}
+
+/// Whether it counts as that near. Without times, each revision counts as 100 ms.
 pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     match (earlier.time_ms, later.time_ms) {
-        _ if earlier.history != later.history => earlier.history > later.history,
+        _ if !may_be_near(earlier, later, limit_ms) => false,
+        _ if earlier.history != later.history => true,
         (Some(earlier), Some(later)) => later - earlier <= limit_ms,
         _ => later.revision - earlier.revision <= limit_ms / 100,
     }
@@ -517,7 +534,7 @@ mod tests {
 
     /// One revision a second.
     fn trace(path: &str, (began, ended): (i64, i64), metadata: Value) -> Trace {
-        let mark = |revision| Mark { history: 0, revision, time_ms: Some(revision * 1000) };
+        let mark = |revision| Mark::new(0, revision, Some(revision * 1000));
         let place =
             crate::layout::Layout::default().place(format!("/registry/{path}").as_bytes()).unwrap();
         let mut object = Object::from(Value::from_iter([("metadata", metadata)]));
@@ -526,6 +543,25 @@ mod tests {
         let mut trace = Trace::new(place, mark(ended), true);
         trace.go_back(mark(began), Some(&object), false);
         Trace { began: mark(began), ..trace }
+    }
+
+    #[test]
+    fn a_time_rules_out_what_few_revisions_suggest() {
+        let in_snapshot = |revision, served_ms| Mark { served_ms, ..Mark::new(0, revision, None) };
+        let late = Mark { served_ms: (1_500, 9_000), ..Mark::new(0, 11, Some(9_000)) };
+        for (later, expected) in [
+            (Mark::new(0, 900, Some(2_000)), (true, true)),
+            (Mark::new(0, 11, Some(2_001)), (false, false)),
+            (in_snapshot(11, (2_000, 9_000)), (true, true)),
+            (in_snapshot(900, (2_000, 9_000)), (false, true)),
+            (in_snapshot(11, (2_001, 9_000)), (false, false)),
+            (late, (false, true)),
+            (Mark::new(1, 11, Some(1_000)), (false, false)),
+        ] {
+            let earlier = Mark::new(0, 10, Some(1_000));
+            let found = (is_near(earlier, later, 1_000), may_be_near(earlier, later, 1_000));
+            assert_eq!(found, expected, "{later:?}");
+        }
     }
 
     fn summary(traces: Vec<Trace>) -> Vec<String> {

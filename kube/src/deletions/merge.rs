@@ -69,7 +69,7 @@ mod tests {
 
     /// `began`: where it was seen terminating, and whether the write before that is known.
     fn trace(uid: &str, history: usize, began: (i64, bool), gone: Option<i64>) -> Trace {
-        let mark = |revision| Mark { history, revision, time_ms: None };
+        let mark = |revision| Mark::new(history, revision, None);
         let place = Place::new("namespaces", "", "shop");
         let mut trace = Trace::new(place, mark(gone.unwrap_or(began.0)), gone.is_some());
         trace.go_back(mark(began.0), Some(&object(uid, true)), false);

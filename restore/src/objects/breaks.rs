@@ -3,15 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_kube::deletions::{GoneIn, Mark, Trace, is_going, is_near, recorded_version};
+use holdfast_kube::deletions::{GoneIn, Mark, Trace, is_going, may_be_near, recorded_version};
 use holdfast_kube::layout::Place;
 use holdfast_vault::log::Writes;
 use holdfast_vault::restorable::Span;
 
 use super::deletions::{Past, Since, Wanted};
-use super::moment::{SERIES_MS, minute_before};
+use super::moment::SERIES_MS;
 use crate::browse::diff::{Change, diff};
 use crate::point::PointError;
+use crate::select::Selected;
 
 /// Where one span does not lead to the next.
 pub(super) struct Break {
@@ -55,29 +56,33 @@ impl Past<'_> {
         pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
     }
 
-    /// A warning if the vault does not know the minute before the first write of a deletion.
-    pub(super) fn hole_before(&self, began: Mark) -> Option<&'static str> {
-        let (all, recent) = (self.breaks(Since::default()), self.breaks(minute_before(began)));
-        let just_ended = all.iter().filter(|it| is_near(it.resumed, began, SERIES_MS));
-        if just_ended.chain(&recent).any(|it| it.from < began) {
+    /// A warning if the vault may not know all of the minute before the first write of a deletion.
+    pub(super) fn gap_before(&self, began: Mark) -> Option<&'static str> {
+        let is_recent = |it: &Break| it.from < began && may_be_near(it.resumed, began, SERIES_MS);
+        if self.breaks(Since::default()).iter().any(is_recent) {
             return Some(
-                "a gap in the log or a restore lies just before this deletion, and what went \
-                 earlier is not in this plan; `holdfast kube deleted` lists it",
+                "a gap in the log or a restore may lie in the minute before this deletion. What \
+                 went earlier is not in this plan; `holdfast kube deleted` lists it",
             );
         }
         let first = &self.points.restorable.spans.first()?.base;
         let start = self.mark_in(&first.lineage_id, first.compact_revision, Some(first.time_ms));
-        (first.compact_revision > 1 && is_near(start, began, SERIES_MS)).then_some(
-            "the backup begins just before this deletion, and what went earlier is not in this plan",
+        (first.compact_revision > 1 && may_be_near(start, began, SERIES_MS)).then_some(
+            "the backup may begin in the minute before this deletion. What went earlier is not in \
+             this plan",
         )
     }
 
-    /// A warning if the vault lacks the revision after this one.
-    pub fn gap_after(&self, revision: i64) -> Option<String> {
-        let follows = |it: &Break| it.last_lacking.is_some() && it.from.revision == revision + 1;
+    /// A warning if the vault lacks the revision after a state.
+    pub fn gap_after(&self, state: &Selected) -> Option<String> {
+        let Mark { history, revision, .. } = self.mark_of(state);
+        let follows = |it: &Break| {
+            it.last_lacking.is_some()
+                && (it.from.history, it.from.revision) == (history, revision + 1)
+        };
         self.breaks(Since::default()).iter().any(follows).then(|| {
-            "a gap in the log follows this state, so it may lack what was changed or created before \
-             a deletion in there"
+            "a gap in the log follows this state. An object that was deleted in the gap may have \
+             had later contents"
                 .to_owned()
         })
     }

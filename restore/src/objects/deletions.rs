@@ -47,7 +47,7 @@ pub struct Past<'a> {
     pub points: &'a Points<'a>,
     /// What reads its values.
     pub reader: &'a Reader,
-    /// The parts of the log that any search so far could not read.
+    /// The parts of the vault that any search so far could not read.
     damage: Mutex<BTreeSet<String>>,
 }
 
@@ -58,7 +58,7 @@ pub struct Found {
     pub traces: Vec<Trace>,
     /// The end of each gap in the log, newest first.
     gaps: Vec<Mark>,
-    /// Other reasons why deletions may be missing, each up to a write.
+    /// Other reasons why deletions may be missing, each up to a write. [`Past`] knows of damage.
     doubts: Vec<(Mark, String)>,
 }
 
@@ -74,11 +74,11 @@ impl Found {
                 last.revision
             )
         });
-        of_gaps.into_iter().chain(self.obstacles(from)).collect()
+        of_gaps.into_iter().chain(self.doubts(from)).collect()
     }
 
     /// The same, other than gaps.
-    pub(super) fn obstacles(&self, from: Mark) -> Vec<String> {
+    pub(super) fn doubts(&self, from: Mark) -> Vec<String> {
         self.doubts.iter().filter(|it| it.0 >= from).map(|it| it.1.clone()).collect()
     }
 }
@@ -95,11 +95,10 @@ impl<'a> Past<'a> {
         Past { chain, points, reader, damage: Mutex::default() }
     }
 
-    /// A warning for each damaged part that was met, unless one of `told` names it.
-    pub fn damage(&self, told: &[String]) -> Vec<String> {
+    /// A warning for each damaged part that was met.
+    pub fn damage(&self) -> Vec<String> {
         let all = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = all.iter().filter(|it| !told.iter().any(|warning| warning.contains(*it)));
-        new.map(|it| format!("changes may be missing: {it}")).collect()
+        all.iter().map(|it| format!("changes may be missing: {it}")).collect()
     }
 
     /// The next change. All histories are read with this, so that no damage goes untold.
@@ -132,11 +131,19 @@ impl<'a> Past<'a> {
 
     pub(super) fn mark_in(&self, lineage: &[u8], revision: i64, time_ms: Option<i64>) -> Mark {
         let history = self.lineages().iter().rposition(|it| *it == lineage).unwrap_or(0);
-        Mark { history, revision, time_ms }
+        Mark::new(history, revision, time_ms)
     }
 
     pub(super) fn mark(&self, change: &KeyChange) -> Mark {
-        self.mark_in(&change.lineage, change.entry.mod_revision, change.time_ms)
+        let mark = self.mark_in(&change.lineage, change.entry.mod_revision, change.time_ms);
+        Mark { served_ms: change.served_ms, ..mark }
+    }
+
+    /// The last write that a state has.
+    pub(super) fn mark_of(&self, state: &Selected) -> Mark {
+        let entry = self.chain.catalogue().get(state.number);
+        let revision = state.revision(entry.map_or(0, |it| it.revision));
+        self.mark_in(entry.map_or(&[][..], |it| &it.lineage_id), revision, None)
     }
 
     pub(super) async fn state_before(&self, write: Mark) -> Result<Selected, PointError> {
@@ -303,21 +310,14 @@ impl<'a> Past<'a> {
             followed?;
             self.follow_states(traces.values_mut().flatten().collect(), &gaps, first).await?;
         }
-        let end = self.mark_in(lineage, i64::MAX, None);
-        let obstacles =
-            history.obstacles().iter().map(|it| format!("deletions may be missing: {it}"));
-        for obstacle in obstacles {
-            if found.doubts.iter().all(|it| it.1 != obstacle) {
-                found.doubts.push((end, obstacle));
-            }
-        }
+
         let first = self.points.restorable.spans.first().map_or(0, |it| it.base.revision);
         if let Some(gap) = gaps.last().filter(|it| number == 0 && it.last < first) {
             let text = format!(
                 "the backup begins with revision {}, and knows no deletion before it",
                 gap.last + 1
             );
-            found.doubts.push((Mark { revision: gap.last, ..end }, text));
+            found.doubts.push((self.mark_in(lineage, gap.last, None), text));
         }
         Ok(traces)
     }

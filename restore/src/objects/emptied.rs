@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
-    Deletion, Mark, Trace, is_container, is_going, is_inside, is_near, recorded_release,
+    Deletion, Mark, Trace, is_container, is_going, is_inside, is_near, may_be_near,
+    recorded_release,
 };
 use holdfast_kube::layout::{CLAIMS, Place};
 use holdfast_kube::print::title;
@@ -18,6 +19,7 @@ use super::moment::{GUESSED, Moment, MomentError, SERIES_MS};
 use super::object;
 use super::state::{KeyTest, among};
 use crate::browse::BrowseError;
+use crate::point::PointError;
 use crate::text;
 
 /// Each deletion needs a state of its own.
@@ -57,33 +59,32 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
     }
 }
 
-/// The deletions that took something from `roots` in the minute before: those that began inside of
-/// a container, and the others. Oldest first.
-fn just_before(roots: &[Trace], mut all: Vec<Deletion>) -> (Vec<Deletion>, Vec<Deletion>) {
-    let first = roots.first().map(|it| it.began).unwrap_or_default();
-    all.retain(|it| {
-        it.began < first
-            && is_near(it.began, first, SERIES_MS)
-            && !it.is_routine
-            && it.unseen().is_none()
-            && roots.iter().any(|root| it.has_taken_from(root))
-    });
-    let is_contained =
-        |it: &Trace| roots.iter().any(|root| is_inside(&root.place, it.place.parts()));
-    all.into_iter().partition(|it| it.roots.iter().any(is_contained))
+/// The deletions that have taken something from some containers in the minute before their own.
+struct JustBefore {
+    /// Those that began inside of a container, oldest first.
+    inside: Vec<Deletion>,
+    /// Those that began elsewhere, oldest first.
+    outside: Vec<Deletion>,
+    /// The last one that does not count as that near, although no time rules it out.
+    doubtful: Option<Deletion>,
 }
 
-/// The last deletion that took something from `roots` many revisions before, at an unknown time.
-fn perhaps_just_before<'d>(roots: &[Trace], all: &'d [Deletion]) -> Option<&'d Deletion> {
-    let first = roots.first()?.began;
-    all.iter().rfind(|it| {
-        it.began.history == first.history
-            && it.began.time_ms.and(first.time_ms).is_none()
-            && !is_near(it.began, first, SERIES_MS)
-            && !it.is_routine
-            && it.unseen().is_none()
-            && roots.iter().any(|root| it.has_taken_from(root))
-    })
+impl JustBefore {
+    fn among(mut all: Vec<Deletion>, roots: &[Trace]) -> JustBefore {
+        let first = roots.first().map(|it| it.began).unwrap_or_default();
+        all.retain(|it| {
+            it.began < first
+                && may_be_near(it.began, first, SERIES_MS)
+                && !it.is_routine
+                && it.unseen().is_none()
+                && roots.iter().any(|root| it.has_taken_from(root))
+        });
+        let doubtful = all.extract_if(.., |it| !is_near(it.began, first, SERIES_MS)).last();
+        let is_contained =
+            |it: &Trace| roots.iter().any(|root| is_inside(&root.place, it.place.parts()));
+        let (inside, outside) = all.into_iter().partition(|it| it.roots.iter().any(is_contained));
+        JustBefore { inside, outside, doubtful }
+    }
 }
 
 impl Past<'_> {
@@ -141,11 +142,16 @@ impl Past<'_> {
                 |it: &(Place, Mark)| it.1.history >= from.history && it.1.revision >= from.revision;
             let due: BTreeMap<_, _>;
             (due, created) = created.into_iter().partition(is_later);
-            if !due.is_empty()
-                && let Ok(before) = self.state_before(from).await
-                && let Ok(state) = self.read_among(&before, due.into_keys().collect()).await
-            {
-                replaced.extend(state.all().map(|it| it.place()));
+            if due.is_empty() {
+                continue;
+            }
+            let read = async {
+                let before = self.state_before(from).await?;
+                Ok::<_, PointError>(self.read_among(&before, due.into_keys().collect()).await?)
+            };
+            match read.await {
+                Ok(state) => replaced.extend(state.all().map(|it| it.place())),
+                Err(error) => self.note_damage(&[error.to_string()]),
             }
         }
         replaced
@@ -160,19 +166,20 @@ impl Past<'_> {
         roots: &[Trace],
         deletions: Vec<Deletion>,
     ) -> Result<(), MomentError> {
-        if let Some(earlier) = perhaps_just_before(roots, &deletions) {
+        let JustBefore { inside: mut own, outside: mut others, doubtful } =
+            JustBefore::among(deletions, roots);
+        if let Some(earlier) = doubtful {
             moment.warn(&format!(
-                "the deletion in revision {} took objects from it and is not in this plan; a \
-                 snapshot does not tell how long before that was. `holdfast kube deleted` lists it",
+                "what was deleted from it in revision {} is not in this plan, and the backup does \
+                 not tell how much earlier that was; `holdfast kube deleted` lists it",
                 earlier.began.revision
             ));
         }
-        let (mut own, mut others) = just_before(roots, deletions);
         others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
         for other in others.iter().take(MOST_DELETIONS) {
             moment.warn(&format!(
-                "another deletion took objects from it just before, and is not in this plan; \
-                 --deletion {} returns them",
+                "what another deletion removed from it just before is not in this plan; \
+                 --deletion {} returns that",
                 other.began.revision
             ));
         }

@@ -128,6 +128,6 @@ impl Past<'_> {
                 losses.along.extend(is_of(&ended).then(|| trace.clone()));
             }
         }
-        Ok(Losses { doubts: oldest.map(|it| found.obstacles(it)).unwrap_or_default(), ..losses })
+        Ok(Losses { doubts: oldest.map(|it| found.doubts(it)).unwrap_or_default(), ..losses })
     }
 }

@@ -81,7 +81,7 @@ pub struct Moment {
     /// The objects that were deleted.
     pub roots: BTreeSet<Place>,
     /// Those of them that a later state has, so that they may be kept but not taken from this one.
-    pub later_roots: BTreeSet<Place>,
+    pub roots_seen_later: BTreeSet<Place>,
     /// The objects that are taken from a later revision.
     pub limits: Limits,
     /// Whether it was chosen for a deletion that the backup has.
@@ -97,7 +97,7 @@ impl Moment {
             selected,
             reason,
             roots: BTreeSet::new(),
-            later_roots: BTreeSet::new(),
+            roots_seen_later: BTreeSet::new(),
             limits: Limits::new(),
             is_before_deletion: false,
             additions: Vec::new(),
@@ -167,11 +167,9 @@ pub(super) fn listed_around(
     }
 }
 
-pub(super) fn minute_before(write: Mark) -> Since {
-    match write.time_ms {
-        Some(time_ms) => Since { time_ms: time_ms - SERIES_MS, revision: 0 },
-        None => Since { time_ms: 0, revision: write.revision - SERIES_MS / 100 },
-    }
+/// All that may lie in the minute before a write.
+fn minute_before(write: Mark) -> Since {
+    Since { time_ms: write.served_ms.0 - SERIES_MS, revision: 0 }
 }
 
 /// Whether these deletions count as one only because few revisions lie between them.
@@ -322,8 +320,8 @@ impl Past<'_> {
         for doubt in doubts {
             moment.warn(&doubt);
         }
-        if let Some(hole) = traces.first().and_then(|it| self.hole_before(it.began)) {
-            moment.warn(hole);
+        if let Some(gap) = traces.first().and_then(|it| self.gap_before(it.began)) {
+            moment.warn(gap);
         }
         self.add_emptied(&mut moment, &traces, deletions).await?;
         self.warn_of_predecessors(&mut moment, &traces).await?;
@@ -342,23 +340,9 @@ impl Past<'_> {
             return Ok(Default::default());
         };
         let wanted = listed_around(&Vec::from_iter(roots.iter().map(|it| &it.place)));
-        let found =
-            self.deletions(self.longest_minute_before(first.began), wanted, |_| true).await?;
-        let doubts = found.obstacles(first.began);
+        let found = self.deletions(minute_before(first.began), wanted, |_| true).await?;
+        let doubts = found.doubts(first.began);
         Ok((group(found.traces), doubts))
-    }
-
-    /// All that may lie in the minute before a write. One without a time may have come right after
-    /// the last state before it.
-    fn longest_minute_before(&self, write: Mark) -> Since {
-        let (spans, lineage) = (&self.points.restorable.spans, self.lineage(write.history));
-        let before = spans
-            .iter()
-            .rfind(|it| it.base.lineage_id == lineage && it.base.revision < write.revision);
-        match write.time_ms.or(before.map(|it| it.end().time_ms)) {
-            Some(time_ms) => Since { time_ms: time_ms - SERIES_MS, revision: 0 },
-            None => Since::default(),
-        }
     }
 
     /// `deletions` tell what went with `roots`.
@@ -397,11 +381,11 @@ impl Past<'_> {
     ) -> Result<(), PointError> {
         let (Some(first), Some(last)) = (traces.first(), traces.last()) else { return Ok(()) };
         let (first, last) = (first.began, last.began);
-        let since = Since { time_ms: first.time_ms.map_or(0, |it| it - SERIES_MS), revision: 0 };
+
         let is_one = among(others.keys().cloned().collect());
         let wanted =
             move |parts: [&str; 3]| if is_one(parts) { listed(parts) } else { Writes::None };
-        for trace in self.deletions(since, wanted, |_| true).await?.traces {
+        for trace in self.deletions(minute_before(first), wanted, |_| true).await?.traces {
             let is_along =
                 is_near(trace.began, first, SERIES_MS) && is_near(last, trace.began, SERIES_MS);
             if is_along && others.remove(&trace.place).is_some() {
@@ -419,15 +403,14 @@ impl Past<'_> {
         let mut states = Vec::new();
         for (place, write) in objects {
             let (selected, reason) = self.last_state(place, None, write.history).await?;
-            let base = self.chain.catalogue().get(selected.number).map_or(0, |it| it.revision);
-            states.push(((write.history, selected.revision(base)), place, selected, reason));
+            states.push((self.mark_of(&selected), place, selected, reason));
         }
         states.sort_by_key(|it| it.0);
         let mut states = states.into_iter();
         let (oldest, _, selected, reason) =
             states.next().ok_or_else(|| MomentError::Unknown("such an object".to_owned()))?;
-        let later_roots = states.filter(|it| it.0 != oldest).map(|it| it.1.clone()).collect();
-        Ok(Moment { later_roots, ..Moment::at(selected, reason) })
+        let roots_seen_later = states.filter(|it| it.0 != oldest).map(|it| it.1.clone()).collect();
+        Ok(Moment { roots_seen_later, ..Moment::at(selected, reason) })
     }
 
     /// For the newest deletion of named objects.
@@ -458,17 +441,17 @@ impl Past<'_> {
         {
             return Err(MomentError::Apart(title(&a.place), title(&b.place)));
         }
-        let later_roots = others.keys().cloned().collect();
+        let roots_seen_later = others.keys().cloned().collect();
         if !traces.is_empty() && !others.is_empty() {
             self.add_those_that_are_back(&mut traces, &mut others).await?;
         }
         let mut moment = match self.moment(traces).await? {
-            Some(moment) => Moment { later_roots, ..moment },
+            Some(moment) => Moment { roots_seen_later, ..moment },
             None => self.oldest_last_state(&others).await?,
         };
-        let own = self.chain.catalogue().get(moment.selected.number).map(|it| &it.lineage_id[..]);
+        let history = self.mark_of(&moment.selected).history;
         for (place, write) in others {
-            if own == Some(self.lineage(write.history)) {
+            if history == write.history {
                 moment.limits.insert(place.clone(), write.revision + 1);
             }
             moment.roots.insert(place);
@@ -477,7 +460,7 @@ impl Past<'_> {
         if let Some(place) = doubtful {
             moment.warn(&format!(
                 "the backup has only snapshots for a time after this deletion; {} may have been \
-                 created and deleted again in there",
+                 created and deleted again in that time",
                 title(place)
             ));
         }
@@ -494,7 +477,7 @@ impl Past<'_> {
         let mut own = group(std::mem::take(&mut found.traces));
         own.retain(|it| it.began.revision == revision);
         let last = own.last().ok_or(MomentError::NoDeletion(revision))?.began;
-        let mut warnings = found.obstacles(last);
+        let mut warnings = found.doubts(last);
         if own.iter().any(|it| it.began.history != last.history) {
             warnings.push(format!(
                 "revision {revision} also began a deletion before the cluster's history was \
@@ -535,7 +518,7 @@ impl Past<'_> {
 
         let (earlier, series) = deletions.split_at(start_of_last_series(&deletions));
         let mut warnings = found.warnings(series.first().map(|it| it.began).unwrap_or_default());
-        let is_certain = warnings.is_empty();
+        let is_certain = warnings.is_empty() && self.damage().is_empty();
         let roots = Vec::from_iter(series.iter().flat_map(|it| it.roots.clone()));
         if let Some(root) = roots.iter().find(|it| it.was_unfinished && !it.is_back) {
             return Err(MomentError::Unfinished(title(&root.place)));
@@ -584,10 +567,9 @@ impl Past<'_> {
         is_wanted: KeyTest,
     ) -> Result<Draft, BrowseError> {
         let mut draft = Draft::read(self.chain, &moment.selected, self.reader, is_wanted).await?;
-        let entry = self.chain.catalogue().get(moment.selected.number);
-        let revision = moment.selected.revision(entry.map_or(0, |it| it.revision)) + 1;
-        let lineage = entry.map_or(&[][..], |it| &it.lineage_id);
-        self.add_later_writes(&mut draft, &moment.limits, (lineage, revision)).await?;
+        let Mark { history, revision, .. } = self.mark_of(&moment.selected);
+        self.add_later_writes(&mut draft, &moment.limits, (self.lineage(history), revision + 1))
+            .await?;
         Ok(draft)
     }
 }

@@ -52,7 +52,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     let found = past.deletions(since, listed, |_| false).await?;
     drop(progress);
     let mut warnings = found.warnings(Mark::default());
-    warnings.extend(past.damage(&warnings));
+    warnings.extend(past.damage());
     let unreadable = found.traces.iter().filter(|it| it.is_unreadable()).count();
     warnings.extend((unreadable > 0).then(|| {
         format!(

@@ -146,7 +146,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let points = Points::find(chain).await?;
     let past = Past::new(chain, &points, &source.reader);
     let search = Search { arguments, source: &source, selection: &selection, past };
-    let tell = |_: &_| search.past.damage(&[]).iter().for_each(|it| eprintln!("WARNING: {it}"));
+    let tell = |_: &_| search.past.damage().iter().for_each(|it| eprintln!("WARNING: {it}"));
     let mut choice = search.choose().await.inspect_err(tell)?;
     let destination = destination(arguments, &client, &choice).await?;
     search.check_is_newest(&choice, &client).await?;
@@ -190,7 +190,9 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         taken = choice.loss(along, &client).await;
     }
     plan.warnings.extend(taken.clone());
-    plan.warnings.extend(search.past.damage(&[&chosen.printed[..], &plan.warnings].concat()));
+    let damage = search.past.damage();
+    let is_blind = choice.is_blind || !damage.is_empty();
+    plan.warnings.extend(damage);
     arguments.say(format_args!(
         "From revision {} ({time}), {reason}.\nInto {destination}.\n{plan}",
         state.revision
@@ -200,7 +202,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
             Some(Caveat::Undone { has_additions })
         }
         _ if taken.is_some() => Some(Caveat::Emptied),
-        _ => choice.is_blind.then_some(Caveat::Blind),
+        _ => is_blind.then_some(Caveat::Blind),
     };
     carry_out(arguments, &plan, &plain(client.config().server()), chosen, caveat).await
 }

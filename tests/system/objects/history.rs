@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::daemon::logged::delete;
-use crate::daemon::recorded::{Recorded, json as printed_json, warnings};
+use crate::daemon::recorded::{Recorded, between_ms, json as printed_json, warnings};
 use crate::daemon::running::configure;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
@@ -286,7 +286,7 @@ async fn deletions_on_both_sides_of_a_gap_do_not_share_a_moment() {
     for objects in ["cm/b cm/c", "cm/b"] {
         assert_has(
             &undelete(&log.site, objects).await,
-            &["lies just before this deletion", NO_CLUSTER],
+            &["may lie in the minute before this deletion", NO_CLUSTER],
         );
     }
 }
@@ -322,27 +322,28 @@ async fn a_plan_says_what_a_gap_or_the_beginning_of_the_backup_may_hide() {
         log.write([gone(&format!("namespaces/{name}"))]).await;
         let said = undelete(&log.site, &format!("ns/{name}")).await;
         assert_eq!(said.contains("deleted and created again before"), is_successor, "{said}");
-        assert!(said.contains(NO_CLUSTER) && !said.contains("the backup begins"), "{said}");
+        assert!(said.contains(NO_CLUSTER) && !said.contains("the backup may begin"), "{said}");
     }
 
     let revision = write(&log.client, [gone("configmaps/n/a")]).await;
     holdfast_tests::contents::compact(&log.client, revision - 1).await.unwrap();
     let site = Site::on_disk();
     prepare(&site, &log.etcd).await;
-    assert_has(&undelete(&site, "cm/a").await, &["the backup begins just before this deletion"]);
+    assert_has(&undelete(&site, "cm/a").await, &["the backup may begin in the minute before"]);
 }
 
-/// A deletion that only a snapshot knows is compared by revisions.
+/// A deletion that only a snapshot knows may have come right after the gap, however busy etcd was.
 #[tokio::test]
-async fn a_gap_of_many_revisions_that_ends_just_before_a_deletion_gets_a_warning() {
+async fn a_gap_before_a_deletion_without_a_time_gets_a_warning() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     let client = etcd.client();
     write(&client, [config_map("n/a")]).await;
     prepare(&site, &etcd).await;
     holdfast_tests::contents::compact(&client, be_busy(&etcd).await).await.unwrap();
+    be_busy(&etcd).await;
     write(&client, [gone("configmaps/n/a")]).await;
     site.back_up().await;
-    assert_has(&undelete(&site, "cm/a").await, &["a gap in the log or a restore lies just before"]);
+    assert_has(&undelete(&site, "cm/a").await, &["a gap in the log or a restore may lie"]);
 }
 
 #[tokio::test]
@@ -360,9 +361,38 @@ async fn an_earlier_deletion_at_an_unknown_time_is_named() {
     site.back_up().await;
     for (name, is_emptied) in [("n", true), ("whole", false)] {
         let said = undelete(&site, &format!("ns/{name}")).await;
-        let warning = format!("the deletion in revision {earlier} took objects");
+        let warning = format!("what was deleted from it in revision {earlier}");
         assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_emptied, "{said}");
     }
+}
+
+#[tokio::test]
+async fn a_deletion_that_was_received_late_names_the_one_before_the_outage() {
+    for (is_late, minutes) in [(true, 10), (false, 10), (false, 0)] {
+        let mut log = Recorded::start().await;
+        log.write([object("namespaces/n", "Namespace", json!({})), config_map("n/a")]).await;
+        let (earlier, time_ms) =
+            (write(&log.client, [gone("configmaps/n/a")]).await, between_ms().await);
+        log.recorder.record_at(earlier, time_ms).await;
+        let revision = write(&log.client, [gone("namespaces/n")]).await;
+        if is_late {
+            log.recorder.late(revision, time_ms);
+        }
+        log.recorder.record_at(revision, time_ms + minutes * 60_000).await;
+        let said = undelete(&log.site, "ns/n").await;
+        let warning = format!("what was deleted from it in revision {earlier}");
+        assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_late, "{said}");
+    }
+}
+
+#[tokio::test]
+async fn what_only_revisions_put_into_the_minute_before_gets_a_warning() {
+    let mut log = Recorded::start().await;
+    log.write([object("namespaces/n", "Namespace", json!({})), config_map("n/a")]).await;
+    log.write([gone("configmaps/n/a")]).await;
+    write(&log.client, [gone("namespaces/n")]).await;
+    log.site.back_up().await;
+    assert_has(&undelete(&log.site, "ns/n").await, &["a snapshot has no times", NO_CLUSTER]);
 }
 
 /// Writes more revisions than count as a minute, and gives the last one.

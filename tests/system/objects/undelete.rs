@@ -639,7 +639,7 @@ async fn each_of_several_objects_comes_back_with_what_it_had_at_its_own_deletion
     cluster.kubectl("delete deploy/blog");
     run(&mut cluster.api.client("helm", &words("uninstall blog")));
     let plan = cluster.undelete("--helm-release blog --dry-run").await;
-    assert_has(&messages(&plan), &["another deletion took objects from it just before"]);
+    assert_has(&messages(&plan), &["another deletion removed from it just before"]);
 
     for line in ["create ns stays", "create cm a -n stays", "create ns goes", "delete ns goes"] {
         cluster.kubectl(line);
@@ -834,7 +834,7 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
 
     cluster.kubectl("delete ns files");
     let twice = failure(&cluster.undelete("ns/files --dry-run").await);
-    assert_has(&twice, &["another deletion took objects from it"]);
+    assert_has(&twice, &["another deletion removed from it"]);
     cluster.kubectl("create ns files");
     let blocked = failure(&cluster.undelete("pvc/data -n files").await);
     assert_has(&blocked, &[&format!("BLOCKED    persistentvolumeclaim files/data: {earlier}")]);
@@ -911,9 +911,8 @@ async fn a_damaged_part_of_the_log_is_named_wherever_it_may_hide_a_write() {
     for objects in ["cm/twice", "cm/a cm/b", "cm/late"] {
         let output = cluster.undelete(&format!("{objects} --dry-run -o json")).await;
         assert_has(&messages(&output), &["WARNING: ", "may be missing: "]);
-        if let Ok(result) = serde_json::from_str::<Value>(&output.out) {
-            assert_has(&result["warnings"].to_string(), &["may be missing: "]);
-        }
+        let result = serde_json::from_str::<Value>(&output.out).expect(objects);
+        assert_has(&result["warnings"].to_string(), &["may be missing: "]);
     }
     // The log cannot be followed beyond the damage, whatever that part had.
     let beside = cluster.undelete("cm/beside --dry-run").await;

@@ -45,7 +45,7 @@ pub(super) struct Choice {
     /// Whether the backup may lack the deletion that is meant.
     pub(super) is_blind: bool,
     /// The roots that a later state has.
-    later_roots: BTreeSet<Place>,
+    roots_seen_later: BTreeSet<Place>,
     /// If it is before the last deletions of a selection: the objects that these have taken.
     gone: BTreeSet<Place>,
 }
@@ -66,7 +66,7 @@ impl Choice {
             warnings: Vec::new(),
             undone: None,
             is_blind: moment.selected.is_ambiguous,
-            later_roots: moment.later_roots,
+            roots_seen_later: moment.roots_seen_later,
             gone: BTreeSet::new(),
         }
     }
@@ -118,9 +118,7 @@ impl Choice {
 impl Search<'_> {
     pub(super) async fn choose(&self) -> anyhow::Result<Choice> {
         if !self.arguments.which.is_default() {
-            let mut choice = self.at_chosen_state("the moment that was given").await?;
-            choice.warnings.extend(self.past.gap_after(choice.state.revision));
-            return choice.unless_empty();
+            return self.at_chosen_state("the moment that was given").await?.unless_empty();
         }
         let progress = self.source.progress();
         if let Some(revision) = self.arguments.deletion {
@@ -157,7 +155,7 @@ impl Search<'_> {
                     is_certain,
                     "the last matching deletion that the backup has may not be the last one: {}. Add \
                      --revision {} to take it, or choose a later moment",
-                    warnings.join("; "),
+                    [warnings, self.past.damage()].concat().join("; "),
                     choice.state.revision
                 );
                 (choice, None)
@@ -206,7 +204,8 @@ impl Search<'_> {
             covers([it.folder, it.namespace, it.name]) && self.selection.may_match(it)
         });
         let roots = Vec::from_iter(roots.map(|it| it.place()));
-        Ok(Choice::new(state, roots, moment))
+        let warnings = Vec::from_iter(self.past.gap_after(&moment.selected));
+        Ok(Choice { warnings, ..Choice::new(state, roots, moment) })
     }
 
     /// What the named objects that the plan keeps, and those that it creates, may lack.
@@ -238,11 +237,12 @@ impl Search<'_> {
         choice: &Choice,
         client: &Client,
     ) -> anyhow::Result<()> {
-        let roots = Vec::from_iter(choice.later_roots.iter().cloned());
+        let roots = Vec::from_iter(choice.roots_seen_later.iter().cloned());
         let Some(first) = roots.first() else { return Ok(()) };
         let options = self.arguments.options(self.selection);
         let plan = Plan::make(&choice.state, &roots, client, options).await?;
-        let is_own = |it: &Place| choice.roots.contains(it) && !choice.later_roots.contains(it);
+        let is_own =
+            |it: &Place| choice.roots.contains(it) && !choice.roots_seen_later.contains(it);
         let is_changed =
             |it: &&Step| it.action.writes() && it.action != Action::Finish && !is_own(&it.place);
         match plan.steps.iter().find(is_changed) {
