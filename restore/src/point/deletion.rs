@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_gaps_are_named() {
-        let gap = |it| Unknown { first: it * 10, last: it * 10 + 1, lineage: Vec::new() };
+        let gap = |it: i64| Unknown { first: it * 10, last: it * 10 + 1, lineage: Vec::new() };
         let gaps = Vec::from_iter((1..=7).rev().map(gap));
         let named =
             "the vault lacks the revisions 70 to 71, 60 to 61, 50 to 51, 40 to 41, 30 to 31";
