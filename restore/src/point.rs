@@ -125,17 +125,18 @@ fn with_history_warning(
     let own = chain.head().lineage.as_ref().filter(|it| revision > it.fork_revision);
     let ends = spans.iter().map(|it| (&it.base, it.route.through));
     let mut ends = ends.chain(chain.catalogue().entries().map(|it| (it, it.revision)));
-    let is_ambiguous = ends.any(|(base, last)| {
+    let other = ends.find(|(base, last)| {
         own.is_some_and(|own| base.lineage_id == own.parent_id)
-            && (base.compact_revision..=last).contains(&revision)
+            && (base.compact_revision..=*last).contains(&revision)
     });
-    let warning = is_ambiguous.then(|| {
+    let warning = other.map(|(base, _)| {
         format!(
-            "the history before the cluster's last restore has another revision {revision}; choose \
-             that one with --time"
+            "the history before the cluster's last restore has another revision {revision}; add \
+             --snapshot {} for that one",
+            base.number
         )
     });
-    Selected { is_ambiguous, ..selected }.with_warnings(Vec::from_iter(warning))
+    Selected { is_ambiguous: warning.is_some(), ..selected }.with_warnings(Vec::from_iter(warning))
 }
 
 /// Opens what was selected, with all records of the log.
@@ -205,6 +206,19 @@ impl<'a> Points<'a> {
         let through = selected.log.as_ref().map(|tail| tail.through).or(selected.trim_to);
         span.base.number == selected.number
             && span.route.through <= through.unwrap_or(span.base.revision)
+    }
+
+    /// The state at a revision, in the lineage of a snapshot.
+    ///
+    /// # Errors
+    /// See [`PointError`].
+    pub async fn in_history_of(
+        &self,
+        snapshot: Selector,
+        revision: i64,
+    ) -> Result<Selected, PointError> {
+        let entry = self.chain.catalogue().get(select_in(self.chain, snapshot)?.number);
+        self.at_revision(revision, Some(entry.map_or(&[][..], |it| &it.lineage_id))).await
     }
 
     /// The state at a revision, in the newest lineage that has it or in the `only` one.

@@ -20,8 +20,8 @@ pub(crate) struct PointArguments {
     /// The snapshot's number, or `latest` [default: the latest, and the revision log after it]
     #[arg(long, value_name = "N")]
     snapshot: Option<String>,
-    /// Choose the state at this revision
-    #[arg(long, value_name = "REVISION", conflicts_with = "snapshot")]
+    /// Choose the state at this revision; with --snapshot, in the history of that snapshot
+    #[arg(long, value_name = "REVISION")]
     revision: Option<i64>,
     /// Choose the newest state from at or before this time: as `snapshots` prints it, or
     /// "2026-12-18 15:00", 15:00, "yesterday 15:00", "2 hours ago" (in this machine's time zone
@@ -120,14 +120,19 @@ impl PointArguments {
         let has_log = !chain.head().log_epochs().is_empty();
         let progress =
             has_log.then(|| Progress::reading("Reading the log", chain.access().store(), 0));
-        let selected = match self.deleted_keys() {
-            Some(keys) => Points::find(chain).await?.before_delete(keys).await?,
-            None => point::select(chain, selector).await?,
+        let selected = match (self.deleted_keys(), self.revision.zip(self.snapshot.as_ref())) {
+            (Some(keys), _) => Points::find(chain).await?.before_delete(keys).await?,
+            (None, Some((revision, snapshot))) => {
+                Points::find(chain).await?.in_history_of(snapshot.parse()?, revision).await?
+            }
+            (None, None) => point::select(chain, selector).await?,
         };
         drop(progress);
         print_warnings(&selected);
         if self.time.is_some() || self.deleted_keys().is_some() {
             eprintln!("  selected snapshot {}: {}", selected.number, selected.reason);
+            warn_of_earlier_history(chain, &selected);
+        } else if self.revision.is_some() && self.snapshot.is_some() {
             warn_of_earlier_history(chain, &selected);
         }
         Ok(selected)

@@ -140,10 +140,20 @@ impl<'a> Past<'a> {
     }
 
     /// The last write that a state has.
-    pub(super) fn mark_of(&self, state: &Selected) -> Mark {
+    pub fn mark_of(&self, state: &Selected) -> Mark {
         let entry = self.chain.catalogue().get(state.number);
         let revision = state.revision(entry.map_or(0, |it| it.revision));
         self.mark_in(entry.map_or(&[][..], |it| &it.lineage_id), revision, None)
+    }
+
+    /// The options that choose the state after a write. A later history may have its revision too.
+    pub fn options_for(&self, write: Mark) -> Vec<String> {
+        let (spans, lineage) = (&self.points.restorable.spans, self.lineage(write.history));
+        let newest = spans.iter().rfind(|it| it.base.lineage_id == lineage);
+        let earlier = newest.filter(|it| spans.last() != Some(it));
+        let snapshot = earlier.map(|it| ["--snapshot".to_owned(), it.base.number.to_string()]);
+        let revision = ["--revision".to_owned(), write.revision.to_string()];
+        [revision].into_iter().chain(snapshot).flatten().collect()
     }
 
     pub(super) async fn state_before(&self, write: Mark) -> Result<Selected, PointError> {

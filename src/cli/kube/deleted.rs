@@ -78,7 +78,7 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     }
     let (shown, routine): (Vec<_>, Vec<_>) =
         deletions.iter().partition(|it| arguments.all || !it.is_routine);
-    written(print(arguments, &shown))?;
+    written(print(arguments, &past, &shown))?;
     warnings.extend(shown.iter().any(|it| is_guessed(&it.roots)).then(|| GUESSED.to_owned()));
     let end = points.restorable.spans.last().map(|it| it.end());
     if shown.is_empty() {
@@ -101,10 +101,18 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-fn print(arguments: &DeletedArguments, deletions: &[&Deletion]) -> std::io::Result<()> {
+fn print(
+    arguments: &DeletedArguments,
+    past: &Past<'_>,
+    deletions: &[&Deletion],
+) -> std::io::Result<()> {
     let (mut out, flags) = (output(), arguments.source.flags());
     if arguments.output == Output::Json {
-        writeln!(out, "{:#}", Value::from_iter(deletions.iter().map(|it| as_json(it, &flags))))?;
+        writeln!(
+            out,
+            "{:#}",
+            Value::from_iter(deletions.iter().map(|it| as_json(it, &command(it, past, &flags))))
+        )?;
         return out.flush();
     }
     for deletion in deletions {
@@ -117,7 +125,7 @@ fn print(arguments: &DeletedArguments, deletions: &[&Deletion]) -> std::io::Resu
             writeln!(out, "{:<20}    {}", "", title(place))?;
         }
         if !deletion.is_routine {
-            writeln!(out, "{:<20}  {}", "", plain(&command(deletion, &flags)))?;
+            writeln!(out, "{:<20}  {}", "", plain(&command(deletion, past, &flags)))?;
         }
     }
     out.flush()
@@ -151,7 +159,7 @@ fn summary(deletion: &Deletion) -> String {
 
 /// A name means its newest deletion, so an older one is named by its revision. All that went in one
 /// gap has the same revision, and is named along with the state before it.
-fn command(deletion: &Deletion, flags: &[String]) -> String {
+fn command(deletion: &Deletion, past: &Past<'_>, flags: &[String]) -> String {
     let is_newest = deletion.roots.iter().all(|it| !it.is_back && !it.was_unfinished);
     let in_namespace = |namespace: &str| {
         ["-n", namespace]
@@ -173,14 +181,16 @@ fn command(deletion: &Deletion, flags: &[String]) -> String {
     let revision = deletion.began.revision;
     let words = match deletion.unseen() {
         Some(GoneIn::Restore) if is_newest && deletion.release.is_none() => names,
-        Some(_) => [names, vec!["--revision".to_owned(), (revision - 1).to_string()]].concat(),
+        Some(_) => {
+            [names, past.options_for(Mark { revision: revision - 1, ..deletion.began })].concat()
+        }
         None if is_newest && deletion.roots.len() == 1 => names,
         None => vec!["--deletion".to_owned(), revision.to_string()],
     };
     format!("holdfast kube undelete {}", shell_line(&[&words, flags].concat()))
 }
 
-fn as_json(deletion: &Deletion, flags: &[String]) -> Value {
+fn as_json(deletion: &Deletion, command: &str) -> Value {
     let object = |it: &Place| json!({"type": type_name(&it.folder), "namespace": it.namespace, "name": it.name});
     json!({
         "revision": deletion.began.revision,
@@ -190,6 +200,6 @@ fn as_json(deletion: &Deletion, flags: &[String]) -> Value {
         "unseen": deletion.unseen().map(|it| if it == GoneIn::Gap { "gap" } else { "restore" }),
         "deleted": Value::from_iter(deletion.roots.iter().map(|it| object(&it.place))),
         "deleted_with_them": Value::from_iter(deletion.others.iter().map(object)),
-        "command": command(deletion, flags),
+        "command": command,
     })
 }

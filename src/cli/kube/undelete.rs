@@ -278,7 +278,7 @@ async fn carry_out(
         is_whole = false;
         let advice = match has_additions {
             true => format!("give --deletion {} instead of the names", revision + 1),
-            false => format!("add --revision {revision}"),
+            false => format!("add {}", choice.options),
         };
         arguments.say(format_args!(
             "Nothing was changed: what you named was created again after that deletion. To carry \

@@ -199,6 +199,30 @@ async fn deletions_are_followed_across_a_restore() {
 }
 
 #[tokio::test]
+async fn the_command_for_a_lost_object_means_the_history_that_had_it() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let map = |uid| object("configmaps/n/a", "ConfigMap", json!({"metadata": {"uid": uid}}));
+    let fork = write(&etcd.client(), [config_map("n/other")]).await;
+    let end = write(&etcd.client(), [map("lost")]).await;
+    site.back_up().await;
+    restore_in_place(&site, &mut etcd, &format!("--revision {fork} --bump none")).await;
+    assert_eq!(write(&etcd.client(), [map("new")]).await, end);
+    site.back_up().await;
+
+    let listed = deletions(&site).await;
+    let printed = listed[0].split_once(": ").unwrap().1;
+    let same_number = format!("configmap/a -n n --revision {end}");
+    for (words, uid) in [(printed, "lost"), (&same_number, "new")] {
+        let line = format!("kube get {words} -o jsonpath={{.metadata.uid}}");
+        let answer = on_vault(&site, &line).await;
+        let advice = format!("add {} for that one", &printed[same_number.len() + 1..]);
+        assert_eq!(warnings(&answer).contains(&advice), uid == "new", "{}", messages(&answer));
+        assert_eq!(out(answer).trim(), uid, "{line}");
+    }
+}
+
+#[tokio::test]
 async fn each_uninstall_of_a_release_has_its_own_command() {
     let mut log = Recorded::start().await;
     let key = |version: u8| gone(&format!("secrets/h/sh.helm.release.v1.blog.v{version}"));

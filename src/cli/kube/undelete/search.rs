@@ -31,6 +31,8 @@ pub(super) struct Choice {
     pub(super) roots: Vec<Place>,
     /// When it was.
     pub(super) time: String,
+    /// The options that choose it.
+    pub(super) options: String,
     /// Why it is this state.
     pub(super) reason: String,
     /// Whether it was chosen for a deletion that the backup has.
@@ -51,12 +53,13 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    fn new(state: State, roots: Vec<Place>, moment: Moment) -> Choice {
+    fn new(past: &Past<'_>, state: State, roots: Vec<Place>, moment: Moment) -> Choice {
         let notes = moment.selected.notes.iter().filter_map(|it| it.strip_prefix(WARNING));
         // A snapshot does not tell when its earlier revisions were written.
         let limit = if moment.selected.trim_to.is_some() { "before " } else { "" };
         Choice {
             time: format!("{limit}{}", text::time(state.time_ms)),
+            options: past.options_for(past.mark_of(&moment.selected)).join(" "),
             state,
             roots,
             printed: notes.map(str::to_owned).collect(),
@@ -145,18 +148,18 @@ impl Search<'_> {
                 let choice = Choice { gone, ..self.before(moment).await? };
                 ensure!(
                     unseen.is_none(),
-                    "the backup has no deletion of {}, only {}. Add --revision {} for all that \
+                    "the backup has no deletion of {}, only {}. Add {} for all that \
                      matches there, or name the objects; `holdfast kube deleted` lists them",
                     choice.gone.first().map(title).unwrap_or_default(),
                     choice.reason,
-                    choice.state.revision
+                    choice.options
                 );
                 ensure!(
                     is_certain,
                     "the last matching deletion that the backup has may not be the last one: {}. Add \
-                     --revision {} to take it, or choose a later moment",
+                     {} to take it, or choose a later moment",
                     [warnings, self.past.damage()].concat().join("; "),
-                    choice.state.revision
+                    choice.options
                 );
                 (choice, None)
             }
@@ -186,7 +189,7 @@ impl Search<'_> {
                 title(absent)
             );
         }
-        Ok(Choice::new(state, moment.roots.iter().cloned().collect(), moment))
+        Ok(Choice::new(&self.past, state, moment.roots.iter().cloned().collect(), moment))
     }
 
     /// All that matches in the state that the options give, or else in the newest.
@@ -205,7 +208,7 @@ impl Search<'_> {
         });
         let roots = Vec::from_iter(roots.map(|it| it.place()));
         let warnings = Vec::from_iter(self.past.gap_after(&moment.selected));
-        Ok(Choice { warnings, ..Choice::new(state, roots, moment) })
+        Ok(Choice { warnings, ..Choice::new(&self.past, state, roots, moment) })
     }
 
     /// What the named objects that the plan keeps, and those that it creates, may lack.
@@ -266,7 +269,7 @@ impl Search<'_> {
         if series.gone.is_empty() {
             return Ok(());
         }
-        let Choice { state, mut roots, .. } = self.at_chosen_state("").await?;
+        let Choice { state, mut roots, options, .. } = self.at_chosen_state("").await?;
 
         let is_routine = |it: &Place| {
             is_short_lived(&it.folder)
@@ -279,12 +282,11 @@ impl Search<'_> {
         match plan.steps.iter().find(|it| it.is_missing() && roots.contains(&it.place)) {
             None => Ok(()),
             Some(step) => bail!(
-                "{} is missing too, and the backup does not have its deletion yet. Add --revision \
-                 {} for what is missing since the backup's last state, or --revision {} to include \
-                 the deletion before that",
+                "{} is missing too, and the backup does not have its deletion yet. Add {options} \
+                 for what is missing since the backup's last state, or {} to include the deletion \
+                 before that",
                 title(&step.place),
-                state.revision,
-                series.state.revision
+                series.options
             ),
         }
     }
