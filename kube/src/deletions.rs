@@ -400,14 +400,18 @@ pub fn may_be_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     }
 }
 
-/// Whether it counts as that near. Without times, each revision counts as 100 ms.
+/// Whether the times of two writes in one history prove that.
+pub fn must_be_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
+    earlier.time_ms.and(later.time_ms).is_some()
+        && later.served_ms.1 - earlier.served_ms.0 <= limit_ms
+}
+
+/// Whether it counts as that near. Where the times leave it open, each revision counts as 100 ms.
 pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
-    match (earlier.time_ms, later.time_ms) {
-        _ if !may_be_near(earlier, later, limit_ms) => false,
-        _ if earlier.history != later.history => true,
-        (Some(earlier), Some(later)) => later - earlier <= limit_ms,
-        _ => later.revision - earlier.revision <= limit_ms / 100,
-    }
+    may_be_near(earlier, later, limit_ms)
+        && (earlier.history != later.history
+            || must_be_near(earlier, later, limit_ms)
+            || later.revision - earlier.revision <= limit_ms / 100)
 }
 
 /// For each trace, the one that caused it.
@@ -546,22 +550,26 @@ mod tests {
     }
 
     #[test]
-    fn a_time_rules_out_what_few_revisions_suggest() {
+    fn revisions_decide_what_is_near_only_where_the_times_leave_it_open() {
         let in_snapshot = |revision, served_ms| Mark { served_ms, ..Mark::new(0, revision, None) };
-        let late = Mark { served_ms: (1_500, 9_000), ..Mark::new(0, 11, Some(9_000)) };
+        let late =
+            |revision, at| Mark { served_ms: (1_500, at), ..Mark::new(0, revision, Some(at)) };
+        let earlier = Mark::new(0, 10, Some(1_000));
+        // How many of the three tests it passes, from the weakest on.
         for (later, expected) in [
-            (Mark::new(0, 900, Some(2_000)), (true, true)),
-            (Mark::new(0, 11, Some(2_001)), (false, false)),
-            (in_snapshot(11, (2_000, 9_000)), (true, true)),
-            (in_snapshot(900, (2_000, 9_000)), (false, true)),
-            (in_snapshot(11, (2_001, 9_000)), (false, false)),
-            (late, (false, true)),
-            (Mark::new(1, 11, Some(1_000)), (false, false)),
+            (Mark::new(0, 900, Some(2_000)), 3),
+            (Mark::new(0, 11, Some(2_001)), 0),
+            (in_snapshot(20, (2_000, 9_000)), 2),
+            (in_snapshot(21, (2_000, 9_000)), 1),
+            (in_snapshot(11, (2_001, 9_000)), 0),
+            (late(900, 2_000), 3),
+            (late(20, 2_001), 2),
+            (late(21, 2_001), 1),
         ] {
-            let earlier = Mark::new(0, 10, Some(1_000));
-            let found = (is_near(earlier, later, 1_000), may_be_near(earlier, later, 1_000));
-            assert_eq!(found, expected, "{later:?}");
+            let found = [may_be_near, is_near, must_be_near].map(|it| it(earlier, later, 1_000));
+            assert_eq!(found, [1, 2, 3].map(|it| it <= expected), "{later:?}");
         }
+        assert!(!is_near(earlier, Mark::new(1, 11, Some(1_000)), 1_000));
     }
 
     fn summary(traces: Vec<Trace>) -> Vec<String> {

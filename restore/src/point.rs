@@ -131,8 +131,8 @@ fn with_history_warning(
     });
     let warning = other.map(|(base, _)| {
         format!(
-            "the history before the cluster's last restore has another revision {revision}; add \
-             --snapshot {} for that one",
+            "the history before the cluster's last restore has another revision {revision}; choose \
+             that one with --time, or add --snapshot {}",
             base.number
         )
     });

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_kube::deletions::{
-    Deletion, Mark, Trace, is_container, is_going, is_inside, is_near, may_be_near,
+    Deletion, Mark, Trace, is_container, is_going, is_inside, is_near, may_be_near, must_be_near,
     recorded_release,
 };
 use holdfast_kube::layout::{CLAIMS, Place};
@@ -229,8 +229,10 @@ impl Past<'_> {
         } else {
             let count = text::count(count, "object");
             moment.reason += &format!(", and {count} deleted in the minute before");
-            let mut marks = own.iter().map(|it| it.began).chain(roots.first().map(|it| it.began));
-            if marks.any(|it| it.time_ms.is_none()) {
+            let is_certain = |it: &Deletion| {
+                roots.first().is_some_and(|first| must_be_near(it.began, first.began, SERIES_MS))
+            };
+            if !own.iter().all(is_certain) {
                 moment.warn(GUESSED);
             }
         }

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use holdfast_kube::State;
 use holdfast_kube::deletions::{
     Deletion, GoneIn, Mark, Trace, group, is_container, is_going, is_near, is_short_lived,
-    recorded_release,
+    must_be_near, recorded_release,
 };
 use holdfast_kube::layout::{NAMESPACES, Place};
 use holdfast_kube::print::title;
 use holdfast_kube::undelete::is_unfinished;
-use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
 
 use super::deletions::{Past, Since};
@@ -29,8 +29,8 @@ use crate::text;
 pub(super) const SERIES_MS: i64 = 60_000;
 
 /// The warning for [`is_guessed`].
-pub const GUESSED: &str = "a snapshot has no times, so deletions that are few revisions apart count \
-    as one there, although they may have nothing to do with each other";
+pub const GUESSED: &str = "the backup has no exact times for these deletions, so those that are few \
+    revisions apart count as one, although they may have nothing to do with each other";
 const BEFORE_GAP: &str =
     "the last state that has it: the vault lacks the beginning of its deletion";
 const BEFORE_RESTORE: &str = "the last state that has it: the cluster was restored without it";
@@ -174,7 +174,9 @@ fn minute_before(write: Mark) -> Since {
 
 /// Whether these deletions count as one only because few revisions lie between them.
 pub fn is_guessed(roots: &[Trace]) -> bool {
-    roots.len() > 1 && roots.iter().any(|it| it.began.time_ms.is_none())
+    let mut marks = Vec::from_iter(roots.iter().map(|it| it.began));
+    marks.sort();
+    marks.windows(2).any(|pair| !must_be_near(pair[0], pair[1], SERIES_MS))
 }
 
 /// Leaves out the controllers' deletions, if there are others.
@@ -299,10 +301,18 @@ impl Past<'_> {
                 other => other?,
             };
             let entry = find(self.chain, &selected, self.reader, place).await?;
+            let Some(entry) = entry else { continue };
             let is_chosen = deletion.is_some_and(|it| it.was_unfinished);
-            let is_partial = |it: Object| is_going(&it) || is_unfinished(&it) && !is_chosen;
-            if entry.is_some_and(|it| !object(self.reader, &it).is_ok_and(is_partial)) {
-                return Ok((selected, reason));
+            match object(self.reader, &entry) {
+                // A damaged part of the log has hidden this write.
+                Ok(it)
+                    if is_going(&it) && deletion.is_some_and(|own| own.uid() == Some(it.uid())) =>
+                {
+                    let began = Mark::new(history, entry.mod_revision, None);
+                    states.push_front((began.revision - 1, before(began, None)));
+                }
+                Ok(it) if is_going(&it) || is_unfinished(&it) && !is_chosen => {}
+                _ => return Ok((selected, reason)),
             }
         }
         Err(MomentError::Unknown(title(place)))

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::daemon::logged::delete;
-use crate::daemon::recorded::{Recorded, between_ms, json as printed_json, warnings};
+use crate::daemon::recorded::{Damage, Recorded, between_ms, json as printed_json, warnings};
 use crate::daemon::running::configure;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
@@ -216,7 +216,7 @@ async fn the_command_for_a_lost_object_means_the_history_that_had_it() {
     for (words, uid) in [(printed, "lost"), (&same_number, "new")] {
         let line = format!("kube get {words} -o jsonpath={{.metadata.uid}}");
         let answer = on_vault(&site, &line).await;
-        let advice = format!("add {} for that one", &printed[same_number.len() + 1..]);
+        let advice = format!("or add {}", &printed[same_number.len() + 1..]);
         assert_eq!(warnings(&answer).contains(&advice), uid == "new", "{}", messages(&answer));
         assert_eq!(out(answer).trim(), uid, "{line}");
     }
@@ -318,10 +318,13 @@ async fn deletions_on_both_sides_of_a_gap_do_not_share_a_moment() {
 #[tokio::test]
 async fn a_deletion_is_not_followed_across_a_gap_to_an_earlier_object_of_its_name() {
     let mut log = Recorded::start().await;
-    let going = || object("configmaps/n/a", "ConfigMap", terminating());
-    log.write([config_map("n/a")]).await;
-    log.write([going()]).await;
-    for step in [gone("configmaps/n/a"), config_map("n/a"), going()] {
+    let version = |uid: &str, mut fields: Value| {
+        fields["metadata"]["uid"] = uid.into();
+        object("configmaps/n/a", "ConfigMap", fields)
+    };
+    log.write([version("old", json!({}))]).await;
+    log.write([version("old", terminating())]).await;
+    for step in [gone("configmaps/n/a"), version("new", json!({})), version("new", terminating())] {
         write(&log.client, [step]).await;
     }
     log.make_gap().await;
@@ -391,22 +394,50 @@ async fn an_earlier_deletion_at_an_unknown_time_is_named() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_was_received_late_names_the_one_before_the_outage() {
-    for (is_late, minutes) in [(true, 10), (false, 10), (false, 0)] {
+async fn what_an_agent_received_late_is_compared_by_revisions_with_a_warning() {
+    // Which of the two deletions come late, the minutes between them, and whether etcd was busy.
+    for (late, minutes, is_busy, expected) in [
+        ([false, false], 0, false, [false, false]),
+        ([false, false], 10, false, [false, false]),
+        ([false, true], 10, false, [true, false]),
+        ([true, true], 0, false, [true, false]),
+        ([true, false], 0, false, [true, false]),
+        ([true, true], 0, true, [false, true]),
+    ] {
         let mut log = Recorded::start().await;
         log.write([object("namespaces/n", "Namespace", json!({})), config_map("n/a")]).await;
-        let (earlier, time_ms) =
-            (write(&log.client, [gone("configmaps/n/a")]).await, between_ms().await);
-        log.recorder.record_at(earlier, time_ms).await;
-        let revision = write(&log.client, [gone("namespaces/n")]).await;
-        if is_late {
-            log.recorder.late(revision, time_ms);
+        let outage_ms = between_ms().await;
+        let first_ms = outage_ms + i64::from(late[0]) * 600_000;
+        let steps = [("configmaps/n/a", first_ms), ("namespaces/n", first_ms + minutes * 60_000)];
+        for ((path, time_ms), is_late) in steps.into_iter().zip(late) {
+            if is_busy && path == "namespaces/n" {
+                be_busy(&log.etcd).await;
+            }
+            let revision = write(&log.client, [gone(path)]).await;
+            if is_late {
+                log.recorder.late(revision, outage_ms);
+            }
+            log.recorder.record_at(revision, time_ms).await;
         }
-        log.recorder.record_at(revision, time_ms + minutes * 60_000).await;
         let said = undelete(&log.site, "ns/n").await;
-        let warning = format!("what was deleted from it in revision {earlier}");
-        assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_late, "{said}");
+        let found =
+            ["has no exact times", "does not tell how much earlier"].map(|it| said.contains(it));
+        assert!(said.contains(NO_CLUSTER) && found == expected, "{late:?} {minutes}: {said}");
     }
+}
+
+#[tokio::test]
+async fn a_deletion_whose_first_write_is_damaged_is_followed_through_the_next_snapshot() {
+    let mut log = Recorded::start().await;
+    let going = || object("namespaces/n", "Namespace", terminating());
+    log.write([object("namespaces/n", "Namespace", json!({})), config_map("n/a")]).await;
+    let (_, first) = log.write([going()]).await;
+    for step in [gone("configmaps/n/a"), going(), gone("namespaces/n")] {
+        log.write([step]).await;
+    }
+    log.site.back_up().await;
+    let _damaged = Damage::Flipped.to(&first);
+    assert_has(&undelete(&log.site, "ns/n").await, &[NO_CLUSTER]);
 }
 
 #[tokio::test]
@@ -416,7 +447,7 @@ async fn what_only_revisions_put_into_the_minute_before_gets_a_warning() {
     log.write([gone("configmaps/n/a")]).await;
     write(&log.client, [gone("namespaces/n")]).await;
     log.site.back_up().await;
-    assert_has(&undelete(&log.site, "ns/n").await, &["a snapshot has no times", NO_CLUSTER]);
+    assert_has(&undelete(&log.site, "ns/n").await, &["has no exact times", NO_CLUSTER]);
 }
 
 /// Writes more revisions than count as a minute, and gives the last one.
