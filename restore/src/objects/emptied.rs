@@ -59,32 +59,39 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
     }
 }
 
-/// The deletions that have taken something from some containers in the minute before their own.
-struct JustBefore {
-    /// Those that began inside of a container, oldest first.
-    inside: Vec<Deletion>,
-    /// Those that began elsewhere, oldest first.
-    outside: Vec<Deletion>,
-    /// The last one that does not count as that near, although no time rules it out.
-    doubtful: Option<Deletion>,
-}
-
-impl JustBefore {
-    fn among(mut all: Vec<Deletion>, roots: &[Trace]) -> JustBefore {
-        let first = roots.first().map(|it| it.began).unwrap_or_default();
-        all.retain(|it| {
-            it.began < first
-                && may_be_near(it.began, first, SERIES_MS)
-                && !it.is_routine
-                && it.unseen().is_none()
-                && roots.iter().any(|root| it.has_taken_from(root))
-        });
-        let doubtful = all.extract_if(.., |it| !is_near(it.began, first, SERIES_MS)).last();
-        let is_contained =
-            |it: &Trace| roots.iter().any(|root| is_inside(&root.place, it.place.parts()));
-        let (inside, outside) = all.into_iter().partition(|it| it.roots.iter().any(is_contained));
-        JustBefore { inside, outside, doubtful }
+/// The deletions that began inside of `roots` in the minute before, oldest first. Warns of others
+/// that took something from them and may be that recent.
+fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> Vec<Deletion> {
+    let first = roots.first().map(|it| it.began).unwrap_or_default();
+    all.retain(|it| {
+        it.began < first
+            && may_be_near(it.began, first, SERIES_MS)
+            && !it.is_routine
+            && it.unseen().is_none()
+            && roots.iter().any(|root| it.has_taken_from(root))
+    });
+    let doubtful = all.extract_if(.., |it| !is_near(it.began, first, SERIES_MS)).last();
+    if let Some(earlier) = doubtful {
+        moment.warn(&format!(
+            "what was deleted from it in revision {} is not in this plan, and the backup does \
+             not tell how much earlier that was; `holdfast kube deleted` lists it",
+            earlier.began.revision
+        ));
     }
+
+    let is_contained =
+        |it: &Trace| roots.iter().any(|root| is_inside(&root.place, it.place.parts()));
+    let (mut own, mut others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|it| it.roots.iter().any(is_contained));
+    others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
+    for other in others.iter().take(MOST_DELETIONS) {
+        moment.warn(&format!(
+            "what another deletion removed from it just before is not in this plan; \
+             --deletion {} returns that",
+            other.began.revision
+        ));
+    }
+    own
 }
 
 impl Past<'_> {
@@ -166,23 +173,7 @@ impl Past<'_> {
         roots: &[Trace],
         deletions: Vec<Deletion>,
     ) -> Result<(), MomentError> {
-        let JustBefore { inside: mut own, outside: mut others, doubtful } =
-            JustBefore::among(deletions, roots);
-        if let Some(earlier) = doubtful {
-            moment.warn(&format!(
-                "what was deleted from it in revision {} is not in this plan, and the backup does \
-                 not tell how much earlier that was; `holdfast kube deleted` lists it",
-                earlier.began.revision
-            ));
-        }
-        others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
-        for other in others.iter().take(MOST_DELETIONS) {
-            moment.warn(&format!(
-                "what another deletion removed from it just before is not in this plan; \
-                 --deletion {} returns that",
-                other.began.revision
-            ));
-        }
+        let own = just_before(moment, roots, deletions);
         if own.is_empty() {
             return Ok(());
         }
