@@ -67,6 +67,23 @@ impl Drill for FakeDrill {
     }
 }
 
+/// A drill that tells which state a kill at its beginning would leave.
+struct Observer(std::path::PathBuf, mpsc::Sender<AgentState>);
+
+#[async_trait::async_trait(?Send)]
+impl Drill for Observer {
+    async fn prove(
+        &self,
+        _: &mut Vault,
+        _: holdfast_restore::select::Selected,
+        _: bool,
+        _: &DrillConfig,
+    ) -> Result<DrillReport, String> {
+        self.1.send(AgentState::load(&self.0).unwrap()).await.unwrap();
+        std::future::pending().await
+    }
+}
+
 /// The page, as soon as the agent serves it.
 async fn served(address: SocketAddr, path: &str) -> String {
     let end = Instant::now() + Duration::from_secs(90);
@@ -133,6 +150,19 @@ async fn a_failed_drill_is_remembered_until_one_passes() {
     let rounds = site.config(&url, DRILL).rounds("cp-1");
     let health = shared.lock().health().evaluate(&rounds, Timestamp::now());
     assert!(!health.page().contains("drill failed"), "{health:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_alarm_of_a_round_is_on_disk_before_the_next_job_begins() {
+    // The fake member's hash differs, which is an alarm.
+    let (site, (_, url)) = (Site::new().await, Fake::start(database(), Fault::None).await);
+    let ((terminate, signals), (sender, mut seen)) = (mpsc::channel(1), mpsc::channel(1));
+    let parts = Parts { drill: Arc::new(Observer(site.path("state"), sender)), ..parts() };
+    let running = tokio::spawn(daemon(site.config(&url, DRILL), parts, signals));
+    let during = seen.recv().await.unwrap();
+    terminate.send(()).await.unwrap();
+    running.await.unwrap().unwrap();
+    assert!(!during.alarms.is_empty() && during.run_history().last_round.is_some(), "{during:?}");
 }
 
 /// A daemon whose first drill failed, and the address of its pages.

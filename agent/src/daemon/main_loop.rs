@@ -178,6 +178,10 @@ impl Daemon {
                 notify(&[NotifyState::Stopping]);
             }
             let actions = self.cycle.step(event, now);
+            if matches!(event, Event::Finished(..)) {
+                // The next job may follow at once, and run for hours.
+                self.save_state();
+            }
             if self.carry_out(&actions) {
                 break;
             }

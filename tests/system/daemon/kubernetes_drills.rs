@@ -208,6 +208,9 @@ async fn the_agents_failure_at_l7_stands_until_a_drill_reaches_l7() {
     configure(&site, &format!("{QUICK}{section}"), "");
     let mut agent = Agent::start(&site, &[]);
     agent.says(503, "api.yaml does not open all values. They need the key aescbc:v1:gone").await;
+    // The page shows the failure a moment before the state file has it.
+    agent.signal("TERM");
+    agent.ended().await;
     drop(agent);
     let stands = async || {
         site.back_up().await;
