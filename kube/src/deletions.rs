@@ -400,13 +400,15 @@ pub fn may_be_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     }
 }
 
-/// Whether the times of two writes in one history prove that.
+/// Whether the times prove that `later` is at most `limit_ms` after `earlier`. Both must be of one
+/// history.
 pub fn must_be_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     earlier.time_ms.and(later.time_ms).is_some()
         && later.served_ms.1 - earlier.served_ms.0 <= limit_ms
 }
 
-/// Whether it counts as that near. Where the times leave it open, each revision counts as 100 ms.
+/// Whether `later` counts as at most `limit_ms` after `earlier`. Where the times leave that open,
+/// each revision counts as 100 ms.
 pub fn is_near(earlier: Mark, later: Mark, limit_ms: i64) -> bool {
     may_be_near(earlier, later, limit_ms)
         && (earlier.history != later.history

@@ -23,8 +23,6 @@ pub(super) struct Break {
     pub(super) from: Mark,
     /// The snapshot after it.
     pub(super) to: Mark,
-    /// The first revision that this snapshot has, with its time.
-    resumed: Mark,
 }
 
 /// A folder, a namespace and the name of a Helm release.
@@ -47,10 +45,9 @@ impl Past<'_> {
                 true => Some(Mark { revision: base.compact_revision - 1, ..to }),
                 false => (before.route.complete_ms == 0).then_some(from),
             };
-            let resumed = Mark { revision: base.compact_revision, ..to };
             let is_break = last_lacking.is_none_or(|it| it.revision >= from.revision);
             let is_inside = base.time_ms >= since.time_ms && from.revision >= since.revision;
-            (is_break && is_inside).then_some(Break { last_lacking, from, to, resumed })
+            (is_break && is_inside).then_some(Break { last_lacking, from, to })
         };
         let pairs = self.points.restorable.spans.windows(2).rev();
         pairs.filter_map(|pair| between(&pair[0], &pair[1])).collect()
@@ -58,7 +55,7 @@ impl Past<'_> {
 
     /// A warning if the vault may not know all of the minute before the first write of a deletion.
     pub(super) fn gap_before(&self, began: Mark) -> Option<&'static str> {
-        let is_recent = |it: &Break| it.from < began && may_be_near(it.resumed, began, SERIES_MS);
+        let is_recent = |it: &Break| it.from < began && may_be_near(it.to, began, SERIES_MS);
         if self.breaks(Since::default()).iter().any(is_recent) {
             return Some(
                 "a gap in the log or a restore may lie in the minute before this deletion. What \

@@ -8,7 +8,7 @@ use holdfast_kube::deletions::{
     recorded_release,
 };
 use holdfast_kube::layout::{CLAIMS, Place};
-use holdfast_kube::print::title;
+use holdfast_kube::print::{plain, title};
 use holdfast_kube::undelete::{is_unfinished, volume_of};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
@@ -59,6 +59,15 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
     }
 }
 
+/// Names the namespace, the definition or the release of `roots` that a deletion took from.
+fn taken_from(roots: &[Trace], deletion: &Deletion) -> Option<String> {
+    let root = roots.iter().find(|it| deletion.has_taken_from(it))?;
+    Some(match root.release().filter(|_| root.is_uninstall()) {
+        Some((namespace, name)) => format!("Helm release {}/{}", plain(namespace), plain(name)),
+        None => title(&root.place),
+    })
+}
+
 /// The deletions that began inside of `roots` in the minute before, oldest first. Warns of others
 /// that took something from them and may be that recent.
 fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> Vec<Deletion> {
@@ -73,8 +82,9 @@ fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> 
     let doubtful = all.extract_if(.., |it| !is_near(it.began, first, SERIES_MS)).last();
     if let Some(earlier) = doubtful {
         moment.warn(&format!(
-            "what was deleted from it in revision {} is not in this plan, and the backup does \
+            "what was deleted from {} in revision {} is not in this plan, and the backup does \
              not tell how much earlier that was; `holdfast kube deleted` lists it",
+            taken_from(roots, &earlier).unwrap_or_default(),
             earlier.began.revision
         ));
     }
@@ -86,8 +96,9 @@ fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> 
     others.extend(own.drain(..own.len().saturating_sub(MOST_DELETIONS)));
     for other in others.iter().take(MOST_DELETIONS) {
         moment.warn(&format!(
-            "what another deletion removed from it just before is not in this plan; \
+            "what another deletion removed from {} just before is not in this plan; \
              --deletion {} returns that",
+            taken_from(roots, other).unwrap_or_default(),
             other.began.revision
         ));
     }

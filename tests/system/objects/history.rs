@@ -388,7 +388,7 @@ async fn an_earlier_deletion_at_an_unknown_time_is_named() {
     site.back_up().await;
     for (name, is_emptied) in [("n", true), ("whole", false)] {
         let said = undelete(&site, &format!("ns/{name}")).await;
-        let warning = format!("what was deleted from it in revision {earlier}");
+        let warning = format!("what was deleted from namespace {name} in revision {earlier}");
         assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_emptied, "{said}");
     }
 }

@@ -639,7 +639,10 @@ async fn each_of_several_objects_comes_back_with_what_it_had_at_its_own_deletion
     cluster.kubectl("delete deploy/blog");
     run(&mut cluster.api.client("helm", &words("uninstall blog")));
     let plan = cluster.undelete("--helm-release blog --dry-run").await;
-    assert_has(&messages(&plan), &["another deletion removed from it just before"]);
+    assert_has(
+        &messages(&plan),
+        &["another deletion removed from Helm release default/blog just before"],
+    );
 
     for line in ["create ns stays", "create cm a -n stays", "create ns goes", "delete ns goes"] {
         cluster.kubectl(line);
@@ -834,7 +837,7 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
 
     cluster.kubectl("delete ns files");
     let twice = failure(&cluster.undelete("ns/files --dry-run").await);
-    assert_has(&twice, &["another deletion removed from it"]);
+    assert_has(&twice, &["another deletion removed from namespace files"]);
     cluster.kubectl("create ns files");
     let blocked = failure(&cluster.undelete("pvc/data -n files").await);
     assert_has(&blocked, &[&format!("BLOCKED    persistentvolumeclaim files/data: {earlier}")]);
