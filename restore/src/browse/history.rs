@@ -71,6 +71,8 @@ pub struct KeyHistory<'a> {
     parts: Vec<Part<'a>>,
     /// The parts that end before this time are left out when their turn comes.
     skipped_before_ms: i64,
+    /// How far back the caller will read; `None`: it may stop anywhere.
+    goal: Option<RecoveryPoint>,
     /// What was read and not returned yet, oldest first.
     changes: Vec<KeyChange>,
     unknown: Vec<Unknown>,
@@ -165,6 +167,7 @@ impl<'a> KeyHistory<'a> {
             wanted: Wanted { keys, values: Values::Start },
             parts,
             skipped_before_ms: i64::MIN,
+            goal: None,
             changes: Vec::new(),
             unknown: Vec::new(),
             obstacles,
@@ -213,9 +216,10 @@ impl<'a> KeyHistory<'a> {
         });
     }
 
-    /// Reads the next snapshot beside the log that follows it. That pays for a caller who will come
-    /// to it.
-    pub fn read_ahead(&mut self) {
+    /// For a caller who will go back to the revision or the time of `goal`: asks for much of the
+    /// log at once, and reads the next snapshot beside the log that follows it.
+    pub fn read_ahead(&mut self, goal: RecoveryPoint) {
+        self.goal = Some(goal);
         let is_due = |part: &Part<'_>| matches!(part, Part::Snapshot(..)) && !self.is_skipped(part);
         let next = self.parts.iter().rposition(is_due);
         if let Some(at) = next
@@ -241,9 +245,17 @@ impl<'a> KeyHistory<'a> {
                 Part::Log(span, through, objects) => {
                     let mut objects = objects.unwrap_or_else(|| {
                         let keys = self.wanted.keys.clone();
-                        self.restorable
-                            .log
-                            .backward(&span.route, Arc::new(move |key| keys.writes(key)))
+                        let start = RecoveryPoint {
+                            revision: span.base.revision,
+                            time_ms: span.base.moment_ms(),
+                        };
+                        let percent =
+                            self.goal.map_or(0, |goal| percent_after(goal, start, span.end()));
+                        self.restorable.log.backward(
+                            &span.route,
+                            Arc::new(move |key| keys.writes(key)),
+                            percent,
+                        )
                     });
                     match objects.next().await {
                         None => continue,
@@ -332,5 +344,29 @@ impl<'a> KeyHistory<'a> {
         let (task, handle) = scan.remote_handle();
         tokio::spawn(task);
         handle
+    }
+}
+
+/// How much of the way from `start` to `end` is after both the revision and the time of `goal`.
+fn percent_after(goal: RecoveryPoint, start: RecoveryPoint, end: RecoveryPoint) -> usize {
+    let percent = |goal: i64, start: i64, end: i64| match goal <= start {
+        true => 100,
+        false => end.saturating_sub(goal).saturating_mul(100) / end.saturating_sub(start).max(1),
+    };
+    let of_revisions = percent(goal.revision, start.revision, end.revision);
+    of_revisions.min(percent(goal.time_ms, start.time_ms, end.time_ms)).try_into().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearer_of_revision_and_time_limits_a_search() {
+        let point = |(revision, time_ms)| RecoveryPoint { revision, time_ms };
+        let percent = |goal, end| percent_after(point(goal), point((100, 1000)), point(end));
+        let goals = [(0, 0), (150, 0), (0, 1900), (150, 1200), (201, 0), (0, i64::MAX)];
+        assert_eq!(goals.map(|goal| percent(goal, (200, 2000))), [100, 50, 10, 50, 0, 0]);
+        assert_eq!(goals.map(|goal| percent(goal, (100, 1000))), [100, 0, 0, 0, 0, 0]);
     }
 }

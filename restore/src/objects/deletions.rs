@@ -15,6 +15,7 @@ use holdfast_kube::state::Reader;
 use holdfast_kube::undelete::is_unfinished;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::log::Writes;
+use holdfast_vault::restorable::RecoveryPoint;
 
 use super::breaks::Break;
 use super::object;
@@ -187,7 +188,7 @@ impl<'a> Past<'a> {
     ) -> Result<Option<(Place, KeyChange)>, BrowseError> {
         history.skip_before(since.time_ms);
         history.skip_below(lineage, since.revision);
-        history.read_ahead();
+        history.read_ahead(RecoveryPoint { revision: since.revision, time_ms: since.time_ms });
 
         let is_inside = |it: &KeyChange| {
             it.served_ms.1 >= since.time_ms && it.entry.mod_revision >= since.revision

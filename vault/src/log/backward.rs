@@ -36,13 +36,15 @@ type Object = (OpenedLog, Vec<OwnedRecord>);
 
 impl Log {
     /// The objects of a route that may change a wanted key, newest first, each with the records
-    /// that the route takes from it. After a lost object the stream goes on.
+    /// that the route takes from it. After a lost object the stream goes on. The caller expects to
+    /// go through at least `percent` of the route.
     pub fn backward(
         &self,
         route: &Route,
         wanted: KeyFilter,
+        percent: usize,
     ) -> BoxStream<'static, Result<Object, ChainError>> {
-        // Each part lies in one block of one leg. Few come first, since most searches end early.
+        // Each part lies in one block of one leg.
         let mut parts = Vec::new();
         for leg in &route.legs {
             let mut start = leg.numbers.start;
@@ -52,7 +54,9 @@ impl Log {
                 start = end;
             }
         }
-        let steps = std::iter::successors(Some(2), |count| Some(BLOCKS_AHEAD.min(count * 4)));
+        // Few come first, since most searches end early.
+        let first = (parts.len() * percent / 100).clamp(2, BLOCKS_AHEAD);
+        let steps = std::iter::successors(Some(first), |count| Some(BLOCKS_AHEAD.min(count * 4)));
         let batches = steps.map_while(move |count| {
             (!parts.is_empty()).then(|| parts.split_off(parts.len().saturating_sub(count)))
         });
