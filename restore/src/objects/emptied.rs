@@ -24,6 +24,8 @@ use crate::text;
 
 /// Each deletion needs a state of its own.
 const MOST_DELETIONS: usize = 16;
+/// The most containers that a warning names.
+const MOST_NAMED: usize = 5;
 const VOLUMES: &str = "persistentvolumes";
 
 /// Objects that a moment lacks, and a state that has them.
@@ -59,13 +61,18 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
     }
 }
 
-/// Names the namespace, the definition or the release of `roots` that a deletion took from.
-fn taken_from(roots: &[Trace], deletion: &Deletion) -> Option<String> {
-    let root = roots.iter().find(|it| deletion.has_taken_from(it))?;
-    Some(match root.release().filter(|_| root.is_uninstall()) {
+/// Names the namespaces, definitions and releases of `roots` that a deletion took from.
+fn taken_from(roots: &[Trace], deletion: &Deletion) -> String {
+    let name = |root: &Trace| match root.release().filter(|_| root.is_uninstall()) {
         Some((namespace, name)) => format!("Helm release {}/{}", plain(namespace), plain(name)),
         None => title(&root.place),
-    })
+    };
+    let mut names = Vec::from_iter(roots.iter().filter(|it| deletion.has_taken_from(it)).map(name));
+    if names.len() > MOST_NAMED {
+        let more = names.drain(MOST_NAMED..).len();
+        names.push(format!("and {more} more"));
+    }
+    names.join(", ")
 }
 
 /// The deletions that began inside of `roots` in the minute before, oldest first. Warns of others
@@ -79,12 +86,14 @@ fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> 
             && it.unseen().is_none()
             && roots.iter().any(|root| it.has_taken_from(root))
     });
-    let doubtful = all.extract_if(.., |it| !is_near(it.began, first, SERIES_MS)).last();
-    if let Some(earlier) = doubtful {
+    let doubtful = Vec::from_iter(all.extract_if(.., |it| !is_near(it.began, first, SERIES_MS)));
+    for earlier in
+        roots.iter().filter_map(|root| doubtful.iter().rfind(|it| it.has_taken_from(root)))
+    {
         moment.warn(&format!(
             "what was deleted from {} in revision {} is not in this plan, and the backup does \
              not tell how much earlier that was; `holdfast kube deleted` lists it",
-            taken_from(roots, &earlier).unwrap_or_default(),
+            taken_from(roots, earlier),
             earlier.began.revision
         ));
     }
@@ -98,7 +107,7 @@ fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> 
         moment.warn(&format!(
             "what another deletion removed from {} just before is not in this plan; \
              --deletion {} returns that",
-            taken_from(roots, other).unwrap_or_default(),
+            taken_from(roots, other),
             other.began.revision
         ));
     }

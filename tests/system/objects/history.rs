@@ -379,10 +379,12 @@ async fn an_earlier_deletion_at_an_unknown_time_is_named() {
     let client = etcd.client();
     let namespace = |name| object(&format!("namespaces/{name}"), "Namespace", json!({}));
     write(&client, [namespace("n"), namespace("whole"), config_map("n/a")]).await;
+    write(&client, [namespace("m"), config_map("m/a")]).await;
     prepare(&site, &etcd).await;
     let earlier = write(&client, [gone("configmaps/n/a")]).await;
+    write(&client, [gone("configmaps/m/a")]).await;
     be_busy(&etcd).await;
-    for name in ["n", "whole"] {
+    for name in ["n", "m", "whole"] {
         write(&client, [gone(&format!("namespaces/{name}"))]).await;
     }
     site.back_up().await;
@@ -391,6 +393,8 @@ async fn an_earlier_deletion_at_an_unknown_time_is_named() {
         let warning = format!("what was deleted from namespace {name} in revision {earlier}");
         assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_emptied, "{said}");
     }
+    let both = undelete(&site, "ns/n ns/m").await;
+    assert_has(&both, &["deleted from namespace n in", "deleted from namespace m in"]);
 }
 
 #[tokio::test]
