@@ -354,7 +354,10 @@ impl Findings {
             add(text.clone(), 0);
         }
         for problem in reported() {
-            add(problem.text.clone(), problem.since_ms);
+            let writer = self.status.as_ref().map(|status| &status.host);
+            let other = problem.origin.as_ref().filter(|origin| Some(&origin.host) != writer);
+            let host = other.map(|origin| format!(" (found on {})", origin.host));
+            add(problem.text.clone() + &host.unwrap_or_default(), problem.since_ms);
         }
         if let Some((text, since_ms)) = self.failed_drill() {
             // The agent lists a drill that failed among its problems.

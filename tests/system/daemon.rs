@@ -27,6 +27,7 @@ mod replicas;
 mod restorable;
 pub(crate) mod running;
 mod secured;
+mod shared_status;
 mod shortfalls;
 mod store;
 mod succession;

@@ -23,6 +23,8 @@ pub const STATUS_LIMIT_BYTES: u64 = 256 << 10;
 const MAX_PROBLEMS: usize = 100;
 /// Longest text that is written, in bytes.
 const TEXT_BYTES: usize = 1000;
+/// The same for the host that found a problem.
+const HOST_BYTES: usize = 255;
 
 /// The agent's status, if the vault has a readable one.
 #[derive(Debug, Clone, PartialEq)]
@@ -165,19 +167,21 @@ fn bounded(status: &Status) -> Status {
     if excess > 0 {
         status.problems.truncate(MAX_PROBLEMS);
         let (id, text) = ("more".to_owned(), format!("{excess} more problems"));
-        status.problems.push(crate::proto::Problem { id, text, since_ms: 0 });
+        status.problems.push(crate::proto::Problem { id, text, since_ms: 0, origin: None });
     }
     let problems = status.problems.iter_mut().flat_map(|one| [&mut one.id, &mut one.text]);
     let round = status.last_round.iter_mut().map(|round| &mut round.outcome);
     let drill = status.failed_drill.iter_mut().flat_map(|one| [&mut one.level, &mut one.reason]);
     let own = [&mut status.host, &mut status.agent_version];
-    problems.chain(round).chain(drill).chain(own).for_each(truncate);
+    problems.chain(round).chain(drill).chain(own).for_each(|text| truncate(text, TEXT_BYTES));
+    let origins = status.problems.iter_mut().filter_map(|one| one.origin.as_mut());
+    origins.for_each(|origin| truncate(&mut origin.host, HOST_BYTES));
     status
 }
 
-fn truncate(text: &mut String) {
-    if text.len() > TEXT_BYTES {
-        let end = (0..=TEXT_BYTES).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+fn truncate(text: &mut String, limit: usize) {
+    if text.len() > limit {
+        let end = (0..=limit).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
         text.truncate(end);
         text.push('…');
     }
@@ -186,13 +190,19 @@ fn truncate(text: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::{FailedDrill, LastRound, Problem};
+    use crate::proto::{FailedDrill, LastRound, Origin, Problem};
     use prost::Message;
 
     #[test]
     fn a_long_status_is_cut_to_the_size_limit() {
         let long = "ä".repeat(50_000);
-        let problem = |since_ms| Problem { id: long.clone(), text: long.clone(), since_ms };
+        let origin = Some(Origin { agent: u64::MAX, host: long.clone(), found_ms: -1 });
+        let problem = |since_ms| Problem {
+            id: long.clone(),
+            text: long.clone(),
+            since_ms,
+            origin: origin.clone(),
+        };
         let status = Status {
             host: long.clone(),
             problems: (0..5000).map(problem).collect(),

@@ -11,7 +11,8 @@ use holdfast_vault::vault::Vault;
 use std::time::{Duration, SystemTime};
 
 fn status(written_ms: i64) -> Status {
-    let problem = Problem { id: "space".into(), text: "the disk is full".into(), since_ms: 5 };
+    let problem =
+        Problem { id: "space".into(), text: "the disk is full".into(), since_ms: 5, origin: None };
     let last_round =
         LastRound { outcome: "stored".into(), completed: true, ..LastRound::default() };
     Status {

@@ -196,8 +196,10 @@ impl Daemon {
         if was_active {
             // With the last log object, so that its loss would show.
             self.log_end = None;
-            let (plan, rounds) =
-                (Plan { has_stopped: true, ..self.plan(Timestamp::now()) }, self.context.rounds());
+            let (plan, rounds) = (
+                Plan { has_stopped: true, is_standby: false, ..self.plan(Timestamp::now()) },
+                self.context.rounds(),
+            );
             let writing = status::write_once(&self.context.shared, &rounds, plan);
             let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
         }
@@ -407,16 +409,15 @@ impl Daemon {
     }
 
     /// The status of the log's writer is the one that counts. An agent that cannot find out who
-    /// that is writes its problems.
+    /// that is writes its problems. One on standby only adds its failed drill.
     fn writes_status(&self, now: Timestamp) -> bool {
         match self.link.role() {
-            Role::Standby => false,
             Role::Undecided if self.context.config.revision_log.is_some() => {
                 let current = self.context.shared.lock();
                 let problems = current.health().problems_and_warnings(&self.context.rounds(), now);
                 !problems.is_empty() && !self.link.is_outsider()
             }
-            Role::Active | Role::Undecided => true,
+            Role::Active | Role::Standby | Role::Undecided => true,
         }
     }
 
@@ -429,6 +430,7 @@ impl Daemon {
             drill: self.cycle.next_drill(now),
             is_scheduled: true,
             has_stopped: false,
+            is_standby: self.link.role() == Role::Standby,
             log_overdue: self.context.config.revision_log.map(|log| log.overdue()),
             log_end: self.log_end.map(|(place, _)| place),
             ..Plan::of(&self.context.config)
@@ -445,19 +447,24 @@ impl Daemon {
         self.link.is_in_round.send_replace(matches!(self.cycle.running(), Some((Job::Round, _))));
         let last_round = self.cycle.run_history().last_round;
         self.link.last_round_ms.send_replace(last_round.map_or(0, Timestamp::as_millisecond));
-        if since.is_none() {
-            if self.worker.as_ref().is_some_and(Worker::has_read_vault) {
-                self.context.metrics.show_no_drill_yet();
-            }
+        if self.worker.as_ref().is_some_and(Worker::has_read_vault) {
+            self.context.metrics.show_no_drill_yet();
+        }
+        // What a job finds is reported when the job has ended. A job that hangs must not silence
+        // the hooks and the status.
+        let is_settled = since.is_none_or(|since| now.duration_since(since) > LONG_JOB);
+        if is_settled || !*self.link.is_in_round.borrow() {
             self.save_state();
             let plan = self.plan(now);
             if self.writes_status(now) {
-                self.status.update(&self.context.shared, &self.context.rounds(), plan);
+                self.status.update(
+                    &self.context.shared,
+                    &self.context.rounds(),
+                    plan,
+                    since.is_some(),
+                );
             }
         }
-        // What a job finds is reported when the job has ended. A job that hangs must not silence
-        // the hooks.
-        let is_settled = since.is_none_or(|since| now.duration_since(since) > LONG_JOB);
         if let (Some(hooks), true) = (&self.hooks, is_settled) {
             hooks.update(self.context.hook_status(now));
         }

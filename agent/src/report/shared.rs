@@ -37,6 +37,8 @@ pub struct CurrentState {
     pub saved: Option<AgentState>,
     /// When the process started.
     pub started: Timestamp,
+    /// When its last completed round that read etcd began; 0: it has had none.
+    pub(crate) examined_ms: i64,
     /// One message for each damaged object that the newest snapshot needs. Updated when a job has
     /// ended, so damage that a round repairs is not reported.
     pub damaged: Vec<String>,

@@ -1,16 +1,22 @@
 //! Writes the agent's status into the vault, for `holdfast status` on any machine.
 //!
-//! The status is written only when it has changed and no job runs, so a bucket that keeps versions
-//! gets few of them. Writing delays no round, and a failure is only a warning.
+//! The status is written only when it has changed, and during a job only when its problems have. So
+//! a bucket that keeps versions gets few of them. Writing delays no round, and a failure is only a
+//! warning.
 
+use super::alarm::AlarmId;
+use super::carried::{Author, agent_id, is_failed_drill};
+use super::health::Kind;
 use super::shared::{CurrentState, Shared};
+use super::state::DrillTarget;
+use crate::config::machine::host;
 use crate::report::health::overdue_at;
 use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::access::Access;
 use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
-use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Status};
+use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Origin, Status};
 use holdfast_vault::status::{read, write};
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -43,6 +49,10 @@ pub struct Plan {
     pub locked_stores: Vec<String>,
     /// A lock with less time left was not extended in time.
     pub lock_margin_ms: i64,
+    /// Tells this agent's findings from those of others.
+    pub agent_id: u64,
+    /// Whether another agent writes the log, and so the status.
+    pub is_standby: bool,
 }
 
 impl Plan {
@@ -58,6 +68,7 @@ impl Plan {
             lock_margin_ms: config
                 .lock_policy()
                 .map_or(0, |policy| lock_margin_ms(policy.period_ms)),
+            agent_id: agent_id(&host(), &config.state_directory),
             ..Plan::default()
         }
     }
@@ -72,16 +83,29 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     let mut problems: Vec<proto::Problem> = health
         .problems_and_warnings(rounds, now)
         .into_iter()
-        .map(|problem| {
+        .enumerate()
+        .map(|(at, problem)| {
             let id = problem.id();
             let since_ms = state.problems_since.get(&id).copied().unwrap_or(0);
-            proto::Problem { id, text: problem.text, since_ms }
+            // The alarms come first, in the order of the state.
+            let found_ms = match (state.alarms.get(at), &state.drill_failure) {
+                (Some(alarm), _) if alarm.id != AlarmId::RoundFailed => {
+                    Some(since_ms.max(state.last_attempt_ms))
+                }
+                (_, Some(failure)) if problem.kind == Kind::Drill => {
+                    (failure.target != DrillTarget::Newest).then_some(failure.at_ms)
+                }
+                _ => None,
+            };
+            let origin =
+                found_ms.map(|found_ms| Origin { agent: plan.agent_id, host: host(), found_ms });
+            proto::Problem { id, text: problem.text, since_ms, origin }
         })
         .collect();
     problems.sort_by_key(|problem| problem.since_ms);
     let witness = state.witness.as_ref();
     Status {
-        host: crate::config::machine::host(),
+        host: host(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         next_run_ms: ms(plan.round),
         overdue_ms: ms(overdue),
@@ -137,39 +161,53 @@ fn decode_hex(hex: &str) -> Vec<u8> {
 }
 
 /// The status to write, and the vault that it goes into.
-type Pending = Option<(Arc<Access>, Status)>;
+#[derive(Debug, Clone)]
+struct Pending {
+    access: Arc<Access>,
+    status: Status,
+    author: Author,
+}
 
 /// Writes the status of a running agent, in a task of its own.
 #[derive(Debug)]
 pub struct StatusWriter {
-    pending: watch::Sender<Pending>,
+    pending: watch::Sender<Option<Pending>>,
     task: JoinHandle<()>,
 }
 
 impl StatusWriter {
     /// Starts the task.
     pub fn start() -> StatusWriter {
-        let (pending, mut latest) = watch::channel(None::<(Arc<Access>, Status)>);
+        let (pending, mut latest) = watch::channel(None);
         let task = tokio::spawn(async move {
             while latest.changed().await.is_ok() {
                 let pending = latest.borrow_and_update().clone();
-                if let Some((access, status)) = pending {
-                    store(&access, status, WRITE_TIMEOUT).await;
+                if let Some(pending) = pending {
+                    store(pending, WRITE_TIMEOUT).await;
                 }
             }
         });
         StatusWriter { pending, task }
     }
 
-    /// Writes the current status if it has changed. Called while no job runs.
-    pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan) {
-        let Some((access, status)) = pending(shared, rounds, plan) else { return };
+    /// Writes the current status if it has changed; `in_job`: only if it has other problems.
+    pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan, in_job: bool) {
+        let Some(new) = pending(shared, rounds, plan) else { return };
         self.pending.send_if_modified(|known| {
-            if known.as_ref().is_some_and(|(_, known)| *known == status) {
-                return false;
+            let is_due = match known {
+                _ if in_job && !new.author.is_standby => {
+                    let ids = |it: &Pending| {
+                        Vec::from_iter(it.status.problems.iter().map(|it| it.id.clone()))
+                    };
+                    known.as_ref().map(ids).unwrap_or_default() != ids(&new)
+                }
+                Some(known) => (&known.status, known.author) != (&new.status, new.author),
+                None => true,
+            };
+            if is_due {
+                *known = Some(new);
             }
-            *known = Some((access, status));
-            true
+            is_due
         });
     }
 }
@@ -182,17 +220,22 @@ impl Drop for StatusWriter {
 
 /// Writes the status of a process that is about to end.
 pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
-    let Some((access, status)) = pending(shared, rounds, plan) else { return };
-    store(&access, status, WRITE_TIMEOUT_ONCE).await;
+    let Some(pending) = pending(shared, rounds, plan) else { return };
+    store(pending, WRITE_TIMEOUT_ONCE).await;
 }
 
-fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Pending {
+fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
     // The status belongs to the cluster whose history the vault holds.
     let current = shared.lock();
-    Some((
-        current.access.clone().filter(|_| current.state.refused.is_none())?,
-        status(&current, rounds, plan, Timestamp::now()),
-    ))
+    let access = current.access.clone().filter(|_| current.state.refused.is_none())?;
+    let author =
+        Author { id: plan.agent_id, examined_ms: current.examined_ms, is_standby: plan.is_standby };
+    let mut status = status(&current, rounds, plan, Timestamp::now());
+    if author.is_standby {
+        status.problems.retain(is_failed_drill);
+        status = Status { problems: status.problems, ..Status::default() };
+    }
+    Some(Pending { access, status, author })
 }
 
 /// Only the status shows a lost end of the log or a lost newest commit. So what it says of them
@@ -232,13 +275,34 @@ fn log_epoch(status: &Status) -> Option<u64> {
     status.log_end.as_ref().map(|end| end.epoch)
 }
 
-async fn store(access: &Access, mut status: Status, timeout: Duration) {
+/// What replaces the vault's status; `None`: it stays.
+fn merged(
+    mut status: Status,
+    author: Author,
+    before: Option<&Status>,
+    now_ms: i64,
+) -> Option<Status> {
+    status.written_ms = now_ms;
+    let Some(mut others) = before.cloned() else { return (!author.is_standby).then_some(status) };
+    author.remove_own(&mut others);
+    if author.is_standby {
+        others.problems.append(&mut status.problems);
+        others.problems.sort_by_key(|problem| problem.since_ms);
+        return Some(others).filter(|it| Some(it) != before);
+    }
+    keep_writers_problems(&mut status, &others, now_ms);
+    author.carry_over(&mut status, &others, now_ms);
+    keep_evidence(&mut status, others);
+    Some(status)
+}
+
+async fn store(Pending { access, status, author }: Pending, timeout: Duration) {
     let writing = async {
-        if let Ok(before) = read(access).await {
-            keep_writers_problems(&mut status, &before, Timestamp::now().as_millisecond());
-            keep_evidence(&mut status, before);
+        let before = read(&access).await.ok();
+        match merged(status, author, before.as_ref(), Timestamp::now().as_millisecond()) {
+            Some(status) => write(&access, &status).await,
+            None => Ok(()),
         }
-        write(access, &Status { written_ms: Timestamp::now().as_millisecond(), ..status }).await
     };
     let error = match tokio::time::timeout(timeout, writing).await {
         Ok(Ok(())) => return,

@@ -74,6 +74,7 @@ impl Worker {
         self.clear_unverified();
         report.alarms.extend(self.rewrap_open_vaults().await);
         report.alarms.extend(self.check_relief_chains(now_ms).await);
+        self.context.shared.lock().examined_ms = now_ms;
         Ok(report)
     }
 

@@ -163,7 +163,12 @@ impl Fixture {
             host: "cp1".into(),
             next_run_ms: 1_700_003_600_000,
             last_round: Some(LastRound { completed: true, snapshot: 2, ..LastRound::default() }),
-            problems: vec![Problem { id: "p".into(), text: "full".into(), since_ms: 7 }],
+            problems: vec![Problem {
+                id: "p".into(),
+                text: "full".into(),
+                since_ms: 7,
+                origin: None,
+            }],
             head_number: 2,
             ..Status::default()
         };

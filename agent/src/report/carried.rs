@@ -1,0 +1,104 @@
+//! Keeps the findings of several agents in the vault's one status.
+//!
+//! The writer of the log replaces the status. It carries over two kinds of problems that other
+//! agents have found, because nothing else in the vault shows them: the alarms of their rounds, and
+//! a drill that failed on an older state or on a replica.
+
+use super::health::Kind;
+use holdfast_vault::proto::{Origin, Problem, Status};
+use sha2::{Digest, Sha256};
+use std::path::Path;
+
+/// An agent repeats a failed drill well within this time, so one that has not done so is gone.
+const DRILL_LASTS_MS: i64 = 2 * 86_400_000;
+
+/// Tells an agent from others, also from one on the same machine.
+pub(super) fn agent_id(host: &str, state_directory: &Path) -> u64 {
+    let path = state_directory.canonicalize().unwrap_or_else(|_| state_directory.to_owned());
+    let digest = Sha256::digest(format!("{host}\0{}", path.display()));
+    digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
+}
+
+/// The agent that writes a status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Author {
+    pub(super) id: u64,
+    /// When its last completed round that read etcd began; 0: it has had none.
+    pub(super) examined_ms: i64,
+    /// Another agent writes the log, so only its failed drill goes into that one's status.
+    pub(super) is_standby: bool,
+}
+
+/// Whether an agent on standby reports this problem.
+pub(super) fn is_failed_drill(problem: &Problem) -> bool {
+    problem.origin.is_some() && problem.id == Kind::Drill.name()
+}
+
+impl Author {
+    /// Removes what this agent has found earlier, since it knows better by now.
+    pub(super) fn remove_own(self, before: &mut Status) {
+        let is_replaced = |it: &Problem| !self.is_standby || is_failed_drill(it);
+        let is_own = |origin: &Origin| origin.agent == self.id;
+        before.problems.retain(|it| !(is_replaced(it) && it.origin.as_ref().is_some_and(is_own)));
+    }
+
+    /// Adds the findings of other agents that still stand.
+    pub(super) fn carry_over(self, status: &mut Status, before: &Status, now_ms: i64) {
+        for problem in &before.problems {
+            let Some(origin) = &problem.origin else { continue };
+            let is_added = match is_failed_drill(problem) {
+                true => {
+                    now_ms.saturating_sub(origin.found_ms) < DRILL_LASTS_MS
+                        && !status.problems.contains(problem)
+                }
+                false => {
+                    self.examined_ms <= origin.found_ms
+                        && status.problems.iter().all(|known| known.id != problem.id)
+                }
+            };
+            status.problems.extend(is_added.then(|| problem.clone()));
+        }
+        status.problems.sort_by_key(|problem| problem.since_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(id: &str, agent: u64) -> Problem {
+        let origin = Some(Origin { agent, found_ms: 100, ..Origin::default() });
+        Problem { id: id.to_owned(), origin, ..Problem::default() }
+    }
+
+    #[test]
+    fn an_alarm_lasts_until_a_later_round_and_a_drill_until_its_agent_is_gone() {
+        let outage = Problem { id: "alarm-1".to_owned(), ..Problem::default() };
+        let (alarm, drill) = (found("alarm-2", 2), found("drill", 2));
+        let all = vec![outage, found("alarm-3", 1), alarm.clone(), drill.clone()];
+        for (own, examined_ms, now_ms, expected) in [
+            (vec![], 100, 200, vec![alarm.clone(), drill.clone()]),
+            (vec![], 101, 200, vec![drill.clone()]),
+            (vec![], 0, 100 + DRILL_LASTS_MS, vec![alarm.clone()]),
+            (vec![found("alarm-2", 1)], 0, 200, vec![found("alarm-2", 1), drill.clone()]),
+            (vec![found("drill", 1)], 101, 200, vec![found("drill", 1), drill.clone()]),
+            (vec![drill.clone()], 101, 200, vec![drill.clone()]),
+        ] {
+            let author = Author { id: 1, examined_ms, is_standby: false };
+            let mut before = Status { problems: all.clone(), ..Status::default() };
+            let mut status = Status { problems: own, ..Status::default() };
+            author.remove_own(&mut before);
+            author.carry_over(&mut status, &before, now_ms);
+            assert_eq!(status.problems, expected, "{examined_ms} {now_ms}");
+        }
+    }
+
+    #[test]
+    fn an_agent_on_standby_takes_back_only_its_failed_drill() {
+        let kept = vec![found("alarm-1", 1), found("drill", 2)];
+        let problems = [kept.clone(), vec![found("drill", 1)]].concat();
+        let mut before = Status { problems, ..Status::default() };
+        Author { id: 1, examined_ms: 0, is_standby: true }.remove_own(&mut before);
+        assert_eq!(before.problems, kept);
+    }
+}
