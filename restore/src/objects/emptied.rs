@@ -111,6 +111,11 @@ fn just_before(moment: &mut Moment, roots: &[Trace], mut all: Vec<Deletion>) -> 
             other.began.revision
         ));
     }
+    if others.len() > MOST_DELETIONS {
+        let more = text::count(others.len() - MOST_DELETIONS, "more deletion");
+        moment
+            .warn(&format!("this plan also lacks {more} just before; see `holdfast kube deleted`"));
+    }
     own
 }
 

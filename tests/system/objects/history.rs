@@ -374,6 +374,26 @@ async fn a_gap_before_a_deletion_without_a_time_gets_a_warning() {
 }
 
 #[tokio::test]
+async fn earlier_deletions_beyond_the_limits_are_counted() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (client, names) = (etcd.client(), Vec::from_iter((0..35).map(|at| format!("n{at}"))));
+    for name in &names {
+        let namespace = object(&format!("namespaces/{name}"), "Namespace", json!({}));
+        write(&client, [namespace, config_map(&format!("{name}/a"))]).await;
+    }
+    prepare(&site, &etcd).await;
+    for name in &names {
+        write(&client, [gone(&format!("configmaps/{name}/a"))]).await;
+    }
+    for name in &names {
+        write(&client, [gone(&format!("namespaces/{name}"))]).await;
+    }
+    site.back_up().await;
+    let said = undelete(&site, &format!("ns {}", names.join(" "))).await;
+    assert_has(&said, &["from namespace n15 just before", "also lacks 3 more deletions"]);
+}
+
+#[tokio::test]
 async fn an_earlier_deletion_at_an_unknown_time_is_named() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     let client = etcd.client();
