@@ -409,7 +409,7 @@ impl Daemon {
     }
 
     /// The status of the log's writer is the one that counts. An agent that cannot find out who
-    /// that is writes its problems. One on standby only adds its failed drill.
+    /// that is writes its problems. One on standby only adds its findings.
     fn writes_status(&self, now: Timestamp) -> bool {
         match self.link.role() {
             Role::Undecided if self.context.config.revision_log.is_some() => {

@@ -2,10 +2,10 @@
 //!
 //! The writer of the log replaces the status. It carries over two kinds of problems that other
 //! agents have found, because nothing else in the vault shows them: the alarms of their rounds, and
-//! a drill that failed on an older state or on a replica.
+//! a failed drill of which no report tells, or one that a drill without keys would supersede.
 
 use super::health::Kind;
-use holdfast_vault::proto::{Origin, Problem, Status};
+use holdfast_vault::proto::Status;
 use sha2::{Digest, Sha256};
 use std::path::Path;
 
@@ -25,46 +25,42 @@ pub(super) struct Author {
     pub(super) id: u64,
     /// When its last completed round that read etcd began; 0: it has had none.
     pub(super) examined_ms: i64,
-    /// Another agent writes the log, so only its failed drill goes into that one's status.
+    /// Another agent writes the log, so only its findings go into that one's status.
     pub(super) is_standby: bool,
-}
-
-/// Whether an agent on standby reports this problem.
-pub(super) fn is_failed_drill(problem: &Problem) -> bool {
-    problem.origin.is_some() && problem.id == Kind::Drill.name()
 }
 
 impl Author {
     /// Removes what this agent has found earlier, since it knows better by now.
     pub(super) fn remove_own(self, before: &mut Status) {
-        let is_replaced = |it: &Problem| !self.is_standby || is_failed_drill(it);
-        let is_own = |origin: &Origin| origin.agent == self.id;
-        before.problems.retain(|it| !(is_replaced(it) && it.origin.as_ref().is_some_and(is_own)));
+        before
+            .problems
+            .retain(|it| it.origin.as_ref().is_none_or(|origin| origin.agent != self.id));
     }
+}
 
-    /// Adds the findings of other agents that still stand.
-    pub(super) fn carry_over(self, status: &mut Status, before: &Status, now_ms: i64) {
-        for problem in &before.problems {
-            let Some(origin) = &problem.origin else { continue };
-            let is_added = match is_failed_drill(problem) {
-                true => {
-                    now_ms.saturating_sub(origin.found_ms) < DRILL_LASTS_MS
-                        && !status.problems.contains(problem)
-                }
-                false => {
-                    self.examined_ms <= origin.found_ms
-                        && status.problems.iter().all(|known| known.id != problem.id)
-                }
-            };
-            status.problems.extend(is_added.then(|| problem.clone()));
-        }
-        status.problems.sort_by_key(|problem| problem.since_ms);
+/// Adds the findings of `other` that still stand after a round that began at `examined_ms`.
+pub(super) fn carry_over(status: &mut Status, other: &Status, examined_ms: i64, now_ms: i64) {
+    for problem in &other.problems {
+        let Some(origin) = &problem.origin else { continue };
+        let is_added = match problem.id == Kind::Drill.name() {
+            true => {
+                now_ms.saturating_sub(origin.found_ms) < DRILL_LASTS_MS
+                    && !status.problems.contains(problem)
+            }
+            false => {
+                examined_ms <= origin.found_ms
+                    && status.problems.iter().all(|known| known.id != problem.id)
+            }
+        };
+        status.problems.extend(is_added.then(|| problem.clone()));
     }
+    status.problems.sort_by_key(|problem| problem.since_ms);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_vault::proto::{Origin, Problem};
 
     fn found(id: &str, agent: u64) -> Problem {
         let origin = Some(Origin { agent, found_ms: 100, ..Origin::default() });
@@ -88,17 +84,8 @@ mod tests {
             let mut before = Status { problems: all.clone(), ..Status::default() };
             let mut status = Status { problems: own, ..Status::default() };
             author.remove_own(&mut before);
-            author.carry_over(&mut status, &before, now_ms);
+            carry_over(&mut status, &before, examined_ms, now_ms);
             assert_eq!(status.problems, expected, "{examined_ms} {now_ms}");
         }
-    }
-
-    #[test]
-    fn an_agent_on_standby_takes_back_only_its_failed_drill() {
-        let kept = vec![found("alarm-1", 1), found("drill", 2)];
-        let problems = [kept.clone(), vec![found("drill", 1)]].concat();
-        let mut before = Status { problems, ..Status::default() };
-        Author { id: 1, examined_ms: 0, is_standby: true }.remove_own(&mut before);
-        assert_eq!(before.problems, kept);
     }
 }

@@ -1,19 +1,20 @@
 //! Writes the agent's status into the vault, for `holdfast status` on any machine.
 //!
 //! The status is written only when it has changed, and during a job only when its problems have. So
-//! a bucket that keeps versions gets few of them. Writing delays no round, and a failure is only a
-//! warning.
+//! a bucket that keeps versions gets few of them. Writing delays no round, and a failed write is
+//! repeated.
 
 use super::alarm::AlarmId;
-use super::carried::{Author, agent_id, is_failed_drill};
+use super::carried::{Author, agent_id, carry_over};
 use super::health::Kind;
 use super::shared::{CurrentState, Shared};
 use super::state::DrillTarget;
 use crate::config::machine::host;
 use crate::report::health::overdue_at;
+use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
-use holdfast_vault::access::Access;
+use holdfast_vault::access::{Access, AccessError};
 use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Origin, Status};
@@ -24,7 +25,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// The time limit for writing. After a timeout the status is written again when it changes.
+/// The pause after a failed write. It doubles with each failure.
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+const LONGEST_RETRY: Duration = Duration::from_secs(300);
+/// The time limit for writing.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same while a person waits for the process to end.
 const WRITE_TIMEOUT_ONCE: Duration = Duration::from_secs(15);
@@ -93,7 +97,10 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
                     Some(since_ms.max(state.last_attempt_ms))
                 }
                 (_, Some(failure)) if problem.kind == Kind::Drill => {
-                    (failure.target != DrillTarget::Newest).then_some(failure.at_ms)
+                    // A report shows the others, until any later drill passes.
+                    let needs_status = failure.target != DrillTarget::Newest
+                        || matches!(&*failure.level, "" | "L7");
+                    needs_status.then_some(failure.at_ms)
                 }
                 _ => None,
             };
@@ -180,11 +187,15 @@ impl StatusWriter {
     pub fn start() -> StatusWriter {
         let (pending, mut latest) = watch::channel(None);
         let task = tokio::spawn(async move {
-            while latest.changed().await.is_ok() {
-                let pending = latest.borrow_and_update().clone();
-                if let Some(pending) = pending {
-                    store(pending, WRITE_TIMEOUT).await;
+            let mut pause = None;
+            loop {
+                tokio::select! {
+                    changed = latest.changed() => if changed.is_err() { break },
+                    Some(()) = OptionFuture::from(pause.map(tokio::time::sleep)) => {}
                 }
+                let Some(pending) = latest.borrow_and_update().clone() else { continue };
+                let next = pause.map_or(FIRST_RETRY, |last: Duration| LONGEST_RETRY.min(last * 2));
+                pause = (!store(pending, WRITE_TIMEOUT).await).then_some(next);
             }
         });
         StatusWriter { pending, task }
@@ -232,7 +243,7 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
         Author { id: plan.agent_id, examined_ms: current.examined_ms, is_standby: plan.is_standby };
     let mut status = status(&current, rounds, plan, Timestamp::now());
     if author.is_standby {
-        status.problems.retain(is_failed_drill);
+        status.problems.retain(|problem| problem.origin.is_some());
         status = Status { problems: status.problems, ..Status::default() };
     }
     Some(Pending { access, status, author })
@@ -263,11 +274,9 @@ fn keep_writers_problems(status: &mut Status, before: &Status, now_ms: i64) {
         let known: Vec<String> = status.problems.iter().map(|own| own.id.clone()).collect();
         let others = before.problems.iter().filter(|problem| !known.contains(&problem.id));
         status.problems.extend(others.cloned());
-        // A single round goes on describing the writer, so that the next one keeps them too.
-        if status.next_run_ms == 0 {
-            (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
-            status.log_end.clone_from(&before.log_end);
-        }
+        // It goes on describing the writer, so that the next status keeps them too.
+        (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
+        status.log_end.clone_from(&before.log_end);
     }
 }
 
@@ -286,34 +295,39 @@ fn merged(
     let Some(mut others) = before.cloned() else { return (!author.is_standby).then_some(status) };
     author.remove_own(&mut others);
     if author.is_standby {
-        others.problems.append(&mut status.problems);
-        others.problems.sort_by_key(|problem| problem.since_ms);
+        carry_over(&mut others, &status, 0, now_ms);
         return Some(others).filter(|it| Some(it) != before);
     }
     keep_writers_problems(&mut status, &others, now_ms);
-    author.carry_over(&mut status, &others, now_ms);
+    carry_over(&mut status, &others, author.examined_ms, now_ms);
     keep_evidence(&mut status, others);
     Some(status)
 }
 
-async fn store(Pending { access, status, author }: Pending, timeout: Duration) {
+/// Returns whether it has succeeded.
+async fn store(Pending { access, status, author }: Pending, timeout: Duration) -> bool {
     let writing = async {
-        let before = read(&access).await.ok();
+        let before = match read(&access).await {
+            // What other agents have found would be lost.
+            Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
+            read => read.ok(),
+        };
         match merged(status, author, before.as_ref(), Timestamp::now().as_millisecond()) {
             Some(status) => write(&access, &status).await,
             None => Ok(()),
         }
     };
     let error = match tokio::time::timeout(timeout, writing).await {
-        Ok(Ok(())) => return,
+        Ok(Ok(())) => return true,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the store did not answer in time".to_owned(),
     };
     tracing::warn!(
         error,
         "Cannot write the agent's status into the vault; `holdfast status` shows the previous \
-         one."
+                  one."
     );
+    false
 }
 
 #[cfg(test)]
@@ -355,6 +369,7 @@ mod tests {
         for (mut status, now_ms, kept) in [
             (of("b", None), 50, 1),
             (of("b", Some(2)), 50, 1),
+            (Status { next_run_ms: 100, ..of("b", None) }, 50, 1),
             (of("b", Some(4)), 50, 0),
             (of("a", None), 50, 0),
             (of("b", None), 150, 0),
