@@ -18,6 +18,7 @@ use crate::report::status::{self, Plan};
 use crate::snapshot::RoundReport;
 use crate::stores::{files, locks, replica};
 use crate::vaults::{self, ConnectKms};
+use holdfast_vault::format::{Entropy, SystemEntropy};
 use jiff::Timestamp;
 use std::io;
 use std::sync::Arc;
@@ -342,6 +343,11 @@ fn prepare(
     }
     if !config.prune.enabled {
         state.prune_failure.clear();
+    }
+    if state.agent_id == 0 {
+        let mut random = [0; 4];
+        SystemEntropy.fill(&mut random);
+        state.agent_id = i64::from(u32::from_le_bytes(random)) + 1;
     }
     hooks::forget_changed(&mut state, config.hooks.as_ref());
     let now = Timestamp::now();

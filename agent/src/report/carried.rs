@@ -5,19 +5,10 @@
 //! a failed drill of which no report tells, or one that a drill without keys would supersede.
 
 use super::health::Kind;
-use holdfast_vault::proto::Status;
-use sha2::{Digest, Sha256};
-use std::path::Path;
+use holdfast_vault::proto::{Origin, Problem, Status};
 
 /// An agent repeats a failed drill well within this time, so one that has not done so is gone.
 const DRILL_LASTS_MS: i64 = 2 * 86_400_000;
-
-/// Tells an agent from others, also from one on the same machine.
-pub(super) fn agent_id(host: &str, state_directory: &Path) -> u64 {
-    let path = state_directory.canonicalize().unwrap_or_else(|_| state_directory.to_owned());
-    let digest = Sha256::digest(format!("{host}\0{}", path.display()));
-    digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
-}
 
 /// The agent that writes a status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +43,9 @@ pub(super) fn carry_over(status: &mut Status, other: &Status, examined_ms: i64, 
                     && status.problems.iter().all(|known| known.id != problem.id)
             }
         };
-        status.problems.extend(is_added.then(|| problem.clone()));
+        // A clock that is ahead must not make it last.
+        let origin = Some(Origin { found_ms: origin.found_ms.min(now_ms), ..origin.clone() });
+        status.problems.extend(is_added.then(|| Problem { origin, ..problem.clone() }));
     }
     status.problems.sort_by_key(|problem| problem.since_ms);
 }
@@ -60,11 +53,19 @@ pub(super) fn carry_over(status: &mut Status, other: &Status, examined_ms: i64, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_vault::proto::{Origin, Problem};
 
     fn found(id: &str, agent: u64) -> Problem {
         let origin = Some(Origin { agent, found_ms: 100, ..Origin::default() });
         Problem { id: id.to_owned(), origin, ..Problem::default() }
+    }
+
+    #[test]
+    fn a_finding_from_the_future_ends_with_the_next_round() {
+        let ahead = Status { problems: vec![found("alarm-1", 2)], ..Status::default() };
+        let (mut first, mut second) = Default::default();
+        carry_over(&mut first, &ahead, 10, 20);
+        carry_over(&mut second, &first, 30, 40);
+        assert_eq!((first.problems.len(), second.problems.len()), (1, 0));
     }
 
     #[test]

@@ -124,6 +124,9 @@ pub struct AgentState {
     /// The lineage that its cluster was last not allowed to displace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<ClusterMark>,
+    /// A random number that tells its findings from those of other agents; 0: none yet.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub agent_id: i64,
     /// Counts the passed drills, to choose what each proves beside the newest state.
     #[serde(default)]
     pub drill_turn: u32,

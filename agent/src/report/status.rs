@@ -5,7 +5,7 @@
 //! repeated.
 
 use super::alarm::AlarmId;
-use super::carried::{Author, agent_id, carry_over};
+use super::carried::{Author, carry_over};
 use super::health::Kind;
 use super::shared::{CurrentState, Shared};
 use super::state::DrillTarget;
@@ -53,8 +53,6 @@ pub struct Plan {
     pub locked_stores: Vec<String>,
     /// A lock with less time left was not extended in time.
     pub lock_margin_ms: i64,
-    /// Tells this agent's findings from those of others.
-    pub agent_id: u64,
     /// Whether another agent writes the log, and so the status.
     pub is_standby: bool,
 }
@@ -72,7 +70,6 @@ impl Plan {
             lock_margin_ms: config
                 .lock_policy()
                 .map_or(0, |policy| lock_margin_ms(policy.period_ms)),
-            agent_id: agent_id(&host(), &config.state_directory),
             ..Plan::default()
         }
     }
@@ -104,8 +101,11 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
                 }
                 _ => None,
             };
-            let origin =
-                found_ms.map(|found_ms| Origin { agent: plan.agent_id, host: host(), found_ms });
+            let origin = found_ms.map(|found_ms| Origin {
+                agent: state.agent_id.cast_unsigned(),
+                host: host(),
+                found_ms,
+            });
             proto::Problem { id, text: problem.text, since_ms, origin }
         })
         .collect();
@@ -239,8 +239,11 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
     // The status belongs to the cluster whose history the vault holds.
     let current = shared.lock();
     let access = current.access.clone().filter(|_| current.state.refused.is_none())?;
-    let author =
-        Author { id: plan.agent_id, examined_ms: current.examined_ms, is_standby: plan.is_standby };
+    let author = Author {
+        id: current.state.agent_id.cast_unsigned(),
+        examined_ms: current.examined_ms,
+        is_standby: plan.is_standby,
+    };
     let mut status = status(&current, rounds, plan, Timestamp::now());
     if author.is_standby {
         status.problems.retain(|problem| problem.origin.is_some());
@@ -274,9 +277,12 @@ fn keep_writers_problems(status: &mut Status, before: &Status, now_ms: i64) {
         let known: Vec<String> = status.problems.iter().map(|own| own.id.clone()).collect();
         let others = before.problems.iter().filter(|problem| !known.contains(&problem.id));
         status.problems.extend(others.cloned());
-        // It goes on describing the writer, so that the next status keeps them too.
-        (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
-        status.log_end.clone_from(&before.log_end);
+        // A single round, or a daemon that has not written the log yet, goes on describing the
+        // writer, so that the next status keeps them too.
+        if status.next_run_ms == 0 || status.log_overdue_ms > 0 && status.log_end.is_none() {
+            (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
+            status.log_end.clone_from(&before.log_end);
+        }
     }
 }
 
@@ -310,6 +316,10 @@ async fn store(Pending { access, status, author }: Pending, timeout: Duration) -
         let before = match read(&access).await {
             // What other agents have found would be lost.
             Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
+            // The writer of the log has none yet to add them to.
+            Err(error) if author.is_standby && !status.problems.is_empty() => {
+                return Err(error.into());
+            }
             read => read.ok(),
         };
         match merged(status, author, before.as_ref(), Timestamp::now().as_millisecond()) {
@@ -369,7 +379,7 @@ mod tests {
         for (mut status, now_ms, kept) in [
             (of("b", None), 50, 1),
             (of("b", Some(2)), 50, 1),
-            (Status { next_run_ms: 100, ..of("b", None) }, 50, 1),
+            (Status { next_run_ms: 100, log_overdue_ms: 1, ..of("b", None) }, 50, 1),
             (of("b", Some(4)), 50, 0),
             (of("a", None), 50, 0),
             (of("b", None), 150, 0),
@@ -379,6 +389,11 @@ mod tests {
             let mut next = of("b", None);
             keep_writers_problems(&mut next, &status, now_ms);
             assert_eq!(next.problems.len(), kept, "after {status:?}");
+        }
+        for (epoch, log_overdue_ms) in [(None, 0), (Some(2), 1)] {
+            let mut successor = Status { next_run_ms: 100, log_overdue_ms, ..of("b", epoch) };
+            keep_writers_problems(&mut successor, &writer, 50);
+            assert_eq!(successor.host, "b");
         }
     }
 
