@@ -277,9 +277,8 @@ fn keep_writers_problems(status: &mut Status, before: &Status, now_ms: i64) {
         let known: Vec<String> = status.problems.iter().map(|own| own.id.clone()).collect();
         let others = before.problems.iter().filter(|problem| !known.contains(&problem.id));
         status.problems.extend(others.cloned());
-        // A single round, or a daemon that has not written the log yet, goes on describing the
-        // writer, so that the next status keeps them too.
-        if status.next_run_ms == 0 || status.log_overdue_ms > 0 && status.log_end.is_none() {
+        // A single round goes on describing the writer, so that the next one keeps them too.
+        if status.next_run_ms == 0 {
             (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
             status.log_end.clone_from(&before.log_end);
         }
@@ -379,7 +378,6 @@ mod tests {
         for (mut status, now_ms, kept) in [
             (of("b", None), 50, 1),
             (of("b", Some(2)), 50, 1),
-            (Status { next_run_ms: 100, log_overdue_ms: 1, ..of("b", None) }, 50, 1),
             (of("b", Some(4)), 50, 0),
             (of("a", None), 50, 0),
             (of("b", None), 150, 0),
@@ -390,7 +388,7 @@ mod tests {
             keep_writers_problems(&mut next, &status, now_ms);
             assert_eq!(next.problems.len(), kept, "after {status:?}");
         }
-        for (epoch, log_overdue_ms) in [(None, 0), (Some(2), 1)] {
+        for (epoch, log_overdue_ms) in [(None, 0), (None, 1), (Some(2), 1)] {
             let mut successor = Status { next_run_ms: 100, log_overdue_ms, ..of("b", epoch) };
             keep_writers_problems(&mut successor, &writer, 50);
             assert_eq!(successor.host, "b");
