@@ -38,6 +38,11 @@ pub fn title(Place { folder, namespace, name }: &Place) -> String {
     plain(&format!("{} {namespace}{slash}{name}", type_name(folder))).into_owned()
 }
 
+/// A Helm release in a sentence.
+pub fn release_title(namespace: &str, name: &str) -> String {
+    plain(&format!("Helm release {namespace}/{name}")).into_owned()
+}
+
 /// Writes rows in columns that are three spaces apart.
 ///
 /// # Errors

@@ -98,6 +98,16 @@ impl Site {
         site
     }
 
+    /// Writes a program into the site's folder, and returns its path.
+    pub fn script(&self, name: &str, text: &str) -> String {
+        // A file that this process has open for writing cannot be run while another test forks.
+        let (draft, path) = (self.path("script"), self.path(name));
+        std::fs::write(&draft, text).expect("the folder is ours");
+        let mut install = std::process::Command::new("install");
+        holdfast_peers::run(install.arg(draft).arg(&path));
+        path.display().to_string()
+    }
+
     /// The vault's address.
     pub fn url(&self) -> &str {
         &self.url

@@ -196,7 +196,13 @@ mod tests {
     #[test]
     fn a_long_status_is_cut_to_the_size_limit() {
         let long = "ä".repeat(50_000);
-        let origin = Some(Origin { agent: u64::MAX, host: long.clone(), found_ms: -1 });
+        let origin = Some(Origin {
+            agent: u64::MAX,
+            host: long.clone(),
+            found_ms: -1,
+            log_epoch: Some(u64::MAX),
+            next_run_ms: -1,
+        });
         let problem = |since_ms| Problem {
             id: long.clone(),
             text: long.clone(),

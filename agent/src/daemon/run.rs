@@ -347,7 +347,7 @@ fn prepare(
     if state.agent_id == 0 {
         let mut random = [0; 4];
         SystemEntropy.fill(&mut random);
-        state.agent_id = i64::from(u32::from_le_bytes(random)) + 1;
+        state.agent_id = u64::from(u32::from_le_bytes(random)) + 1;
     }
     hooks::forget_changed(&mut state, config.hooks.as_ref());
     let now = Timestamp::now();

@@ -6,6 +6,7 @@
 //! process that has just started gets the same time for its first round. Every problem is listed;
 //! none hides another.
 
+use crate::report::alarm::Alarm;
 use crate::report::state::AgentState;
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::format::hex;
@@ -78,6 +79,10 @@ impl Kind {
 }
 
 impl Problem {
+    pub(super) fn of_alarm(alarm: &Alarm) -> Problem {
+        Problem { kind: Kind::Alarm, text: one_line(&format!("alarm: {alarm}")) }
+    }
+
     /// An id that stays the same from round to round. Digits in the text are left out, because
     /// they change while the cause stays.
     pub fn id(&self) -> String {
@@ -94,11 +99,8 @@ impl Problem {
 impl Health<'_> {
     /// Lists the problems and says whether the cluster is protected.
     pub fn evaluate(&self, rounds: &Schedule, now: Timestamp) -> HealthReport {
-        let mut problems = Vec::new();
+        let mut problems = Vec::from_iter(self.state.alarms.iter().map(Problem::of_alarm));
         let mut add = |kind, text: String| problems.push(Problem { kind, text: one_line(&text) });
-        for alarm in self.state.alarms.iter() {
-            add(Kind::Alarm, format!("alarm: {alarm}"));
-        }
         for (part, error) in self.state.alarms.outages() {
             add(Kind::Alarm, format!("alarm: {part}: {error}"));
         }
@@ -225,7 +227,7 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::alarm::{Alarm, AlarmId};
+    use crate::report::alarm::AlarmId;
     use crate::report::state::DrillFailure;
     use holdfast_policies::zone::Zone;
 

@@ -124,9 +124,9 @@ pub struct AgentState {
     /// The lineage that its cluster was last not allowed to displace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<ClusterMark>,
-    /// A random number that tells its findings from those of other agents; 0: none yet.
+    /// A random number that tells its problems from those of other agents; 0: none yet.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub agent_id: i64,
+    pub agent_id: u64,
     /// Counts the passed drills, to choose what each proves beside the newest state.
     #[serde(default)]
     pub drill_turn: u32,
@@ -167,8 +167,8 @@ pub struct AgentState {
     pub last_outage: String,
 }
 
-fn is_zero(value: &i64) -> bool {
-    *value == 0
+fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The results of earlier jobs, which survive a restart.

@@ -5,12 +5,11 @@
 //! repeated.
 
 use super::alarm::AlarmId;
-use super::carried::{Author, carry_over};
-use super::health::Kind;
+use super::carried::{Author, is_finding, merged};
+use super::health::{Kind, Problem, overdue_at};
 use super::shared::{CurrentState, Shared};
-use super::state::DrillTarget;
+use super::state::{AgentState, DrillFailure, DrillTarget};
 use crate::config::machine::host;
-use crate::report::health::overdue_at;
 use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
 use holdfast_policies::schedule::Schedule;
@@ -84,28 +83,11 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     let mut problems: Vec<proto::Problem> = health
         .problems_and_warnings(rounds, now)
         .into_iter()
-        .enumerate()
-        .map(|(at, problem)| {
+        .map(|problem| {
             let id = problem.id();
             let since_ms = state.problems_since.get(&id).copied().unwrap_or(0);
-            // The alarms come first, in the order of the state.
-            let found_ms = match (state.alarms.get(at), &state.drill_failure) {
-                (Some(alarm), _) if alarm.id != AlarmId::RoundFailed => {
-                    Some(since_ms.max(state.last_attempt_ms))
-                }
-                (_, Some(failure)) if problem.kind == Kind::Drill => {
-                    // A report shows the others, until any later drill passes.
-                    let needs_status = failure.target != DrillTarget::Newest
-                        || matches!(&*failure.level, "" | "L7");
-                    needs_status.then_some(failure.at_ms)
-                }
-                _ => None,
-            };
-            let origin = found_ms.map(|found_ms| Origin {
-                agent: state.agent_id.cast_unsigned(),
-                host: host(),
-                found_ms,
-            });
+            let origin = found_ms(state, &problem, since_ms)
+                .map(|found_ms| Origin { found_ms, ..Origin::default() });
             proto::Problem { id, text: problem.text, since_ms, origin }
         })
         .collect();
@@ -140,6 +122,20 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         head_sha256: witness.map(|witness| decode_hex(&witness.sha256)).unwrap_or_default().into(),
         ..Status::default()
     }
+}
+
+/// When a finding was last made; `None`: the problem is of another kind.
+fn found_ms(state: &AgentState, problem: &Problem, since_ms: i64) -> Option<i64> {
+    if problem.kind == Kind::Drill {
+        // A report shows the others, until any later drill passes.
+        let needs_status = |it: &&DrillFailure| {
+            it.target != DrillTarget::Newest || matches!(&*it.level, "" | "L7")
+        };
+        return state.drill_failure.as_ref().filter(needs_status).map(|failure| failure.at_ms);
+    }
+    let mut findings = state.alarms.iter().filter(|alarm| alarm.id != AlarmId::RoundFailed);
+    let is_finding = findings.any(|alarm| Problem::of_alarm(alarm) == *problem);
+    is_finding.then_some(since_ms.max(state.last_attempt_ms).max(1))
 }
 
 fn last_round(current: &CurrentState) -> Option<LastRound> {
@@ -240,73 +236,15 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
     let current = shared.lock();
     let access = current.access.clone().filter(|_| current.state.refused.is_none())?;
     let author = Author {
-        id: current.state.agent_id.cast_unsigned(),
+        id: current.state.agent_id,
         examined_ms: current.examined_ms,
         is_standby: plan.is_standby,
     };
     let mut status = status(&current, rounds, plan, Timestamp::now());
     if author.is_standby {
-        status.problems.retain(|problem| problem.origin.is_some());
-        status = Status { problems: status.problems, ..Status::default() };
+        status = Status { host: status.host, problems: status.problems, ..Status::default() };
     }
     Some(Pending { access, status, author })
-}
-
-/// Only the status shows a lost end of the log or a lost newest commit. So what it says of them
-/// stays until this agent knows better, or has completed a round since.
-fn keep_evidence(status: &mut Status, before: Status) {
-    let round = status.last_round.as_ref();
-    if status.has_stopped
-        || round.is_some_and(|round| round.completed && round.ended_ms >= before.written_ms)
-    {
-        return;
-    }
-    if log_epoch(&before) > log_epoch(status) {
-        status.log_end = before.log_end;
-    }
-    if (before.head_era, before.head_number) > (status.head_era, status.head_number) {
-        (status.head_era, status.head_number) = (before.head_era, before.head_number);
-        status.head_sha256 = before.head_sha256;
-    }
-}
-
-/// The problems of another node that writes the log stay until it writes its status again.
-fn keep_writers_problems(status: &mut Status, before: &Status, now_ms: i64) {
-    let is_running = !before.has_stopped && before.next_run_ms > now_ms;
-    if is_running && before.host != status.host && log_epoch(before) > log_epoch(status) {
-        let known: Vec<String> = status.problems.iter().map(|own| own.id.clone()).collect();
-        let others = before.problems.iter().filter(|problem| !known.contains(&problem.id));
-        status.problems.extend(others.cloned());
-        // A single round goes on describing the writer, so that the next one keeps them too.
-        if status.next_run_ms == 0 {
-            (status.host, status.next_run_ms) = (before.host.clone(), before.next_run_ms);
-            status.log_end.clone_from(&before.log_end);
-        }
-    }
-}
-
-fn log_epoch(status: &Status) -> Option<u64> {
-    status.log_end.as_ref().map(|end| end.epoch)
-}
-
-/// What replaces the vault's status; `None`: it stays.
-fn merged(
-    mut status: Status,
-    author: Author,
-    before: Option<&Status>,
-    now_ms: i64,
-) -> Option<Status> {
-    status.written_ms = now_ms;
-    let Some(mut others) = before.cloned() else { return (!author.is_standby).then_some(status) };
-    author.remove_own(&mut others);
-    if author.is_standby {
-        carry_over(&mut others, &status, 0, now_ms);
-        return Some(others).filter(|it| Some(it) != before);
-    }
-    keep_writers_problems(&mut status, &others, now_ms);
-    carry_over(&mut status, &others, author.examined_ms, now_ms);
-    keep_evidence(&mut status, others);
-    Some(status)
 }
 
 /// Returns whether it has succeeded.
@@ -316,12 +254,12 @@ async fn store(Pending { access, status, author }: Pending, timeout: Duration) -
             // What other agents have found would be lost.
             Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
             // The writer of the log has none yet to add them to.
-            Err(error) if author.is_standby && !status.problems.is_empty() => {
+            Err(error) if author.is_standby && status.problems.iter().any(is_finding) => {
                 return Err(error.into());
             }
             read => read.ok(),
         };
-        match merged(status, author, before.as_ref(), Timestamp::now().as_millisecond()) {
+        match merged(status, author, before, Timestamp::now().as_millisecond()) {
             Some(status) => write(&access, &status).await,
             None => Ok(()),
         }
@@ -334,7 +272,7 @@ async fn store(Pending { access, status, author }: Pending, timeout: Duration) -
     tracing::warn!(
         error,
         "Cannot write the agent's status into the vault; `holdfast status` shows the previous \
-                  one."
+         one."
     );
     false
 }
@@ -343,57 +281,9 @@ async fn store(Pending { access, status, author }: Pending, timeout: Duration) -
 mod tests {
     use super::*;
     use crate::report::alarm::{Alarm, AlarmId};
-    use crate::report::health::Problem;
-    use crate::report::state::{AgentState, SnapshotMark};
+    use crate::report::state::SnapshotMark;
     use holdfast_policies::zone::Zone;
     use holdfast_vault::chain::Witness;
-
-    #[test]
-    fn what_shows_a_loss_stays_until_a_later_round_is_completed() {
-        let end = |epoch| Some(LogPosition { epoch, ..LogPosition::default() });
-        let before =
-            Status { written_ms: 100, log_end: end(3), head_number: 9, ..Status::default() };
-        for (own, completed, ended_ms, expected) in [
-            (None, true, 50, (end(3), 9)),
-            (end(2), false, 150, (end(3), 9)),
-            (end(4), true, 50, (end(4), 9)),
-            (None, true, 150, (None, 5)),
-        ] {
-            let last_round = Some(LastRound { completed, ended_ms, ..LastRound::default() });
-            let mut status =
-                Status { log_end: own, head_number: 5, last_round, ..Status::default() };
-            keep_evidence(&mut status, before.clone());
-            assert_eq!((status.log_end, status.head_number), expected);
-        }
-    }
-    #[test]
-    fn only_the_writer_of_the_log_or_its_successor_ends_its_problems() {
-        let of = |host: &str, epoch: Option<u64>| Status {
-            host: host.into(),
-            log_end: epoch.map(|epoch| LogPosition { epoch, ..LogPosition::default() }),
-            ..Status::default()
-        };
-        let problems = vec![proto::Problem::default()];
-        let writer = Status { next_run_ms: 100, problems, ..of("a", Some(3)) };
-        for (mut status, now_ms, kept) in [
-            (of("b", None), 50, 1),
-            (of("b", Some(2)), 50, 1),
-            (of("b", Some(4)), 50, 0),
-            (of("a", None), 50, 0),
-            (of("b", None), 150, 0),
-        ] {
-            keep_writers_problems(&mut status, &writer, now_ms);
-            assert_eq!(status.problems.len(), kept, "{status:?} at {now_ms}");
-            let mut next = of("b", None);
-            keep_writers_problems(&mut next, &status, now_ms);
-            assert_eq!(next.problems.len(), kept, "after {status:?}");
-        }
-        for (epoch, log_overdue_ms) in [(None, 0), (None, 1), (Some(2), 1)] {
-            let mut successor = Status { next_run_ms: 100, log_overdue_ms, ..of("b", epoch) };
-            keep_writers_problems(&mut successor, &writer, 50);
-            assert_eq!(successor.host, "b");
-        }
-    }
 
     #[test]
     fn the_status_has_the_schedule_and_the_age_of_every_problem() {

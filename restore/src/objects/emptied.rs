@@ -8,7 +8,7 @@ use holdfast_kube::deletions::{
     recorded_release,
 };
 use holdfast_kube::layout::{CLAIMS, Place};
-use holdfast_kube::print::{plain, title};
+use holdfast_kube::print::{release_title, title};
 use holdfast_kube::undelete::{is_unfinished, volume_of};
 use holdfast_kube::{Object, State};
 use holdfast_vault::log::Writes;
@@ -64,7 +64,7 @@ fn lost(deletion: &Deletion, state: &State, is_lost: impl Fn(&Place) -> bool) ->
 /// Names the namespaces, definitions and releases of `roots` that a deletion took from.
 fn taken_from(roots: &[Trace], deletion: &Deletion) -> String {
     let name = |root: &Trace| match root.release().filter(|_| root.is_uninstall()) {
-        Some((namespace, name)) => format!("Helm release {}/{}", plain(namespace), plain(name)),
+        Some((namespace, name)) => release_title(namespace, name),
         None => title(&root.place),
     };
     let mut names = Vec::from_iter(roots.iter().filter(|it| deletion.has_taken_from(it)).map(name));

@@ -6,7 +6,7 @@ use super::{SourceArguments, parse_since};
 use clap::Args;
 use holdfast_kube::deletions::{Deletion, GoneIn, Mark, group};
 use holdfast_kube::layout::{NAMESPACES, Place};
-use holdfast_kube::print::{plain, title, type_name};
+use holdfast_kube::print::{plain, release_title, title, type_name};
 use holdfast_restore::objects::deletions::{Past, Since};
 use holdfast_restore::objects::moment::{GUESSED, is_guessed, listed};
 use holdfast_restore::plan::shell_line;
@@ -134,10 +134,7 @@ fn print(
 fn summary(deletion: &Deletion) -> String {
     let named = deletion.roots.iter().take(NAMED).map(|it| title(&it.place));
     let (mut text, rest) = match &deletion.release {
-        Some((namespace, name)) => (
-            format!("Helm release {}/{}", plain(namespace), plain(name)),
-            deletion.places().count(),
-        ),
+        Some((namespace, name)) => (release_title(namespace, name), deletion.places().count()),
         None => (Vec::from_iter(named.clone()).join(", "), deletion.places().count() - named.len()),
     };
     if rest > 0 {

@@ -10,7 +10,6 @@ use holdfast_tests::etcd::{Etcd, Options};
 use holdfast_tests::site::{Login, Provider, Site, encryption_config};
 use holdfast_tests::workload::until;
 use serde_json::{Value, json};
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -91,11 +90,7 @@ fn watched(site: &Site, command: &str) -> String {
         "#!/bin/sh\n[ \"$1\" != --version ] || exec echo Kubernetes v1.34.3\n\
          (echo $$; readlink /proc/self/ns/net) >{seen}.new\nmv {seen}.new {seen}\nexec {command}\n"
     );
-    // A file that this process has open for writing cannot be run while another test forks.
-    let (text, path) = (file(site, "script", &script), site.path("kube-apiserver"));
-    holdfast_peers::run(Command::new("cp").arg(text).arg(&path));
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    path.display().to_string()
+    site.script("kube-apiserver", &script)
 }
 
 /// Waits until the watched program has started, in another network. Returns whether it still runs.

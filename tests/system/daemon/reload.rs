@@ -13,7 +13,6 @@ use holdfast_tests::workload::{eventually, until};
 use jiff::Timestamp;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 const NEXT: &str = "holdfast_next_run_timestamp_seconds";
@@ -235,11 +234,10 @@ async fn the_server_of_a_drill_gets_no_credentials_of_stores() {
     let (_etcd, site) = cluster(5).await;
     site.init().await;
     site.back_up().await;
-    let (wrapper, etcd) = (site.path("wrapper"), program("etcd", any_etcd()));
+    let etcd = program("etcd", any_etcd());
     let script = format!("#!/bin/sh\nenv >> \"$0.env\"\nexec '{}' \"$@\"\n", etcd.display());
-    fs::write(&wrapper, script).unwrap();
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut drill = site.command(&site.on_vault(&["drill", "--server", wrapper.to_str().unwrap()]));
+    let wrapper = site.script("wrapper", &script);
+    let mut drill = site.command(&site.on_vault(&["drill", "--server", &wrapper]));
     let secrets = [
         "AWS_SECRET_ACCESS_KEY",
         "AZURE_STORAGE_SAS_TOKEN",

@@ -5,11 +5,9 @@ use super::recorded::on_vault;
 use super::running::{Agent, QUICK, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
-use holdfast_tests::etcd::Etcd;
+use holdfast_tests::etcd::{Etcd, free_ports};
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
-use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
 const GAP: &str = "the stored revision log is incomplete";
 const DRILL: &str = "the last drill failed";
@@ -32,6 +30,14 @@ async fn with_gap() -> (Etcd, Site, Site) {
     let last = write(&etcd.client(), [put("lost", "3", 0)]).await;
     contents::compact(&etcd.client(), last).await.unwrap();
     (etcd, site, other)
+}
+
+fn set_state(site: &Site, field: &str, value: serde_json::Value) {
+    let path = site.path("state/agent.json");
+    let mut state: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    state[field] = value;
+    std::fs::write(path, state.to_string()).unwrap();
 }
 
 async fn until_status(site: &Site, text: &str, has_it: bool) {
@@ -60,22 +66,12 @@ async fn assert_outlasts_a_round(site: &Site, text: &str) {
 #[tokio::test]
 async fn an_alarm_shows_while_a_drill_hangs() {
     let (_etcd, site, _other) = with_gap().await;
-    // It ends with the test's folder. A file that this process has written cannot be run at once.
-    let (text, server) = (site.path("script"), site.path("server"));
-    let script = format!(
-        "#!/bin/sh\n[ \"$1\" != --version ] || exec echo etcd Version: 3.6.0\n\
-         while [ -e {} ]; do sleep 1; done\n",
-        text.display()
-    );
-    std::fs::write(&text, script).unwrap();
-    holdfast_peers::run(Command::new("cp").arg(&text).arg(&server));
-    std::fs::set_permissions(&server, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let drill = "{schedule: '@yearly', directory: drills, serverBinary: SERVER}";
-    configure(
-        &site,
-        &format!("drill: {}\n", drill.replace("SERVER", server.to_str().unwrap())),
-        "",
-    );
+    // It ends with the test's folder.
+    let script = "#!/bin/sh\n[ \"$1\" != --version ] || exec echo etcd Version: 3.6.0\n\
+                  while [ -e \"$0\" ]; do sleep 1; done\n";
+    let server = site.script("server", script);
+    let drill = format!("schedule: '@yearly', directory: drills, serverBinary: {server}");
+    configure(&site, &format!("drill: {{{drill}}}\n"), "");
     let agent = Agent::start(&site, &[]);
     until_status(&site, GAP, true).await;
     assert!(!agent.log().contains("Drill FAILED"), "{}", agent.tail());
@@ -137,11 +133,7 @@ async fn a_drill_that_fails_in_a_replica_shows_from_a_standby() {
     let drills = "drill: {schedule: '@yearly', directory: drills}\n";
     configure(&other, drills, &format!("  replicas: {}\n", replica.url()));
     // The replica is empty. It is the last of up to three targets.
-    let path = other.path("state/agent.json");
-    let mut state: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    state["drillTurn"] = 5.into();
-    std::fs::write(path, state.to_string()).unwrap();
+    set_state(&other, "drillTurn", 5.into());
     let mut second = Agent::start(&other, &[]);
     until_status(&site, DRILL, true).await;
     second.logged("Standby").await;
@@ -154,4 +146,31 @@ async fn a_drill_that_fails_in_a_replica_shows_from_a_standby() {
     let _second = Agent::start(&other, &[]);
     until_status(&site, DRILL, false).await;
     first.until(ACTIVE, |active| active == 1.0).await;
+}
+
+#[tokio::test]
+async fn restarts_of_a_standby_keep_the_outage_of_the_writer() {
+    let (etcd, site, other) = two_nodes().await;
+    std::fs::write(site.path("replica"), "no folder").unwrap();
+    configure(&site, "", &format!("  replicas: file://{}\n", site.path("replica").display()));
+    set_state(&site, "lastOutage", "its replica is away".into());
+    let mut first = active(&site).await;
+    first.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
+    until_status(&site, "its replica is away", true).await;
+    assert_outlasts_a_round(&site, "its replica is away").await;
+
+    let closed = format!("http://127.0.0.1:{}", free_ports().client);
+    reconfigure(&other, &etcd.endpoint(), &closed);
+    for outage in ["etcd is away", "etcd is still away"] {
+        set_state(&other, "lastOutage", outage.into());
+        let _second = Agent::start(&other, &[]);
+        until_status(&site, outage, true).await;
+        let status = on_vault(&site, "status").await.out;
+        assert!(status.contains("its replica is away"), "{status}");
+    }
+    reconfigure(&other, &closed, &etcd.endpoint());
+    let _second = Agent::start(&other, &[]);
+    until_status(&site, "etcd is still away", false).await;
+    let status = on_vault(&site, "status").await;
+    assert!(!status.succeeded && status.out.contains("its replica is away"), "{}", status.out);
 }

@@ -54,7 +54,7 @@ impl Log {
                 start = end;
             }
         }
-        // Few come first, since most searches end early.
+        // The steps grow from what the caller expects, since most searches end early.
         let first = (parts.len() * percent / 100).clamp(2, BLOCKS_AHEAD);
         let steps = std::iter::successors(Some(first), |count| Some(BLOCKS_AHEAD.min(count * 4)));
         let batches = steps.map_while(move |count| {
