@@ -213,8 +213,14 @@ pub(super) fn give_up_address(service: &mut Value, message: &str) -> Option<&'st
     }
     let count = service["spec"]["ports"].as_array().map_or(0, Vec::len);
     let taken = (0..count).find(|at| names(&format!("ports[{at}].nodePort")))?;
-    remove(service, &format!("/spec/ports/{taken}"), &["nodePort"])
-        .then_some("a node port is not free, so it has a new one")
+    let number = service["spec"]["ports"][taken].get("nodePort")?.clone();
+    // TCP and UDP can share one, and the message names only the first.
+    for at in 0..count {
+        if service["spec"]["ports"][at].get("nodePort") == Some(&number) {
+            remove(service, &format!("/spec/ports/{at}"), &["nodePort"]);
+        }
+    }
+    Some("a node port is not free, so it has a new one")
 }
 
 fn is_empty(value: &Value) -> bool {

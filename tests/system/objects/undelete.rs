@@ -254,6 +254,16 @@ async fn volume_and_address(cluster: &mut Cluster<'_>) {
     let report = out(cluster.undelete("sts/db svc/web -n shop --lost-volumes recreate").await);
     assert_has(&report, &["its cluster IP is not free"]);
     assert_has(&cluster.kubectl("get pv/shop-data"), &["Retain", "Bound", "shop/data-db-0"]);
+
+    cluster.kubectl("create service nodeport dns --tcp 53 --node-port 30053");
+    let udp = r#"{"name":"udp","port":53,"protocol":"UDP","nodePort":30053}"#;
+    let add = format!(r#"[{{"op":"add","path":"/spec/ports/-","value":{udp}}}]"#);
+    cluster.kubectl(&format!("patch svc/dns --type json -p {add}"));
+    cluster.kubectl("delete svc/dns");
+    cluster.until("create service nodeport port-thief --tcp 1 --node-port 30053", "").await;
+    assert_has(&out(cluster.undelete("svc/dns").await), &["a node port is not free"]);
+    let ports = cluster.get("svc/dns")["spec"]["ports"].take();
+    assert!(ports[0]["nodePort"].is_u64() && ports[0]["nodePort"] == ports[1]["nodePort"]);
 }
 
 async fn created_again(cluster: &mut Cluster<'_>) {
