@@ -422,8 +422,13 @@ impl Daemon {
     }
 
     fn plan(&mut self, now: Timestamp) -> Plan {
-        if self.log_end.is_none_or(|(_, since)| since.elapsed() > LOG_END_EVERY) {
-            self.log_end = self.link.stored_place.borrow().map(|end| (end, Instant::now()));
+        let stored = *self.link.stored_place.borrow();
+        // The epoch tells other agents who writes the log, so a new one is named at once.
+        let is_outdated = |(((epoch, _), _), since): ((Place, i64), Instant)| {
+            since.elapsed() > LOG_END_EVERY || stored.is_some_and(|(place, _)| place.0 != epoch)
+        };
+        if self.log_end.is_none_or(is_outdated) {
+            self.log_end = stored.map(|end| (end, Instant::now()));
         }
         Plan {
             round: self.cycle.next_round(now),
@@ -464,6 +469,9 @@ impl Daemon {
                     since.is_some(),
                 );
             }
+        }
+        if self.link.role() == Role::Active {
+            self.status.check();
         }
         if let (Some(hooks), true) = (&self.hooks, is_settled) {
             hooks.update(self.context.hook_status(now));

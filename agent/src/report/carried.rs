@@ -1,7 +1,8 @@
 //! Merges an agent's status with the one in the vault, which all agents share.
 //!
 //! Each problem names the agent that has it. An agent that replaces the status carries over:
-//! - all problems of the log's writer, until that one's next round or a later epoch;
+//! - all problems of the log's writer, until a later epoch; for an agent that will not write one,
+//!   until the writer's next round;
 //! - the findings of any agent, because nothing else in the vault shows them. These are the alarms
 //!   of its rounds, and a failed drill that no report shows or that a simpler drill would hide.
 
@@ -21,6 +22,12 @@ pub(super) struct Author {
     pub(super) is_standby: bool,
 }
 
+impl Author {
+    fn has(self, problem: &Problem) -> bool {
+        problem.origin.as_ref().is_some_and(|origin| origin.agent == self.id)
+    }
+}
+
 /// What replaces the vault's status `before`; `None`: it stays.
 pub(super) fn merged(
     mut own: Status,
@@ -36,12 +43,11 @@ pub(super) fn merged(
         let is_own = before.host == own.host && !author.is_standby;
         attribute(&mut before, if is_own { author.id } else { 0 });
     }
-    let is_own = |it: &Problem| it.origin.as_ref().is_some_and(|it| it.agent == author.id);
     let mut others = before.clone();
-    others.problems.retain(|problem| !is_own(problem));
+    others.problems.retain(|problem| !author.has(problem));
     if author.is_standby {
         // It also corrects what it reported before it knew who writes the log.
-        if before.problems.iter().any(|problem| is_own(problem) && !is_finding(problem)) {
+        if before.problems.iter().any(|problem| author.has(problem) && !is_finding(problem)) {
             others.problems.extend(own.problems.iter().filter(|it| !is_finding(it)).cloned());
         }
         carry_over(&mut others, &own, 0, now_ms);
@@ -55,6 +61,12 @@ pub(super) fn merged(
 /// Whether other agents carry it over also if its agent does not write the log.
 pub(super) fn is_finding(problem: &Problem) -> bool {
     problem.origin.as_ref().is_some_and(|origin| origin.found_ms > 0)
+}
+
+/// Whether `stored` has every problem of `own`, as the author's.
+pub(super) fn shows_all(stored: &Status, own: &Status, author: Author) -> bool {
+    let shown = || stored.problems.iter().filter(|it| author.has(it));
+    own.problems.iter().all(|problem| shown().any(|it| it.id == problem.id))
 }
 
 /// Names the agent in all problems of its status.
@@ -73,9 +85,13 @@ fn attribute(status: &mut Status, agent: u64) {
 
 /// Adds the problems of `other` that still stand after a round that began at `examined_ms`.
 fn carry_over(status: &mut Status, other: &Status, examined_ms: i64, now_ms: i64) {
+    // Such an agent goes on standby, or begins an epoch. A writer in a long job does not renew the
+    // time of its next round.
+    let is_candidate = status.next_run_ms > 0 && status.log_overdue_ms > 0;
     for problem in &other.problems {
         let Some(origin) = &problem.origin else { continue };
-        let is_writers = origin.log_epoch > log_epoch(status) && now_ms < origin.next_run_ms;
+        let is_writers =
+            origin.log_epoch > log_epoch(status) && (is_candidate || now_ms < origin.next_run_ms);
         let is_standing = match problem.id == Kind::Drill.name() {
             true => now_ms.saturating_sub(origin.found_ms) < DRILL_LASTS_MS,
             false => {
@@ -176,6 +192,9 @@ mod tests {
         assert_eq!(vault.at(200).write(agent(1, 0), status(None, &[])), "");
         assert_eq!(vault.at(200).write(agent(2, 0), status(Some(4), &[])), "Gap");
         assert_eq!(vault.at(1_000).write(agent(2, 150), status(None, &[])), "");
+        let candidate = |epoch| Status { log_overdue_ms: 9, ..status(epoch, &[]) };
+        assert_eq!(vault.at(1_000).write(agent(2, 150), candidate(None)), "Gap replica");
+        assert_eq!(vault.at(1_000).write(agent(2, 150), candidate(Some(4))), "");
         vault.write(agent(1, 0), Status { has_stopped: true, ..status(Some(3), &["replica"]) });
         assert_eq!(vault.write(agent(2, 0), status(None, &[])), "");
     }

@@ -2,10 +2,10 @@
 //!
 //! The status is written only when it has changed, and during a job only when its problems have. So
 //! a bucket that keeps versions gets few of them. Writing delays no round, and a failed write is
-//! repeated.
+//! repeated. While the log's writer has problems, it also checks that the vault still shows them.
 
 use super::alarm::AlarmId;
-use super::carried::{Author, is_finding, merged};
+use super::carried::{Author, is_finding, merged, shows_all};
 use super::health::{Kind, Problem, overdue_at};
 use super::shared::{CurrentState, Shared};
 use super::state::{AgentState, DrillFailure, DrillTarget};
@@ -21,7 +21,7 @@ use holdfast_vault::status::{read, write};
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 /// The pause after a failed write. It doubles with each failure.
@@ -174,6 +174,7 @@ struct Pending {
 /// Writes the status of a running agent, in a task of its own.
 #[derive(Debug)]
 pub struct StatusWriter {
+    check_wanted: Arc<Notify>,
     pending: watch::Sender<Option<Pending>>,
     task: JoinHandle<()>,
 }
@@ -182,19 +183,27 @@ impl StatusWriter {
     /// Starts the task.
     pub fn start() -> StatusWriter {
         let (pending, mut latest) = watch::channel(None);
+        let check_wanted = Arc::new(Notify::new());
+        let check = check_wanted.clone();
         let task = tokio::spawn(async move {
             let mut pause = None;
             loop {
                 tokio::select! {
                     changed = latest.changed() => if changed.is_err() { break },
                     Some(()) = OptionFuture::from(pause.map(tokio::time::sleep)) => {}
+                    () = check.notified(), if pause.is_none() => {
+                        let written = latest.borrow().clone();
+                        if OptionFuture::from(written.map(is_lost)).await != Some(true) {
+                            continue;
+                        }
+                    }
                 }
                 let Some(pending) = latest.borrow_and_update().clone() else { continue };
                 let next = pause.map_or(FIRST_RETRY, |last: Duration| LONGEST_RETRY.min(last * 2));
                 pause = (!store(pending, WRITE_TIMEOUT).await).then_some(next);
             }
         });
-        StatusWriter { pending, task }
+        StatusWriter { check_wanted, pending, task }
     }
 
     /// Writes the current status if it has changed; `in_job`: only if it has other problems.
@@ -202,6 +211,10 @@ impl StatusWriter {
         let Some(new) = pending(shared, rounds, plan) else { return };
         self.pending.send_if_modified(|known| {
             let is_due = match known {
+                // A standby that has taken over has reported only its findings.
+                Some(known) if known.author.is_standby && !new.status.problems.is_empty() => {
+                    (&known.status, known.author) != (&new.status, new.author)
+                }
                 _ if in_job && !new.author.is_standby => {
                     let ids = |it: &Pending| {
                         Vec::from_iter(it.status.problems.iter().map(|it| it.id.clone()))
@@ -216,6 +229,12 @@ impl StatusWriter {
             }
             is_due
         });
+    }
+
+    /// Writes the last status again if the vault's lacks one of its problems. Puts have no
+    /// condition, so another agent can replace what it has never read.
+    pub fn check(&self) {
+        self.check_wanted.notify_one();
     }
 }
 
@@ -245,6 +264,15 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
         status = Status { host: status.host, problems: status.problems, ..Status::default() };
     }
     Some(Pending { access, status, author })
+}
+
+/// Whether the vault's status is known to lack one of the problems.
+async fn is_lost(Pending { access, status, author }: Pending) -> bool {
+    if status.problems.is_empty() {
+        return false;
+    }
+    let stored = tokio::time::timeout(WRITE_TIMEOUT_ONCE, read(&access)).await;
+    matches!(stored, Ok(Ok(stored)) if !shows_all(&stored, &status, author))
 }
 
 /// Returns whether it has succeeded.

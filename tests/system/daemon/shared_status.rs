@@ -3,11 +3,14 @@
 use super::logged::*;
 use super::recorded::on_vault;
 use super::running::{Agent, QUICK, configure};
+use super::trust::open;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, free_ports};
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
+use holdfast_vault::status;
+use std::path::PathBuf;
 
 const GAP: &str = "the stored revision log is incomplete";
 const DRILL: &str = "the last drill failed";
@@ -38,6 +41,17 @@ fn set_state(site: &Site, field: &str, value: serde_json::Value) {
         serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     state[field] = value;
     std::fs::write(path, state.to_string()).unwrap();
+}
+
+fn status_file(site: &Site) -> PathBuf {
+    site.path("vault/c").read_dir().unwrap().next().unwrap().unwrap().path().join("status")
+}
+
+/// Configures a replica that cannot work, as an outage that has been reported before.
+fn break_replica(site: &Site) {
+    std::fs::write(site.path("replica"), "no folder").unwrap();
+    configure(site, "", &format!("  replicas: file://{}\n", site.path("replica").display()));
+    set_state(site, "lastOutage", "its replica is away".into());
 }
 
 async fn until_status(site: &Site, text: &str, has_it: bool) {
@@ -84,8 +98,7 @@ async fn a_failed_write_of_the_status_is_repeated() {
     configure(&site, QUICK, "");
     site.init().await;
     site.back_up().await;
-    let status =
-        site.path("vault/c").read_dir().unwrap().next().unwrap().unwrap().path().join("status");
+    let status = status_file(&site);
     std::fs::remove_file(&status).unwrap();
     std::fs::create_dir(&status).unwrap();
     std::fs::remove_file(site.path("state/agent.json")).unwrap();
@@ -151,9 +164,7 @@ async fn a_drill_that_fails_in_a_replica_shows_from_a_standby() {
 #[tokio::test]
 async fn restarts_of_a_standby_keep_the_outage_of_the_writer() {
     let (etcd, site, other) = two_nodes().await;
-    std::fs::write(site.path("replica"), "no folder").unwrap();
-    configure(&site, "", &format!("  replicas: file://{}\n", site.path("replica").display()));
-    set_state(&site, "lastOutage", "its replica is away".into());
+    break_replica(&site);
     let mut first = active(&site).await;
     first.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
     until_status(&site, "its replica is away", true).await;
@@ -173,4 +184,47 @@ async fn restarts_of_a_standby_keep_the_outage_of_the_writer() {
     until_status(&site, "etcd is still away", false).await;
     let status = on_vault(&site, "status").await;
     assert!(!status.succeeded && status.out.contains("its replica is away"), "{}", status.out);
+}
+
+#[tokio::test]
+async fn the_writer_puts_back_the_problems_that_a_status_has_lost() {
+    let (etcd, site, _other) = two_nodes().await;
+    std::fs::copy(status_file(&site), site.path("earlier")).unwrap();
+    break_replica(&site);
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
+    assert_outlasts_a_round(&site, "its replica is away").await;
+    // A write that was due anyway can hide the first loss.
+    for _ in 0..2 {
+        std::fs::copy(site.path("earlier"), site.path("copy")).unwrap();
+        std::fs::rename(site.path("copy"), status_file(&site)).unwrap();
+        until_status(&site, "its replica is away", true).await;
+    }
+}
+
+#[tokio::test]
+async fn a_writer_that_returns_names_its_new_epoch() {
+    let (etcd, site, other) = two_nodes().await;
+    let until_newest_epoch = async || {
+        eventually(async || {
+            let vault = open(&site, None).await;
+            let newest = vault.head().log_epochs().iter().map(|it| it.epoch).max();
+            let named = status::read(vault.access()).await.unwrap().log_end.map(|it| it.epoch);
+            (named == newest).then_some(()).ok_or(format!("{named:?}, not {newest:?}"))
+        })
+        .await;
+    };
+    let (mut first, mut second) = (active(&site).await, Agent::start(&other, &[]));
+    second.logged("Standby").await;
+    first.stored(write(&etcd.client(), [put("logged", "", 0)]).await).await;
+    until_newest_epoch().await;
+
+    first.signal("STOP");
+    second.stored(write(&etcd.client(), [put("paused", "", 0)]).await).await;
+    first.signal("CONT");
+    first.logged("Standby").await;
+    second.signal("TERM");
+    second.ended().await;
+    first.stored(write(&etcd.client(), [put("stopped", "", 0)]).await).await;
+    until_newest_epoch().await;
 }

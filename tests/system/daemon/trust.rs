@@ -29,7 +29,7 @@ async fn three_snapshots() -> (Etcd, Site) {
 }
 
 /// The vault as somebody has it who holds the agent's keys.
-async fn open(site: &Site, agent_policy: Option<AgentPolicy>) -> Vault {
+pub(super) async fn open(site: &Site, agent_policy: Option<AgentPolicy>) -> Vault {
     let config = parse_encryption_config(&std::fs::read_to_string(site.keys()).unwrap()).unwrap();
     let providers = Providers::from_config(&config, Sealing::Required, &mut |_| panic!("no kms"));
     let store = Store::open(site.url(), StoreOptions::default()).unwrap();
