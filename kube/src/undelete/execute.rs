@@ -264,7 +264,9 @@ impl Plan<'_> {
                 }
                 Err(error) => error,
             };
-            let is_about_address = error.code == 422 && old.built_in_kind() == "Service";
+            // A health check port that is taken counts as an internal error.
+            let is_about_address =
+                matches!(error.code, 422 | 500) && old.built_in_kind() == "Service";
             match is_about_address
                 .then(|| rules::give_up_address(&mut new, &error.message))
                 .flatten()

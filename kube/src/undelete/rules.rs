@@ -208,7 +208,9 @@ pub(super) fn give_up_address(service: &mut Value, message: &str) -> Option<&'st
     if names("clusterIP") && remove(service, "/spec", &["clusterIP", "clusterIPs"]) {
         return Some("its cluster IP is not free, so it has a new one");
     }
-    if names("healthCheckNodePort") && remove(service, "/spec", &["healthCheckNodePort"]) {
+    if message.contains("requested HealthCheck NodePort")
+        && remove(service, "/spec", &["healthCheckNodePort"])
+    {
         return Some("its health check port is not free, so it has a new one");
     }
     let count = service["spec"]["ports"].as_array().map_or(0, Vec::len);

@@ -259,9 +259,17 @@ async fn volume_and_address(cluster: &mut Cluster<'_>) {
     let udp = r#"{"name":"udp","port":53,"protocol":"UDP","nodePort":30053}"#;
     let add = format!(r#"[{{"op":"add","path":"/spec/ports/-","value":{udp}}}]"#);
     cluster.kubectl(&format!("patch svc/dns --type json -p {add}"));
+    let local = r#""type":"LoadBalancer","externalTrafficPolicy":"Local""#;
+    cluster.kubectl(&format!(
+        r#"patch svc/dns -p {{"spec":{{{local},"healthCheckNodePort":30054}}}}"#
+    ));
     cluster.kubectl("delete svc/dns");
+    cluster.until("create service nodeport check-thief --tcp 1 --node-port 30054", "").await;
     cluster.until("create service nodeport port-thief --tcp 1 --node-port 30053", "").await;
-    assert_has(&out(cluster.undelete("svc/dns").await), &["a node port is not free"]);
+    assert_has(
+        &out(cluster.undelete("svc/dns").await),
+        &["a node port is not free", "its health check port is not free"],
+    );
     let ports = cluster.get("svc/dns")["spec"]["ports"].take();
     assert!(ports[0]["nodePort"].is_u64() && ports[0]["nodePort"] == ports[1]["nodePort"]);
 }
