@@ -8,7 +8,7 @@ use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
-use crate::report::outage::{OUTAGE_AFTER, Part};
+use crate::report::outage::{OUTAGE_AFTER, Part, set_outage};
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_vault::copy::{CopyError, CopyMode};
@@ -89,17 +89,16 @@ pub(crate) async fn promote(vault: &Vault) {
     }
 }
 
-/// Copies the vault to each replica; a text for each one that failed.
+/// Copies the vault to each replica; a text for each one that failed. The problems stay in the
+/// state, for the status and the hooks.
 pub(crate) async fn copy_once(context: &Context) -> Vec<String> {
     let mut failed = Vec::new();
     for replica in all(context, &LogLink::default()) {
-        failed.extend(
-            replica
-                .copy(&mut None)
-                .await
-                .err()
-                .map(|error| format!("{}: {error}", replica.part("the vault"))),
-        );
+        if let Err(error) = replica.copy(&mut None).await {
+            let part = replica.part("the vault");
+            failed.push(format!("{part}: {error}"));
+            set_outage(&context.shared, &context.metrics, &part, Some(error.to_string()));
+        }
     }
     failed
 }

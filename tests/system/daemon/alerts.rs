@@ -1,6 +1,6 @@
 //! Alerts of a running agent in a real Alertmanager, and its heartbeat.
 
-use super::recorded::configured;
+use super::recorded::{configured, on_vault};
 use super::running::{Agent, QUICK, cluster, configure};
 use holdfast_tests::site::Site;
 use holdfast_tests::workload::until;
@@ -165,6 +165,28 @@ async fn the_heartbeat_is_called_only_while_the_cluster_is_protected() {
     agent.wait("repeated heartbeats", |_| beats() >= 3).await;
     drop(agent);
     site.assert_not_printed(&[b"secret-path"]);
+}
+
+#[tokio::test]
+async fn a_single_round_reports_a_replica_that_it_cannot_write() {
+    let ((_etcd, site), pings) = (cluster(5).await, Pings::start());
+    site.init().await;
+    let url = &pings.url;
+    let hooks = format!(
+        "hooks:\n  heartbeat: {{url: '{url}/beat'}}\n  receivers:\n  \
+         - {{format: healthchecks, url: '{url}'}}\n"
+    );
+    let replica = format!("file://{}", site.path("replica").display());
+    configure(&site, &hooks, &format!("  replicas: {replica}\n"));
+    let calls = || (pings.count("GET /beat"), pings.count("POST /fail"));
+    let is_reported = async || on_vault(&site, "status").await.out.contains("cannot copy");
+    std::fs::write(site.path("replica"), "no folder").unwrap();
+    site.back_up().await;
+    assert_eq!((calls(), is_reported().await), ((0, 1), true));
+    std::fs::remove_file(site.path("replica")).unwrap();
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", &replica])).await;
+    site.back_up().await;
+    assert_eq!((calls(), is_reported().await), ((1, 1), false));
 }
 
 #[tokio::test]
