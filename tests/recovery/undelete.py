@@ -245,6 +245,7 @@ def namespace_past_obstacles(runbook: Runbook, before: dict) -> None:
     expect_in(said, "the old one is still terminating", "example.com/cleanup")
     expect_in(runbook.follow("The old namespace is still terminating"), "example.com/cleanup")
     runbook.follow("The old namespace is still terminating", 1)
+    runbook.follow("The old namespace is still terminating", 2)
     run("kubectl wait --for delete namespace/shop --timeout 180s")
 
     missing_rights()
