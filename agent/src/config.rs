@@ -19,6 +19,7 @@ mod object_lock;
 mod revision_log;
 mod sections;
 mod size;
+mod timings;
 mod values;
 
 pub use control_plane::ControlPlaneConfig;
@@ -30,6 +31,7 @@ pub use sections::{
     SpoolConfig, VaultConfig,
 };
 pub use size::Size;
+pub use timings::Timings;
 pub use values::{Crontab, RecoveryRecipient};
 
 use holdfast_policies::document::{Document, LONGEST_BYTES, read_document};
@@ -144,6 +146,9 @@ pub struct Config {
     /// How long a round may continue after SIGTERM; keep it below systemd's TimeoutStopSec.
     #[serde(default = "defaults::grace", with = "holdfast_policies::duration")]
     pub shutdown_grace: Duration,
+    /// The waiting times that the file does not set.
+    #[serde(skip, default = "Timings::from_environment")]
+    pub timings: Timings,
     /// The file itself.
     #[serde(skip)]
     pub path: PathBuf,

@@ -83,7 +83,7 @@ impl Context {
 
     /// `part` says what does not work.
     pub(crate) fn outage(&self, part: impl Into<String>) -> Outage<'_> {
-        Outage::new(&self.shared, &self.metrics, part)
+        Outage::new(&self.shared, &self.metrics, part, self.config.timings.outage_after)
     }
 
     /// Records that a part works.

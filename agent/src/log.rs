@@ -25,7 +25,7 @@ pub(crate) use link::{Incident, Role, Sealed};
 use crate::config::{RevisionLogConfig, machine};
 use crate::context::Context;
 use crate::etcd::survey::ConnectError;
-use crate::report::outage::{OUTAGE_AFTER, Outage};
+use crate::report::outage::Outage;
 use crate::stop::Shutdown;
 use crate::vaults::KeyFileDigest;
 use holdfast_api::client::ClientError;
@@ -164,7 +164,8 @@ impl Log<'_> {
             // within its pause between two attempts that the store is back.
             patience = match ended {
                 Err(LogError::Chain(_)) => {
-                    Duration::from_secs(2) + (outage.lasted() / 10).min(OUTAGE_AFTER)
+                    let max = self.context.config.timings.outage_after;
+                    Duration::from_secs(2) + (outage.lasted() / 10).min(max)
                 }
                 _ => Duration::ZERO,
             };
@@ -193,7 +194,8 @@ impl Log<'_> {
             open.vault.refresh().await.map(|()| !open.vault.chain().catalogue().is_empty())
         };
         while !refresh().await? {
-            let _ = tokio::time::timeout(term::READ_CHAIN_EVERY, commits.changed()).await;
+            let _ = tokio::time::timeout(self.context.config.timings.chain_poll, commits.changed())
+                .await;
         }
         self.spool.emptied().await;
         tokio::time::sleep(patience).await;

@@ -82,6 +82,14 @@ impl Site {
         Site::at(TempDir::new().expect("a folder for a configuration"), url.to_owned(), environment)
     }
 
+    /// Shortens the `Timings` of this site's agents and of its neighbours', for a test that waits
+    /// for an outage's alarm, a handover, or what another process has stored.
+    #[must_use]
+    pub fn with_short_timings(mut self) -> Site {
+        self.environment.push(("HOLDFAST_TEST_TIMINGS", "short".to_owned()));
+        self
+    }
+
     /// Another machine with the same vault and the same configuration.
     ///
     /// # Panics

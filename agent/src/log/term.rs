@@ -15,9 +15,6 @@ use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
 use std::time::{Duration, Instant};
 
-/// How often the writer looks for another writer's epoch, and for a new lineage.
-pub(super) const READ_CHAIN_EVERY: Duration = Duration::from_secs(15);
-
 enum End {
     /// Another agent has the lease or the epoch.
     Replaced,
@@ -89,9 +86,10 @@ impl Log<'_> {
                     self.link.incident_closed().await;
                 };
                 // Any agent of this cluster may begin the new lineage.
+                let poll = self.context.config.timings.chain_poll;
                 tokio::select! {
                     () = leaving => {}
-                    () = until_replaced(vault, &latest.lineage_id) => {}
+                    () = until_replaced(vault, &latest.lineage_id, poll) => {}
                 }
                 return Ok(None);
             }
@@ -155,6 +153,7 @@ impl Log<'_> {
         let (began, first_seed, mut commits) =
             (Instant::now(), index_seed(&open.vault), self.link.head.subscribe());
         let mut outage = self.context.outage("cannot read the vault that the revision log goes to");
+        let poll = self.context.config.timings.chain_poll;
         while !self.renew_keys(open).await {
             if let Err(error) = open.vault.refresh().await {
                 self.context.shared.lock().state.lose_contact();
@@ -164,7 +163,7 @@ impl Log<'_> {
                 } else {
                     outage.note(&error.to_string());
                 }
-                tokio::time::sleep(READ_CHAIN_EVERY / 3).await;
+                tokio::time::sleep(poll / 3).await;
                 continue;
             }
             outage.ended();
@@ -194,16 +193,16 @@ impl Log<'_> {
             let (cluster_id, raft_term) = *self.link.source.borrow();
             let mark = ClusterMark::new(&own.lineage_id, cluster_id, raft_term);
             self.context.shared.lock().state.follow(ClusterMark { epoch: own.epoch, ..mark });
-            let _ = tokio::time::timeout(READ_CHAIN_EVERY, commits.changed()).await;
+            let _ = tokio::time::timeout(poll, commits.changed()).await;
         }
         End::Over
     }
 }
 
 /// Waits until the vault has another lineage.
-async fn until_replaced(vault: &mut Vault, lineage: &[u8]) {
+async fn until_replaced(vault: &mut Vault, lineage: &[u8], poll: Duration) {
     while vault.head().lineage.as_ref().is_some_and(|now| now.lineage_id == lineage) {
-        tokio::time::sleep(READ_CHAIN_EVERY / 3).await;
+        tokio::time::sleep(poll / 3).await;
         // The rounds report a store that is away.
         let _ = vault.refresh().await;
     }

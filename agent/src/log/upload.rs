@@ -31,7 +31,8 @@ impl Log<'_> {
                 continue;
             };
             let stored = tokio::time::timeout(limit, store_verified(store, &name, &bytes)).await;
-            let has_lasted = stored.is_err() || outage.lasted() > FIRST_LIMIT;
+            let handover_after = self.context.config.timings.handover_after;
+            let has_lasted = stored.is_err() || outage.lasted() > handover_after;
             self.link.is_store_away.send_replace(has_lasted && !matches!(stored, Ok(Ok(()))));
             match stored {
                 Ok(Ok(())) => {

@@ -6,8 +6,6 @@ use crate::config::Config;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// Longer than a restart of etcd or an election.
-pub(crate) const OUTAGE_AFTER: Duration = Duration::from_secs(30);
 /// The shortest time between two causes in the log.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
@@ -16,6 +14,7 @@ pub(crate) struct Outage<'a> {
     shared: &'a Shared,
     metrics: &'a Metrics,
     part: String,
+    alarm_after: Duration,
     since: Option<Instant>,
     /// The cause that the alarm names.
     raised: Option<String>,
@@ -29,8 +28,10 @@ impl<'a> Outage<'a> {
         shared: &'a Shared,
         metrics: &'a Metrics,
         part: impl Into<String>,
+        alarm_after: Duration,
     ) -> Outage<'a> {
-        Outage { shared, metrics, part: part.into(), since: None, raised: None, logged: None }
+        let part = part.into();
+        Outage { shared, metrics, part, alarm_after, since: None, raised: None, logged: None }
     }
 
     /// Records a failure, and waits before the next attempt.
@@ -48,7 +49,7 @@ impl<'a> Outage<'a> {
             tracing::warn!(error, "Trying again: {}.", self.part);
             self.logged = Some((cause, Instant::now()));
         }
-        if self.is_alarm() || self.lasted() >= OUTAGE_AFTER {
+        if self.is_alarm() || self.lasted() >= self.alarm_after {
             self.raise(error);
         }
     }

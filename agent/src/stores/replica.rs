@@ -8,7 +8,7 @@ use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
-use crate::report::outage::{OUTAGE_AFTER, Part, set_outage};
+use crate::report::outage::{Part, set_outage};
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_vault::copy::{CopyError, CopyMode};
@@ -137,7 +137,8 @@ impl Replica<'_> {
                 if matches!(error, ReplicaError::Unavailable(_)) {
                     // Trying again at once would only read the damaged object again. One
                     // early attempt raises the alarm.
-                    until_due(if outage.is_alarm() { COPY_EVERY } else { OUTAGE_AFTER }).await;
+                    let early = self.context.config.timings.outage_after;
+                    until_due(if outage.is_alarm() { COPY_EVERY } else { early }).await;
                 }
             }
             outage.ended();
