@@ -3,9 +3,16 @@
 //!
 //! Nothing is changed. All paths are below a root that the caller gives. A manifest is used only if
 //! it belongs to root or to our user, since some of the folders are writable for everybody.
+//!
+//! [`control_plane`] knows the files that a node needs beside etcd's data, [`start`] builds the
+//! command that starts a member, and [`server`] runs a member as a child process.
 
 mod command;
+pub mod control_plane;
 mod manifest;
+pub(crate) mod quota;
+pub mod server;
+pub mod start;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -14,9 +21,9 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
-use crate::control_plane::layout::{server_token, server_unit};
-use crate::plan::shell_line;
-use crate::start::TlsFiles;
+use crate::node::control_plane::layout::{server_token, server_unit};
+use crate::node::start::TlsFiles;
+use crate::support::shell::shell_line;
 
 pub use command::Command;
 pub use manifest::{BadManifest, EtcdManifest};

@@ -17,7 +17,7 @@ pub mod state;
 use holdfast_kube::state::Reader;
 use holdfast_kube::{Object, ReadError};
 
-use crate::browse::KeyEntry;
+use crate::read::browse::KeyEntry;
 
 /// The object in a key.
 ///

@@ -72,8 +72,8 @@ pub enum RecoverError {
     Failed(Box<dyn std::error::Error + Send + Sync>),
 }
 
-impl From<crate::fetch::FetchError> for RecoverError {
-    fn from(error: crate::fetch::FetchError) -> RecoverError {
+impl From<crate::read::fetch::FetchError> for RecoverError {
+    fn from(error: crate::read::fetch::FetchError) -> RecoverError {
         failed(error)
     }
 }

@@ -1,19 +1,25 @@
-//! The parts of the agent depend on each other in one direction.
+//! The parts of the agent, the vault and the restore depend on each other in one direction.
 
 use super::source::Source;
 
-/// Each part may use those before it. The same order as in `agent/src/lib.rs`.
-const AGENT: [&str; 10] = [
-    "stop", "config", "etcd", "vaults", "report", "context", "log", "stores", "snapshot", "daemon",
+/// Each part may use those before it. The same order as in each `lib.rs`.
+const LAYERS: [(&str, &str); 3] = [
+    ("agent/src/", "stop config etcd vaults report context log stores snapshot daemon"),
+    ("vault/src/", "boxed proto format store chain data open maintain"),
+    ("restore/src/", "support node database read member grow objects recover verify"),
 ];
 
-/// The uses of a later part, and the parts that are not in the table.
+/// The uses of a later part, and the parts that are not in the table. A path through a re-export of
+/// `lib.rs` counts too, because it hides the part.
 pub(crate) fn breaches(sources: &[Source]) -> Vec<String> {
-    let place = |part: &str| AGENT.iter().position(|known| *known == part);
+    LAYERS.iter().flat_map(|(folder, parts)| breaches_in(sources, folder, parts)).collect()
+}
+
+fn breaches_in(sources: &[Source], folder: &str, parts: &str) -> Vec<String> {
+    let place = |part: &str| parts.split(' ').position(|known| known == part);
     let mut complaints = Vec::new();
     for source in sources {
-        let Some(path) = source.name.strip_prefix("agent/src/").filter(|path| *path != "lib.rs")
-        else {
+        let Some(path) = source.name.strip_prefix(folder).filter(|path| *path != "lib.rs") else {
             continue;
         };
         let part = path.split(['/', '.']).next().unwrap();
@@ -53,4 +59,6 @@ fn a_use_of_a_later_part_is_found() {
         assert_eq!(breaches(&[file("agent/src/log/term.rs", text)]).len(), 1, "{text}");
     }
     assert_eq!(breaches(&[file("agent/src/other.rs", "")]).len(), 1);
+    assert_eq!(breaches(&[file("vault/src/chain/gap.rs", "crate::data::log::Log")]).len(), 1);
+    assert_eq!(breaches(&[file("restore/src/read/state.rs", "crate::plan::Host")]).len(), 1);
 }

@@ -70,8 +70,8 @@ fn rules_check_all_crates() {
 }
 
 #[test]
-fn the_parts_of_the_agent_form_no_circle() {
-    none("a part of the agent uses only those before it", &layers::breaches(&sources()));
+fn the_parts_of_a_crate_form_no_circle() {
+    none("a part of a crate uses only those before it", &layers::breaches(&sources()));
 }
 
 #[test]

@@ -8,15 +8,18 @@
 //! - If the store is behind the remembered head (the witness), that is an error; nothing is
 //!   written.
 
+pub mod access;
 pub mod catalogue;
 mod commit;
 pub mod draft;
 mod gap;
+pub(crate) mod inventory;
 mod load;
 pub mod names;
 pub mod rules;
 pub mod state;
 pub mod witness;
+pub(crate) mod writer;
 
 pub use catalogue::{Catalogue, CatalogueEdit};
 pub use commit::CommitOutcome;
@@ -28,7 +31,7 @@ pub use rules::Round;
 pub use state::{Digest, State};
 pub use witness::Witness;
 
-use crate::access::{Access, AccessError};
+use crate::chain::access::{Access, AccessError};
 use crate::proto::{CatalogueEntry, Commit, PageRef};
 use crate::store::StoreError;
 use futures::{StreamExt, TryStreamExt};
@@ -274,7 +277,7 @@ impl Chain {
                     let name = self.access.names().commit(head.era, number);
                     let bytes =
                         self.access.store().get(&name, crate::format::MAX_COMMIT_BYTES).await?;
-                    witness.compare_commit(&crate::access::sha256(&bytes))
+                    witness.compare_commit(&crate::chain::access::sha256(&bytes))
                 }
             };
         }

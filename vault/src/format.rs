@@ -4,6 +4,8 @@
 //! docs/FORMAT.md describes it in tables. Only the files here write and read it. Time and
 //! randomness are passed as arguments ([`Entropy`]). Damaged input of any kind neither panics nor
 //! makes a reader allocate more than a small multiple of the object's size.
+//!
+//! [`keys`] has the seeds that seal the objects, and the providers that open the seeds.
 
 mod bitmap;
 mod body;
@@ -18,6 +20,7 @@ mod frame;
 mod header;
 mod ids;
 mod key_index;
+pub mod keys;
 mod log;
 mod names;
 mod open;

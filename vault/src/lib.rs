@@ -22,6 +22,9 @@
 //!   [`VaultOptions::witness`] fails if the chain is behind it.
 //!
 //! The crate handles revisions and bytes. It contains no bbolt code and no etcd messages.
+//!
+//! Each folder uses only those before it, which `tests/tidy` checks: `format`, `store`, `chain`,
+//! `data`, `open`, `maintain`. Other crates name the modules without their folders.
 
 #[allow(missing_docs, clippy::all, clippy::pedantic, unreachable_pub)]
 pub mod proto {
@@ -29,31 +32,19 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/holdfast.vault.v1.rs"));
 }
 
-pub mod access;
 pub mod chain;
-pub mod check;
-pub mod clock;
-mod clusters;
-pub mod copy;
-pub mod files;
+mod data;
 pub mod format;
-pub mod hidden;
-pub mod init;
-mod inventory;
-pub mod keys;
-pub mod locks;
-pub mod log;
-pub mod ownership;
-pub mod prune;
-pub mod relief;
-pub mod restorable;
-pub mod rewrap;
-mod root;
-pub mod snapshot;
-pub mod status;
+mod maintain;
+mod open;
 pub mod store;
-pub mod vault;
-mod writer;
+
+pub use chain::access;
+pub use data::{files, log, restorable, snapshot, status, vault};
+pub use format::keys;
+pub use maintain::{check, copy, hidden, locks, prune, rewrap};
+pub use open::{init, relief};
+pub use store::{clock, ownership};
 
 /// Makes an `async fn` return a boxed future. For large functions with many callers: otherwise the
 /// function and all that it awaits are compiled again for each of them, and become part of each

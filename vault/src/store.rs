@@ -9,8 +9,10 @@
 
 mod address;
 mod azure;
+pub mod clock;
 mod connection;
 mod deletions;
+pub(crate) mod digest;
 mod directory;
 pub mod doctor;
 mod environment;
@@ -24,6 +26,7 @@ pub mod locate;
 mod lock;
 mod masked;
 mod originals;
+pub mod ownership;
 mod parts;
 mod past;
 mod rate_limit;

@@ -13,7 +13,7 @@ use super::narrator::Narrator;
 use super::plan::{display_name, is_same};
 use super::steps::passing;
 use super::{GrowError, GrowRequest, NewMember};
-use crate::text;
+use crate::support::text;
 
 /// A member that answered, and a client for it.
 #[derive(Debug, Clone)]

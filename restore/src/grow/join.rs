@@ -22,7 +22,7 @@ use super::narrator::{Narrator, Report, narrate};
 use super::plan::{check_wanted, display_name, is_same};
 use super::steps::{Steps, connect};
 use super::{ClusterQuota, GrowError, GrowRequest, MemberStart, NewMember, Reach};
-use crate::text;
+use crate::support::text;
 use directories::{Directories, local_ids};
 
 /// A join that is planned.

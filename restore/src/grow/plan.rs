@@ -10,8 +10,9 @@ use holdfast_api::etcdserverpb::Member;
 use holdfast_core::ids;
 
 use super::GrowError;
-use crate::plan::{joining_flags, shell_line};
-use crate::start::{Start, TlsFiles, default_client_urls};
+use crate::member::plan::joining_flags;
+use crate::node::start::{Start, TlsFiles, default_client_urls};
+use crate::support::shell::shell_line;
 
 /// Patch versions of etcd 3.5 that write a learner's promotion only into the v2 store
 /// (etcd-io/etcd#19557).

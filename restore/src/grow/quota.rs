@@ -3,7 +3,7 @@
 
 use holdfast_api::etcdserverpb::StatusResponse;
 
-use crate::text;
+use crate::support::text;
 
 /// What etcd takes without `--quota-backend-bytes`.
 const DEFAULT_BYTES: i64 = 2 << 30;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::EqualHash;
-use crate::text;
+use crate::support::text;
 
 /// An event, printed as progress.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]

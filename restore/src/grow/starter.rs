@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::plan::MemberStart;
-use crate::server::{Ports, Server, ServerError, ServerProgram, ServerSpec};
+use crate::node::server::{Ports, Server, ServerError, ServerProgram, ServerSpec};
 
 /// A member that could not be started.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use holdfast_core::versions::EtcdVersion;
 use holdfast_policies::document::{Node, read_document};
 
-use crate::start::{Certificate, TlsFiles};
+use crate::node::start::{Certificate, TlsFiles};
 
 /// A program with its flags. Variables that begin with `ETCD_` count as flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

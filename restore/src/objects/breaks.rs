@@ -10,9 +10,9 @@ use holdfast_vault::restorable::Span;
 
 use super::deletions::{Past, Since, Wanted};
 use super::moment::SERIES_MS;
-use crate::browse::diff::{Change, diff};
-use crate::point::PointError;
-use crate::select::Selected;
+use crate::read::browse::diff::{Change, diff};
+use crate::read::point::PointError;
+use crate::read::select::Selected;
 
 /// Where one span does not lead to the next.
 pub(super) struct Break {

@@ -20,10 +20,10 @@ use holdfast_vault::restorable::RecoveryPoint;
 use super::breaks::Break;
 use super::object;
 use super::state::{among, read_places};
-use crate::browse::{BrowseError, KeyChange, KeyHistory, Keys, Unknown};
-use crate::point::{PointError, Points};
-use crate::select::Selected;
-use crate::text;
+use crate::read::browse::{BrowseError, KeyChange, KeyHistory, Keys, Unknown};
+use crate::read::point::{PointError, Points};
+use crate::read::select::Selected;
+use crate::support::text;
 
 const MOST_DELETIONS: usize = 500_000;
 /// The most states that are read for one purpose. Each gap in the log needs another.

@@ -18,9 +18,9 @@ use super::deletions::{Past, Since};
 use super::moment::{GUESSED, Moment, MomentError, SERIES_MS};
 use super::object;
 use super::state::{KeyTest, among};
-use crate::browse::BrowseError;
-use crate::point::PointError;
-use crate::text;
+use crate::read::browse::BrowseError;
+use crate::read::point::PointError;
+use crate::support::text;
 
 /// Each deletion needs a state of its own.
 const MOST_DELETIONS: usize = 16;

@@ -16,7 +16,7 @@ use holdfast_vault::keys::{Encrypted, KeyService, KmsConfig, ServiceError};
 use tokio::runtime::Handle;
 use zeroize::Zeroizing;
 
-use crate::control_plane::coverage::{StoredNodes, find_keys, keys_of};
+use crate::node::control_plane::coverage::{StoredNodes, find_keys, keys_of};
 
 /// Makes the client of a KMS plugin. The vault crate knows plugins only as a trait.
 pub type ConnectKms = Arc<dyn Fn(&KmsConfig) -> Arc<dyn KeyService> + Send + Sync>;

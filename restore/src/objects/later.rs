@@ -15,7 +15,7 @@ use super::deletions::{Past, Since};
 use super::moment::MomentError;
 use super::object;
 use super::state::Draft;
-use crate::browse::{BrowseError, KeyChange};
+use crate::read::browse::{BrowseError, KeyChange};
 
 /// For some objects, the revision before which they are taken. That of a namespace or a definition
 /// also holds for what is inside of it.

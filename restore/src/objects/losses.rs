@@ -10,7 +10,7 @@ use holdfast_kube::{Object, State};
 
 use super::deletions::{Past, Since};
 use super::moment::listed_around;
-use crate::point::PointError;
+use crate::read::point::PointError;
 
 /// What some objects may lack, newest first: the deleted objects that are still gone, and the
 /// claims that had a volume.

@@ -20,10 +20,11 @@ use super::emptied::Addition;
 use super::later::{Limits, check_no_loss_between, limits};
 use super::object;
 use super::state::{Draft, KeyTest, among, find};
-use crate::browse::{BrowseError, KeyHistory, Keys};
-use crate::point::{PointError, WARNING};
-use crate::select::Selected;
-use crate::text;
+use crate::read::browse::{BrowseError, KeyHistory, Keys};
+use crate::read::point::PointError;
+use crate::read::select::Selected;
+use crate::support::note::WARNING;
+use crate::support::text;
 
 /// Objects are returned together if their deletions are at most this far apart.
 pub(super) const SERIES_MS: i64 = 60_000;

@@ -13,10 +13,10 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use zeroize::Zeroizing;
 
-use crate::browse::{BrowseError, KeyEntry, decode, get};
-use crate::fetch::blocking;
-use crate::select::Selected;
-use crate::spool::{Spool, SpoolWriter};
+use crate::read::browse::{BrowseError, KeyEntry, decode, get};
+use crate::read::fetch::blocking;
+use crate::read::select::Selected;
+use crate::support::spool::{Spool, SpoolWriter};
 
 const MEMORY_BYTES: usize = 16 << 20;
 /// There is no delay to bridge, and new pages of memory cost more than the decryption.

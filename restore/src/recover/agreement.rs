@@ -15,9 +15,9 @@ use tokio::time::timeout;
 use super::RecoverError;
 use super::decide::{Data, Other, Situation};
 use super::probe::{PATIENCE, connection};
-use crate::check::{hashkv_of, open_database};
-use crate::fetch::blocking;
 use crate::grow;
+use crate::member::check::{hashkv_of, open_database};
+use crate::read::fetch::blocking;
 
 /// How long a member may take to hash its database.
 const HASH: Duration = Duration::from_secs(60);

@@ -10,7 +10,7 @@ use super::kubeadm::ADMIN;
 use super::prepare::Prepared;
 use super::services::wait_for;
 use super::{RecoverError, failed};
-use crate::control_plane::certificate::Kubeconfig;
+use crate::node::control_plane::certificate::Kubeconfig;
 
 /// The server decrypts each object, but sends only its name.
 const NAMES_ONLY: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";

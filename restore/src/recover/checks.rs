@@ -12,11 +12,11 @@ use super::kubeadm::{ADMIN, runtime_socket};
 use super::prepare::{Prepared, addresses, is_local};
 use super::probe::host_and_port;
 use super::services::{Services, installed, processes, run};
-use crate::control_plane::certificate::{Kubeconfig, in_file};
-use crate::control_plane::files::Files;
-use crate::control_plane::layout::Etcd;
-use crate::server::{ServerProgram, version_of};
-use crate::text;
+use crate::node::control_plane::certificate::{Kubeconfig, in_file};
+use crate::node::control_plane::files::Files;
+use crate::node::control_plane::layout::Etcd;
+use crate::node::server::{ServerProgram, version_of};
+use crate::support::text;
 
 /// The minor version in a text such as `Kubernetes v1.34.3`.
 pub(super) fn minor(text: &str) -> Option<u32> {

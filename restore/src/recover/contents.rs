@@ -12,8 +12,8 @@ use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use serde::Serialize;
 
-use crate::control_plane::encrypted::{Example, Examples};
-use crate::fetch::{FetchError, blocking};
+use crate::node::control_plane::encrypted::{Example, Examples};
+use crate::read::fetch::{FetchError, blocking};
 
 /// How many of the oldest, and of the newest, records are compared.
 const MARKS: usize = 16;

@@ -19,15 +19,16 @@ use super::plan::{PlannedFile, files_from, planned_files, print_files, source_ti
 use super::prepare::Prepared;
 use super::survey::{Node, Request};
 use super::{RecoverError, cannot, failed, file, lineages};
-use crate::control_plane::coverage::StoredNodes;
-use crate::control_plane::files::{FileSet, Files};
-use crate::control_plane::layout::{NODE_PASSWORD, server_token, server_unit};
+use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::node::control_plane::coverage::StoredNodes;
+use crate::node::control_plane::files::{FileSet, Files};
+use crate::node::control_plane::layout::{NODE_PASSWORD, server_token, server_unit};
 use crate::node::reset_command;
-use crate::plan::{BumpChoice, BumpDecision};
-use crate::point::{self, WARNING};
-use crate::select::Selected;
-use crate::state::StateReader;
-use crate::text;
+use crate::read::point;
+use crate::read::select::Selected;
+use crate::read::state::StateReader;
+use crate::support::note::WARNING;
+use crate::support::text;
 
 /// What will be prepared, and what the operator does then.
 #[derive(Debug, Clone, Serialize)]
@@ -243,7 +244,7 @@ impl Preparation {
             let to = destination(&node.files.disk, path)?;
             std::fs::create_dir_all(to.with_file_name(""))
                 .map_err(cannot("create the folder of", &to))?;
-            crate::fetch::export(state, &to, *bump_to).await.map_err(failed)?;
+            crate::read::fetch::export(state, &to, *bump_to).await.map_err(failed)?;
         }
         journal.state = State::Finished;
         journal.save()

@@ -22,12 +22,12 @@ use super::prepare::Prepared;
 use super::probe::host_and_port;
 use super::services::{Services, installed, run, wait_for};
 use super::{RecoverError, agreement, failed, local, settings};
-use crate::control_plane::collect::AGENT_UNIT;
-use crate::control_plane::files::FileSet;
-use crate::control_plane::unit::is_enabled;
+use crate::database::rebuild::RebuildSpec;
 use crate::grow::{self, GrowDeadlines, GrowRequest, MemberStart, StartError, Starter};
-use crate::plan::{BumpChoice, BumpDecision};
-use crate::rebuild::RebuildSpec;
+use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::files::FileSet;
+use crate::node::control_plane::unit::is_enabled;
 
 /// How long etcd, and then the API server, may take to serve. kubelet waits up to five minutes
 /// before it starts a pod that has failed.
@@ -189,8 +189,12 @@ impl Run<'_> {
         let now_ms = survey.request.now_ms;
         match way {
             Way::Restore => {
-                let restored =
-                    crate::restore::restore(&survey.state, restore, ReadOptions::default(), now_ms);
+                let restored = crate::member::restore::restore(
+                    &survey.state,
+                    restore,
+                    ReadOptions::default(),
+                    now_ms,
+                );
                 restored.await.map_err(failed)?;
                 self.done("restored");
             }
@@ -357,7 +361,10 @@ impl Run<'_> {
             .await
             {
                 Ok(count) => {
-                    self.done(&format!("it reads {}", crate::text::count(count, "Secret")));
+                    self.done(&format!(
+                        "it reads {}",
+                        crate::support::text::count(count, "Secret")
+                    ));
                 }
                 Err(error) => self.outcome.pending.push(error.to_string()),
             }

@@ -9,10 +9,10 @@ use holdfast_vault::store::{Address, locate};
 use super::prepare::Prepared;
 use super::services::run;
 use super::{RecoverError, cannot, journal};
-use crate::control_plane::collect::AGENT_UNIT;
-use crate::control_plane::files::{Files, Planned, private_file, resolve};
-use crate::control_plane::layout::{Layout, MANIFESTS};
-use crate::control_plane::unit::{OWN_UNITS, Unit};
+use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::files::{Files, Planned, private_file, resolve};
+use crate::node::control_plane::layout::{Layout, MANIFESTS};
+use crate::node::control_plane::unit::{OWN_UNITS, Unit};
 
 /// Where the agent's configuration is, unless its unit says otherwise.
 pub const AGENT_CONFIG: &str = "/etc/holdfast/agent.yaml";

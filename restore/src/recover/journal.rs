@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 use super::decide::Way;
 use super::services::Services;
 use super::{RecoverError, cannot, failed};
-use crate::control_plane::files::Disk;
-use crate::swap::{self, DirectoryOps, DurableOps, Place};
+use crate::member::swap::{self, DirectoryOps, DurableOps, Place};
+use crate::node::control_plane::files::Disk;
 
 /// Where the journals are.
 pub const FOLDER: &str = "/var/lib/holdfast-recover";
@@ -268,7 +268,7 @@ fn make_folders(folder: &Path, mode: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control_plane::files::private_file;
+    use crate::node::control_plane::files::private_file;
 
     #[test]
     fn the_first_originals_come_back_and_no_link_is_followed() {

@@ -18,12 +18,12 @@ use super::prepare::{Identity, Prepared, advertised, route_to};
 use super::probe::host_and_port;
 use super::services::{run, run_with};
 use super::{RecoverError, cannot, failed};
-use crate::control_plane::certificate::{Certificate, Kubeconfig, in_file};
-use crate::control_plane::files::{Disk, Files, private_file};
-use crate::control_plane::layout::{
+use crate::node::control_plane::certificate::{Certificate, Kubeconfig, in_file};
+use crate::node::control_plane::files::{Disk, Files, private_file};
+use crate::node::control_plane::layout::{
     AUTHORITIES, KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, MANIFESTS, PKI,
 };
-use crate::text;
+use crate::support::text;
 
 /// The private folder. Only one recovery runs on a machine.
 const STAGE: &str = "/run/holdfast-recover";

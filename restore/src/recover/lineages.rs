@@ -8,9 +8,10 @@ use holdfast_vault::proto::Facts;
 
 use super::contents::Contents;
 use super::{RecoverError, failed};
-use crate::point::{Points, WARNING};
-use crate::select::Selected;
-use crate::state::StateReader;
+use crate::read::point::Points;
+use crate::read::select::Selected;
+use crate::read::state::StateReader;
+use crate::support::note::WARNING;
 
 /// The most lineages that are looked at.
 const MOST: usize = 16;

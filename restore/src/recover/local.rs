@@ -21,12 +21,12 @@ use holdfast_core::meta::CompactionMarks;
 use super::contents::{Contents, Found, Version, shows_installation};
 use super::decide::{Data, Seen};
 use super::{RecoverError, cannot, failed};
-use crate::check::{check_database, faults_line, hashkv_of, open_database};
-use crate::drill::Sandbox;
-use crate::fetch::blocking;
-use crate::rebuild::{Rebuild, RebuildSpec, RecordSink, SourceRecord};
-use crate::server::{Listens, Server, ServerProgram, ServerSpec, Sockets};
-use crate::swap::{self, DurableOps, Place, Workspace};
+use crate::database::rebuild::{Rebuild, RebuildSpec, RecordSink, SourceRecord};
+use crate::member::check::{check_database, faults_line, hashkv_of, open_database};
+use crate::member::swap::{self, DurableOps, Place, Workspace};
+use crate::node::server::{Listens, Server, ServerProgram, ServerSpec, Sockets};
+use crate::read::fetch::blocking;
+use crate::support::sandbox::Sandbox;
 
 /// How long the server may take to apply the log.
 const REPLAY: Duration = Duration::from_secs(600);

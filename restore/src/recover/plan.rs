@@ -19,13 +19,14 @@ use super::prepare::Prepared;
 use super::services::Services;
 use super::survey::Survey;
 use super::{RecoverError, agreement, failed, file, settings, survivor};
-use crate::control_plane::files::Files;
 use crate::grow::{MemberStart, NewMember};
+use crate::member::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
 use crate::node::EtcdManifest;
-use crate::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
-use crate::point::{self, WARNING};
-use crate::select::Selected;
-use crate::text;
+use crate::node::control_plane::files::Files;
+use crate::read::point;
+use crate::read::select::Selected;
+use crate::support::note::WARNING;
+use crate::support::text;
 
 /// What will be done, for people and programs.
 #[derive(Debug, Clone, Serialize)]

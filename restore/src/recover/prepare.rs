@@ -14,11 +14,13 @@ use super::contents::Contents;
 use super::probe::host_and_port;
 use super::settings::{self, replace_word};
 use super::{RecoverError, failed};
-use crate::control_plane::certificate::Certificate;
-use crate::control_plane::coverage::{find_keys, keys_of};
-use crate::control_plane::encrypted::{Example, ids_of};
-use crate::control_plane::files::{Disk, FileSet, Files, Planned};
-use crate::control_plane::layout::{KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token};
+use crate::node::control_plane::certificate::Certificate;
+use crate::node::control_plane::coverage::{find_keys, keys_of};
+use crate::node::control_plane::encrypted::{Example, ids_of};
+use crate::node::control_plane::files::{Disk, FileSet, Files, Planned};
+use crate::node::control_plane::layout::{
+    KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token,
+};
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_kube::providers::{Providers, completed};
 
@@ -123,7 +125,7 @@ impl Prepared {
         let host = identity.host.clone();
         let own = Layout::find(&disk, &host);
         // A packaged etcd that nobody has configured listens on localhost.
-        let is_configured = |etcd: &crate::control_plane::layout::Etcd| {
+        let is_configured = |etcd: &crate::node::control_plane::layout::Etcd| {
             etcd.command.peer_urls() != ["http://localhost:2380"] || all.is_empty()
         };
         let is_installed = !is_new

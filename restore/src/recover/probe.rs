@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::contents::{Contents, Found, INSTALLED, Version};
 use super::decide::{Data, Other, Seen, shares_url};
-use crate::start::default_client_urls;
+use crate::node::start::default_client_urls;
 
 /// How long a member may take to accept a connection, and to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);

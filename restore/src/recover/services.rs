@@ -13,9 +13,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::RecoverError;
-use crate::control_plane::layout::Layout;
 use crate::node::Command;
-use crate::plan::shell_line;
+use crate::node::control_plane::layout::Layout;
+use crate::support::shell::shell_line;
 
 /// How long another program may take; a download of images is the longest.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(900);

@@ -2,9 +2,9 @@
 //! as the operator wrote it.
 
 use super::RecoverError;
-use crate::control_plane::files::{Files, Planned};
-use crate::control_plane::layout::{Etcd, Layout};
-use crate::control_plane::unit::OWN_UNITS;
+use crate::node::control_plane::files::{Files, Planned};
+use crate::node::control_plane::layout::{Etcd, Layout};
+use crate::node::control_plane::unit::OWN_UNITS;
 
 /// Replaces an address or a name wherever it stands as a whole.
 pub(super) fn replace_word(text: &str, old: &str, new: &str) -> String {

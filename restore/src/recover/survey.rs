@@ -19,14 +19,14 @@ use super::kubeadm::{Kubeadm, config_map};
 use super::prepare::{Identity, Prepared};
 use super::probe::{Prober, host_and_port};
 use super::{RecoverError, agreement, failed, file, lineages, local};
-use crate::control_plane::certificate::Certificate;
-use crate::control_plane::coverage::StoredNodes;
-use crate::control_plane::files::{Disk, FileSet, Files, resolve};
-use crate::control_plane::layout::{Etcd, Layout};
+use crate::member::swap::Place;
 use crate::node::Command;
-use crate::select::Selected;
-use crate::state::StateReader;
-use crate::swap::Place;
+use crate::node::control_plane::certificate::Certificate;
+use crate::node::control_plane::coverage::StoredNodes;
+use crate::node::control_plane::files::{Disk, FileSet, Files, resolve};
+use crate::node::control_plane::layout::{Etcd, Layout};
+use crate::read::select::Selected;
+use crate::read::state::StateReader;
 
 /// Of how many of the newest lineages the members are asked.
 const ASKED_LINEAGES: usize = 3;

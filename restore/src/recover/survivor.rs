@@ -16,10 +16,10 @@ use holdfast_vault::snapshot::{ReadOptions, RecordStream};
 use super::decide::Data;
 use super::local::Copy;
 use super::{RecoverError, failed};
-use crate::check::open_database;
-use crate::fetch::blocking;
-use crate::state::StateReader;
-use crate::text;
+use crate::member::check::open_database;
+use crate::read::fetch::blocking;
+use crate::read::state::StateReader;
+use crate::support::text;
 
 /// What is compared of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use super::decide::Way;
 use super::journal::{self, Journal, State, Swaps};
 use super::services::run;
 use super::{RecoverError, failed};
-use crate::control_plane::collect::AGENT_UNIT;
-use crate::swap::{self, DurableOps, Place};
-use crate::text;
+use crate::member::swap::{self, DurableOps, Place};
+use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::support::text;
 
 const WATCHERS: &str = "The revision goes back, so clients that have watched the recovered \
     cluster see no more changes: restart kubelet on each worker, and the \

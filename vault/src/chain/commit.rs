@@ -5,7 +5,7 @@ use super::load::remember;
 use super::rules::{self, Found, Next, Round};
 use super::state::object_id;
 use super::{Catalogue, Chain, ChainError, Draft};
-use crate::access::sha256;
+use crate::chain::access::sha256;
 use crate::chain::catalogue::Page;
 use crate::chain::draft::Attempt;
 use crate::format::{MAX_COMMIT_BYTES, ObjectId};
@@ -219,8 +219,8 @@ fn retire(draft: &mut Draft, id: ObjectId) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::init::VaultOptions;
-    use crate::keys::{Providers, Sealing, parse_encryption_config};
+    use crate::format::keys::{Providers, Sealing, parse_encryption_config};
+    use crate::open::init::VaultOptions;
     use crate::proto::action::Kind;
     use crate::{Store, StoreOptions, Vault};
     use object_store::memory::InMemory;

@@ -11,8 +11,8 @@
 
 use super::load::{self, Recent};
 use super::{Catalogue, Chain, ChainError, State, StoredCommit};
-use crate::access::{Access, AccessError};
-use crate::format::{HEADER_BYTES, Header, ObjectName};
+use crate::chain::access::{Access, AccessError};
+use crate::format::{HEADER_BYTES, Header, ObjectId, ObjectName};
 use crate::proto::{CatalogueEntry, Commit, ObjectKind, ObjectRef, SeedKind};
 use crate::store::StoreError;
 use futures::StreamExt;
@@ -213,7 +213,7 @@ async fn bodies(
 }
 
 async fn header(access: &Access, entry: &CatalogueEntry) -> Option<Header> {
-    let name = crate::snapshot::body_name(access, entry).ok()?;
+    let name = access.names().object(ObjectKind::Body, ObjectId::from_bytes(&entry.body_id).ok()?);
     let front = access.store().get_range(&name, 0..HEADER_BYTES as u64).await.ok()?;
     Header::parse(&front, ObjectName { kind: ObjectKind::Body, id: None }).ok()
 }

@@ -5,7 +5,7 @@ use super::gap;
 use super::rules::PROBE_LIMIT_MS;
 use super::state::StateError;
 use super::{Catalogue, Chain, ChainError, Digest, Names, State, StoredCommit};
-use crate::access::{Access, AccessError, sha256};
+use crate::chain::access::{Access, AccessError, sha256};
 use crate::format::{ClusterId, MAX_COMMIT_BYTES, ObjectId};
 use crate::proto::{Commit, ObjectRef};
 use crate::store::{Store, StoreError};

@@ -11,7 +11,7 @@ use super::{
     Expected, FinishedObject, FormatError, FrameClass, NewObject, ObjectContext, ObjectName,
     ObjectWriter, OpenedObject, open_message,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{Body, ObjectKind, ObjectRef, Rev, SegmentRef, SmallBucket};
 use roaring::RoaringBitmap;
 

@@ -11,7 +11,7 @@ use super::{
     Bound, Compression, FormatError, FrameBuffer, FrameClass, NewObject, ObjectContext,
     ObjectWriter, OpenedObject, Part,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{ObjectKind, SmallBucket};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};

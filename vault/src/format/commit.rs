@@ -10,7 +10,7 @@ use super::{
     ClusterId, Expected, FinishedObject, FormatError, NewObject, ObjectContext, ObjectName,
     OpenedObject, VaultId, open_message, seal_message,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{CatalogueEntry, Commit, ObjectKind, ObjectRef, Seed, Signature, SignedCommit};
 use bytes::Bytes;
 use prost::Message;

@@ -17,7 +17,7 @@ use super::{
     ClusterId, Codec, DigestKey, Entropy, FormatError, FrameClass, FrameEntry, HEADER_BYTES,
     Header, MAX_FRAME_BYTES, ObjectId, ObjectName, TRAILER_BYTES, VaultId, padme,
 };
-use crate::keys::{DataSeed, IndexSeed};
+use crate::format::keys::{DataSeed, IndexSeed};
 use crate::proto::{ObjectKind, ObjectRef};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;

@@ -6,7 +6,7 @@ use super::{
     Bound, Compression, Expected, FinishedObject, FormatError, FrameBuffer, FrameClass, NewObject,
     ObjectContext, ObjectWriter, open_object,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{NodeFile, NodeFiles, ObjectKind};
 use bytes::Bytes;
 use prost::Message;

@@ -8,7 +8,7 @@ use super::{
     Bound, Compression, Expected, FormatError, FrameBuffer, FrameClass, NewObject, ObjectContext,
     ObjectWriter, OpenedLog, open_object,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{IndexedKey, KeyIndex, ObjectKind};
 use prost::Message;
 use std::collections::BTreeMap;

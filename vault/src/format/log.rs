@@ -7,7 +7,7 @@ use super::{
     Bound, ChangedKeys, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords,
     NewObject, ObjectContext, ObjectWriter, OpenedObject, OwnedRecord, Record, open_message,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{LogObject, LogPosition, ObjectKind};
 use bytes::Bytes;
 use prost::Message;

@@ -14,7 +14,7 @@ use super::{
     ClusterId, DigestKey, FormatError, FrameEntry, FrameOpener, HEADER_BYTES, Header, ObjectId,
     ObjectName, Part, SeedId, VaultId, padme,
 };
-use crate::keys::{DataSeed, Keyring, Seed};
+use crate::format::keys::{DataSeed, Keyring, Seed};
 use crate::proto::{ObjectKind, ObjectRef, SeedKind};
 use aws_lc_rs::digest::{Context, SHA256};
 use std::borrow::Cow;

@@ -13,7 +13,7 @@
 
 use super::header::{HEADER_BYTES, Header};
 use super::{Codec, FrameClass};
-use crate::keys::Seed;
+use crate::format::keys::Seed;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{digest, hmac};
 use hkdf::Hkdf;
@@ -211,7 +211,7 @@ pub(crate) fn equal_in_constant_time(a: &[u8], b: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::format::SeededEntropy;
-    use crate::keys::DataSeed;
+    use crate::format::keys::DataSeed;
     use aes_gcm::aead::{Aead, KeyInit, Payload};
     use proptest::prelude::*;
 

@@ -12,7 +12,7 @@ use super::{
     Bound, Expected, FormatError, FrameBuffer, FrameEntry, FrameOpener, HEADER_BYTES, OpenedObject,
     Part, SegmentIndex,
 };
-use crate::keys::Keyring;
+use crate::format::keys::Keyring;
 use crate::proto::{ObjectRef, SegmentRef, SmallBucket};
 use aws_lc_rs::digest::{Context, SHA256};
 

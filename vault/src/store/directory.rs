@@ -11,7 +11,7 @@
 //! again.
 
 use crate::format::ROOT_NAME;
-use crate::ownership;
+use crate::store::ownership;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::stream::BoxStream;

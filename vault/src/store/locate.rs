@@ -7,7 +7,7 @@
 
 use super::{Address, PathContext, StoreError};
 use crate::format::ROOT_NAME;
-use crate::ownership;
+use crate::store::ownership;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Once;

@@ -15,7 +15,7 @@ use holdfast_core::disk::{FileSystem, MemberDisk, free_bytes};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use crate::grow::GrowError;
-use crate::text;
+use crate::support::text;
 
 /// The first segment of the write-ahead log, and the next one.
 const WAL_BYTES: u64 = 2 * 64_000_000;

@@ -3,6 +3,7 @@
 //! An open index has been checked completely: order within lanes, counts, and lengths against the
 //! frame table and the body's reference. So its iterators cannot fail.
 
+use crate::format::keys::Keyring;
 use crate::format::open::open_index;
 use crate::format::record::{FrameRecords, Record, encoded_len, next_revision};
 use crate::format::varint::{Cursor, CursorError};
@@ -10,7 +11,6 @@ use crate::format::{
     ClusterId, DigestKey, Expected, FormatError, FrameClass, FrameEntry, FrameOpener, IndexSlice,
     OpenedObject, Part, VaultId, open_object,
 };
-use crate::keys::Keyring;
 use crate::proto::{ObjectKind, SegmentRef};
 use std::borrow::Cow;
 use std::ops::Range;

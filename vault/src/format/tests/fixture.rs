@@ -1,7 +1,7 @@
 //! A cluster with fixed seeds, and one small object of each kind.
 
+use crate::format::keys::{DataSeed, IndexSeed, Keyring};
 use crate::format::*;
-use crate::keys::{DataSeed, IndexSeed, Keyring};
 use crate::proto::segment_ref::Class;
 use crate::proto::*;
 use bytes::Bytes;

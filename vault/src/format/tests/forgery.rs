@@ -3,10 +3,10 @@
 
 use super::fixture::Fixture;
 use crate::format::frame::put_table;
+use crate::format::keys::{Keyring, Seed};
 use crate::format::seal::{KeyClass, ObjectKey, Place, TAG_BYTES, sha256};
 use crate::format::varint::put_varint;
 use crate::format::*;
-use crate::keys::{Keyring, Seed};
 use crate::proto::{ObjectKind, SeedKind, Signature};
 use zeroize::Zeroizing;
 

@@ -1,7 +1,7 @@
 //! A store whose object times come from a given `Clock`.
 
 use super::flatten_list;
-use crate::clock::Clock;
+use crate::store::clock::Clock;
 use async_trait::async_trait;
 use futures::TryStreamExt;
 use futures::stream::BoxStream;

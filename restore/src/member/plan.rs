@@ -1,0 +1,395 @@
+//! Plans a restore: decides every step and its reason before anything is changed.
+//!
+//! [`RestorePlan::make`] is a pure function of the snapshot's facts, the operator's options and the
+//! state of this host. The plan can be printed. [`super::restore`] carries out the plan and nothing
+//! else.
+
+mod bump;
+mod joining;
+mod print;
+
+use std::path::PathBuf;
+
+use holdfast_core::disk::free_bytes;
+use holdfast_core::ids;
+use holdfast_core::membership::{Founding, InitialClusterError};
+use holdfast_core::versions::{EtcdVersion, VersionError};
+use holdfast_vault::format::hex;
+use holdfast_vault::proto::{Facts, HighWater};
+use serde::Serialize;
+
+use crate::member::swap::Place;
+use crate::node::EtcdManifest;
+use crate::node::start::{Start, TlsFiles, default_client_urls};
+use crate::read::select::Selected;
+use crate::read::state::StateSize;
+use crate::support::text;
+
+pub use crate::node::quota::Quota;
+pub use crate::support::shell::shell_line;
+pub use bump::{BUMP_MARGIN, BumpChoice, BumpDecision, InvalidBump};
+pub use joining::Joining;
+pub(crate) use joining::joining_flags;
+
+/// Space for the log: one preallocated WAL segment, and as much again for the first minutes.
+const LOG_BYTES: u64 = 2 * 64_000_000;
+
+/// The operator's options.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreRequest {
+    /// The data directory to create.
+    pub data_dir: PathBuf,
+    /// The member's name.
+    pub name: String,
+    /// URLs at which other members will reach it.
+    pub peer_urls: Vec<String>,
+    /// URLs at which clients will reach it, for the printed command only. If empty, port 2379 at
+    /// the peer URL's host.
+    pub client_urls: Vec<String>,
+    /// Its certificates, for the printed command only.
+    pub tls: TlsFiles,
+    /// The manifest of this machine's etcd pod.
+    pub manifest: Option<EtcdManifest>,
+    /// The cluster token; `None` for a random one, so that old members cannot rejoin.
+    pub token: Option<String>,
+    /// The etcd version that will use the data directory; `None` for the source's version.
+    pub target: Option<EtcdVersion>,
+    /// How far to raise the revision.
+    pub bump: BumpChoice,
+    /// Whether to compare HashKV of the restored database with the source's. The raised revision is
+    /// not part of the comparison.
+    pub prove_hash: bool,
+    /// Time to live of created leases in seconds; 0 for
+    /// [`crate::database::rebuild::CREATED_TTL_SECONDS`].
+    pub made_up_ttl_seconds: i64,
+    /// The flags with which `vault export` gives the same state.
+    pub export_flags: Vec<String>,
+}
+
+/// The state of this host, and a random token.
+#[derive(Debug, Clone)]
+pub struct Host {
+    /// The data directory and what exists there now.
+    pub place: Place,
+    /// Free space there in bytes; `None` if unknown.
+    pub free_bytes: Option<u64>,
+    /// This machine's clock, milliseconds since 1970.
+    pub now_ms: i64,
+    /// A new random token.
+    pub random_token: String,
+}
+
+/// The parts of a snapshot that a plan needs.
+#[derive(Debug, Clone)]
+pub struct PlannedSnapshot<'a> {
+    /// The vault's address, without credentials.
+    pub vault: &'a str,
+    /// The selected snapshot, and why it was selected.
+    pub selected: &'a Selected,
+    /// Facts about the source.
+    pub facts: &'a Facts,
+    /// The highest revision known to have been served.
+    pub high_water: HighWater,
+    /// The size of the selected state.
+    pub size: StateSize,
+}
+
+/// All decisions for a restore.
+#[derive(Debug, Clone, Serialize)]
+pub struct RestorePlan {
+    /// The vault's address.
+    pub vault: String,
+    /// The snapshot's number.
+    pub snapshot: u64,
+    /// Why this snapshot was selected.
+    pub reason: String,
+    /// When it was taken, milliseconds since 1970.
+    pub taken_ms: i64,
+    /// The revision that is restored, before it is raised.
+    pub revision: i64,
+    /// Records above this revision are dropped.
+    pub trim_to: Option<i64>,
+    /// Records in the snapshot.
+    pub records: u64,
+    /// The source's version, if known.
+    pub source_version: String,
+    /// The etcd version that the files are written for.
+    #[serde(serialize_with = "as_text")]
+    pub target: EtcdVersion,
+    /// Whether and how far the revision is raised.
+    pub bump: BumpDecision,
+    /// The new member.
+    pub member: PlannedMember,
+    /// Its data directory.
+    pub place: Place,
+    /// The new name of an existing directory.
+    pub moved_aside: Option<PathBuf>,
+    /// Whether HashKV is compared with the source's.
+    pub prove_hash: bool,
+    /// Time to live of created leases in seconds.
+    pub made_up_ttl_seconds: i64,
+    /// About how large the database will be, in bytes.
+    pub database_bytes: u64,
+    /// The quota that it must fit into.
+    pub quota: Quota,
+    /// Upper estimate of the disk space that is needed, in bytes.
+    pub need_bytes: u64,
+    /// Free disk space in bytes.
+    pub free_bytes: Option<u64>,
+    /// What is copied unchanged.
+    pub carried: Vec<String>,
+    /// What gets a new value.
+    pub rewritten: Vec<String>,
+    /// What is left out.
+    pub dropped: Vec<String>,
+    /// What the operator should know.
+    pub notes: Vec<String>,
+    /// The command that starts etcd on it.
+    pub command: Vec<String>,
+    /// How kubelet starts it, if it does.
+    pub kubelet: Option<String>,
+    /// How other members join.
+    pub joining: Joining,
+}
+
+/// The new member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PlannedMember {
+    /// Its name.
+    pub name: String,
+    /// Its id, in hex.
+    pub id: String,
+    /// URLs at which other members reach it.
+    pub peer_urls: Vec<String>,
+    /// URLs at which clients reach it.
+    pub client_urls: Vec<String>,
+    /// The new cluster's id, in hex.
+    pub cluster_id: String,
+    /// The cluster token.
+    pub token: String,
+}
+
+/// A restore that cannot be planned.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// The name, URLs or token are invalid.
+    #[error(transparent)]
+    Member(#[from] InitialClusterError),
+    /// The peer URL is missing.
+    #[error("a member needs a peer URL: give --peer-url https://HOST:2380")]
+    NoPeerUrl,
+    /// The name is missing.
+    #[error("a member needs a name: give --name")]
+    NoName,
+    /// The token is empty.
+    #[error("the cluster token is empty; a restored cluster needs a new, unique one")]
+    NoToken,
+    /// The target version is not supported.
+    #[error(transparent)]
+    Version(#[from] VersionError),
+    /// The target version is unknown.
+    #[error(
+        "cannot tell the etcd version from the snapshot ({found:?}): give the etcd that will be \
+         started, with --server PATH or --target VERSION"
+    )]
+    NoTarget {
+        /// The version in the snapshot.
+        found: String,
+    },
+    /// The bump does not give a valid higher revision.
+    #[error(
+        "--bump {by} does not raise revision {revision}: give a number of at least 1, or `none`"
+    )]
+    Bump {
+        /// The requested bump.
+        by: i64,
+        /// The restored revision.
+        revision: i64,
+    },
+    /// There is not enough disk space.
+    #[error(
+        "not enough disk space: {data_dir} has {free} free, the restore needs about {need}; free some \
+         space or restore to another disk"
+    )]
+    Space {
+        /// The data directory.
+        data_dir: PathBuf,
+        /// Free space.
+        free: String,
+        /// Needed space.
+        need: String,
+    },
+    /// The random number generator of the system failed.
+    #[error("cannot read random bytes for the cluster token from the system: {0}")]
+    Entropy(String),
+}
+
+impl Host {
+    /// Reads the free disk space at `place` and creates a random token.
+    ///
+    /// # Errors
+    /// The system returns no random bytes.
+    pub fn inspect(place: Place, now_ms: i64) -> Result<Host, PlanError> {
+        let mut random = [0; 16];
+        getrandom::fill(&mut random).map_err(|error| PlanError::Entropy(error.to_string()))?;
+        let directory =
+            if place.data_dir.exists() { Some(&*place.data_dir) } else { place.data_dir.parent() };
+        let free_bytes = directory.and_then(free_bytes);
+        Ok(Host { place, free_bytes, now_ms, random_token: format!("holdfast-{}", hex(&random)) })
+    }
+}
+
+impl RestorePlan {
+    /// Makes the plan.
+    ///
+    /// # Errors
+    /// See [`PlanError`]. Disk space is an error only if it is certainly too small.
+    pub fn make(
+        snapshot: &PlannedSnapshot<'_>,
+        request: &RestoreRequest,
+        host: &Host,
+    ) -> Result<RestorePlan, PlanError> {
+        let PlannedSnapshot { vault, selected, facts, high_water, size } = snapshot;
+        let target = target(request, facts)?;
+        let founding = founding(request, host)?;
+        let revision = selected.revision(facts.revision);
+        let bump = BumpDecision::decide(
+            request.bump,
+            revision,
+            (high_water, host.now_ms),
+            facts.kubernetes,
+        )?;
+        let (need_bytes, quota) = (need_bytes(size), Quota::of(request.manifest.as_ref(), facts));
+        let place = host.place.clone();
+        // The least space that is certainly needed. The plan shows `need_bytes`, an upper estimate.
+        let least_bytes = size.database_bytes / 2;
+        if let Some(free) = host.free_bytes.filter(|free| *free < least_bytes) {
+            let (free, need) = (text::bytes(free), text::bytes(need_bytes));
+            return Err(PlanError::Space { data_dir: place.data_dir, free, need });
+        }
+        let member = PlannedMember::of(request, &founding);
+        let mut command = start_command("etcd", &member, &place, &request.tls);
+        command.extend(quota.flag().into_iter().flatten());
+        let mut notes = selected.notes.clone();
+        notes.extend(quota.warning(size.database_bytes));
+        notes.extend(print::startup_problems(&member, &place, request));
+        notes.extend(print::warnings(snapshot, &bump, revision, request));
+        if host.free_bytes.is_some_and(|free| free < need_bytes) {
+            notes.push("the disk may be too small; if it gets full, the restore stops and the existing member stays unchanged".into());
+        }
+        let kubelet = joining::kubelet(request, &member, &place);
+        let joining = Joining::make(&member, &facts.members, &request.tls);
+        let moved_aside = place.occupied.then(|| place.aside(host.now_ms));
+        Ok(RestorePlan {
+            vault: (*vault).to_owned(),
+            snapshot: selected.number,
+            reason: selected.reason.clone(),
+            taken_ms: facts.taken_ms,
+            revision,
+            trim_to: selected.trim_to,
+            records: facts.record_count,
+            source_version: facts.server_version.clone(),
+            target,
+            member,
+            place,
+            moved_aside,
+            prove_hash: request.prove_hash,
+            made_up_ttl_seconds: match request.made_up_ttl_seconds {
+                ttl if ttl > 0 => ttl,
+                _ => crate::database::rebuild::CREATED_TTL_SECONDS,
+            },
+            database_bytes: size.database_bytes,
+            quota,
+            need_bytes,
+            free_bytes: host.free_bytes,
+            carried: print::carried(facts, size),
+            rewritten: print::rewritten(&bump),
+            dropped: print::dropped(facts),
+            bump,
+            notes,
+            command,
+            kubelet,
+            joining,
+        })
+    }
+
+    /// The new single-member cluster.
+    ///
+    /// # Errors
+    /// Never for a plan from [`RestorePlan::make`].
+    pub fn founding(&self) -> Result<Founding, InitialClusterError> {
+        Founding::single(&self.member.name, &self.member.peer_urls, &self.member.token)
+    }
+}
+
+impl PlannedMember {
+    fn of(request: &RestoreRequest, founding: &Founding) -> PlannedMember {
+        PlannedMember {
+            name: request.name.clone(),
+            id: ids::hex(founding.local().id),
+            peer_urls: founding.local().peer_urls.clone(),
+            client_urls: match &request.client_urls[..] {
+                [] => default_client_urls(&founding.local().peer_urls),
+                urls => urls.to_vec(),
+            },
+            cluster_id: ids::hex(founding.cluster_id()),
+            token: founding.token().to_owned(),
+        }
+    }
+}
+
+/// The command line that starts etcd as this member.
+fn start_command(
+    program: &str,
+    member: &PlannedMember,
+    place: &Place,
+    tls: &TlsFiles,
+) -> Vec<String> {
+    let start = Start {
+        name: &member.name,
+        data_dir: &place.data_dir.to_string_lossy(),
+        wal_dir: place.log_dir.as_deref(),
+        peer_urls: &member.peer_urls,
+        client_urls: &member.client_urls,
+        initial_cluster: &joining::cluster_of(&member.name, &member.peer_urls),
+        token: Some(&member.token),
+        tls,
+    };
+    start.command(program)
+}
+
+fn target(request: &RestoreRequest, facts: &Facts) -> Result<EtcdVersion, PlanError> {
+    if let Some(target) = request.target {
+        return Ok(target.check_target()?);
+    }
+    let versions = [&facts.server_version, &facts.storage_version, &facts.cluster_version];
+    let known =
+        versions.iter().find_map(|text| text.parse::<EtcdVersion>().ok()?.check_target().ok());
+    known.ok_or_else(|| PlanError::NoTarget { found: facts.server_version.clone() })
+}
+
+fn founding(request: &RestoreRequest, host: &Host) -> Result<Founding, PlanError> {
+    if request.peer_urls.is_empty() {
+        return Err(PlanError::NoPeerUrl);
+    }
+    if request.name.is_empty() {
+        return Err(PlanError::NoName);
+    }
+    let token = request.token.as_ref().unwrap_or(&host.random_token);
+    if token.is_empty() {
+        return Err(PlanError::NoToken);
+    }
+    Ok(Founding::single(&request.name, &request.peer_urls, token)?)
+}
+
+/// Upper estimate for the database and the write-ahead log.
+pub(crate) fn need_bytes(size: &StateSize) -> u64 {
+    size.database_bytes + size.database_bytes / 4 + LOG_BYTES
+}
+
+fn as_text<S: serde::Serializer>(value: &EtcdVersion, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
+}
+
+#[cfg(test)]
+mod tests;

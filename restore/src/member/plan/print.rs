@@ -1,0 +1,228 @@
+//! The printed plan: what is copied, rewritten and dropped, notes, and the commands to run.
+
+use std::fmt;
+
+use holdfast_core::ids;
+use holdfast_vault::proto::Facts;
+
+use super::{BumpDecision, PlannedMember, PlannedSnapshot, RestorePlan, RestoreRequest};
+use crate::member::swap::Place;
+use crate::node::Embedded;
+use crate::read::state::StateSize;
+use crate::support::shell::shell_line;
+use crate::support::text;
+
+pub(super) fn carried(facts: &Facts, size: &StateSize) -> Vec<String> {
+    let Facts { record_count, key_count, lease_count, user_count, role_count, .. } = facts;
+    let authentication = if facts.auth_enabled { "on" } else { "off" };
+    let mut carried = vec![
+        format!(
+            "{} of {}, unchanged",
+            text::count(*record_count, "record"),
+            text::count(*key_count, "key")
+        ),
+        format!("{} with the time to live", text::count(*lease_count, "lease")),
+        format!(
+            "{}, {}; authentication is {authentication}",
+            text::count(*user_count, "user"),
+            text::count(*role_count, "role")
+        ),
+        match size.compact_revision {
+            -1 => "no compaction revision: the source was never compacted".to_owned(),
+            compacted => format!("the compaction revision {compacted}, where the history begins"),
+        },
+    ];
+    if !facts.unknown_buckets.is_empty() {
+        carried.push(format!(
+            "buckets that no known etcd version uses: {}",
+            facts.unknown_buckets.join(", ")
+        ));
+    }
+    carried
+}
+
+pub(super) fn rewritten(bump: &BumpDecision) -> Vec<String> {
+    let mut rewritten = vec![
+        "members: one new member in a new cluster".to_owned(),
+        "raft log: a new one, with new index and term".to_owned(),
+        "storage and cluster version: the lower one of source and target".to_owned(),
+    ];
+    if bump.to.is_some() {
+        rewritten
+            .push("compaction revision: reads at older revisions return `compacted`".to_owned());
+    }
+    rewritten
+}
+
+pub(super) fn dropped(facts: &Facts) -> Vec<String> {
+    let mut dropped: Vec<String> =
+        facts.alarms.iter().map(|alarm| format!("alarm {alarm}")).collect();
+    let names: Vec<String> = facts
+        .members
+        .iter()
+        .map(|one| if one.name.is_empty() { ids::hex(one.member_id) } else { one.name.clone() })
+        .collect();
+    if !names.is_empty() {
+        dropped.push(format!("the old members {}; they cannot rejoin", names.join(", ")));
+    }
+    dropped.push("the list of removed members, and a running downgrade".to_owned());
+    dropped
+}
+
+pub(super) fn warnings(
+    snapshot: &PlannedSnapshot<'_>,
+    bump: &BumpDecision,
+    revision: i64,
+    request: &RestoreRequest,
+) -> Vec<String> {
+    let (facts, high_water) = (snapshot.facts, snapshot.high_water.revision);
+    let mut notes = Vec::new();
+    let highest = high_water.max(revision);
+    match bump.to {
+        Some(to) if to <= highest => notes.push(format!(
+            "the raised revision {to} is not above revision {highest}, which clients have seen: \
+             watchers will miss events"
+        )),
+        None if high_water > revision => notes.push(format!(
+            "revisions {} to {high_water} were served before and will be used again for other \
+             changes: watching clients will miss events. Restart all clients, or leave out --bump \
+             none",
+            revision + 1
+        )),
+        None => notes.push(
+            "clients may have seen writes that are newer than the snapshot: if they watch or cache, \
+             use --bump 1000000000"
+                .to_owned(),
+        ),
+        Some(_) => {}
+    }
+    if bump.to.is_some() {
+        notes.push(
+            "because of the raised revision, the first start compacts the whole history and takes \
+             longer, and HashKV will differ from the source's"
+                .to_owned(),
+        );
+    }
+    if request.token.is_some() {
+        notes.push(
+            "if this cluster token was used before, old members could rejoin and corrupt the data"
+                .to_owned(),
+        );
+    }
+    if request.prove_hash && facts.hash_kv.is_none() {
+        notes.push(
+            "HashKV cannot be compared with the source's: the source returned none".to_owned(),
+        );
+    }
+    if !facts.encryption_key_ids.is_empty() {
+        notes.push(format!(
+            "the API servers will need these keys to read the restored data: {}",
+            facts.encryption_key_ids.iter().map(|id| key_name(id)).collect::<Vec<_>>().join(", ")
+        ));
+    }
+    notes
+}
+
+/// A key's name. k3s puts a time into it, and older agents cut the name at that time's first colon.
+fn key_name(id: &str) -> String {
+    let hour = id
+        .rsplit_once('T')
+        .filter(|(_, hour)| hour.len() == 2 && hour.bytes().all(|byte| byte.is_ascii_digit()));
+    match hour.filter(|(day, _)| day.contains('-')) {
+        Some(_) => format!("{id}:… (the rest of the name was not recorded by an older agent)"),
+        None => id.to_owned(),
+    }
+}
+
+/// What would prevent etcd from starting, or make it start with other data.
+pub(super) fn startup_problems(
+    member: &PlannedMember,
+    place: &Place,
+    request: &RestoreRequest,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let Some(embedded) = Embedded::at(&place.data_dir) {
+        notes.push(format!(
+            "do not restore into this directory. It belongs to {}",
+            embedded.steps(&request.export_flags)
+        ));
+    }
+    if place.log_elsewhere {
+        notes.push(
+            "the existing member keeps its write-ahead log outside of its data directory; the \
+             restored one will be inside. Remove --wal-dir from etcd's flags, or also give \
+             --wal-dir DIR to this restore. With the old log, etcd stops with `member unknown`"
+                .to_owned(),
+        );
+    }
+    notes.extend(request.tls.missing(&member.peer_urls, &member.client_urls));
+    notes
+}
+
+impl fmt::Display for RestorePlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Restore of snapshot {} from {}", self.snapshot, self.vault)?;
+        writeln!(f, "  selected     {}", self.reason)?;
+        writeln!(
+            f,
+            "  taken        {} from etcd {}",
+            text::time(self.taken_ms),
+            self.source_version
+        )?;
+        let trimmed = if self.trim_to.is_some() { ", newer records are dropped" } else { "" };
+        writeln!(f, "  revision     {}{trimmed}", self.revision)?;
+        match self.bump.to {
+            Some(to) => writeln!(f, "  raised to    {to} ({})", self.bump.reason)?,
+            None => writeln!(f, "  not raised   {}", self.bump.reason)?,
+        }
+        writeln!(f, "  for          etcd {}.{}", self.target.major, self.target.minor)?;
+        let PlannedMember { name, id, peer_urls, cluster_id, token, .. } = &self.member;
+        writeln!(f, "  member       {name} ({id}) at {}", peer_urls.join(", "))?;
+        writeln!(f, "  cluster      {cluster_id}, token {token}")?;
+        writeln!(f, "  data dir     {}", self.place.data_dir.display())?;
+        match &self.moved_aside {
+            Some(aside) => {
+                writeln!(
+                    f,
+                    "               the existing one will be renamed to {}",
+                    aside.display()
+                )?;
+            }
+            None => writeln!(f, "               there is no member now")?,
+        }
+        if let Some(log) = &self.place.log_dir {
+            writeln!(f, "  log (WAL)    {}; an existing one will be renamed too", log.display())?;
+        }
+        writeln!(
+            f,
+            "  database     about {}; {} is {}",
+            text::bytes(self.database_bytes),
+            self.quota.source,
+            text::bytes(self.quota.bytes)
+        )?;
+        let free = self.free_bytes.map_or_else(|| "unknown".to_owned(), text::bytes);
+        writeln!(f, "  disk         about {} needed, {free} free", text::bytes(self.need_bytes))?;
+        for (head, lines) in [
+            ("unchanged", &self.carried),
+            ("rewritten", &self.rewritten),
+            ("dropped", &self.dropped),
+        ] {
+            lines.iter().enumerate().try_for_each(|(at, line)| {
+                writeln!(f, "  {:<12} {line}", if at == 0 { head } else { "" })
+            })?;
+        }
+        self.notes.iter().try_for_each(|note| writeln!(f, "  note         {note}"))?;
+        self.joining.lines().iter().try_for_each(|line| writeln!(f, "  {line}"))?;
+        match &self.kubelet {
+            Some(kubelet) => {
+                writeln!(f, "  then start   {kubelet}")?;
+                write!(f, "  by hand      {}", shell_line(&self.command))?;
+            }
+            None => write!(f, "  then start   {}", shell_line(&self.command))?,
+        }
+        match self.joining.grow_line() {
+            Some(grow) => write!(f, "\n  then grow    {grow}"),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Chooses a state of the vault and reads it.
+//!
+//! [`select`] chooses a snapshot, [`point`] adds the revision log, [`state`] and [`fetch`] read all
+//! records, and [`browse`] reads single keys.
+
+pub mod browse;
+pub mod fetch;
+pub mod point;
+pub mod select;
+pub mod state;

@@ -1,0 +1,372 @@
+//! The changes of one key, or the deletions below a prefix, newest first.
+//!
+//! The history is read backwards, so that a recent change is found without reading the whole
+//! window, and the log's key indexes leave out what changes other keys. Where the log has nothing,
+//! the later snapshot gives the changes that etcd had not compacted yet, without their times.
+
+use std::sync::Arc;
+
+use futures::future::RemoteHandle;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use holdfast_core::record::KeyValue;
+use holdfast_vault::chain::{Chain, ChainError};
+use holdfast_vault::format::{OpenedLog, OwnedRecord, Record};
+use holdfast_vault::log::{KeyFilter, Writes};
+use holdfast_vault::proto::{CatalogueEntry, LogLease};
+use holdfast_vault::restorable::{RecoveryPoint, Restorable, Span};
+use holdfast_vault::snapshot::view::SnapshotView;
+use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
+
+use super::{BrowseError, KeyEntry, Lifecycle, Values};
+use crate::read::fetch::blocking;
+
+/// Whose changes are wanted.
+#[derive(Clone)]
+pub enum Keys {
+    /// All changes of this key.
+    Exact(Vec<u8>),
+    /// Those of the keys with this prefix. Snapshots give only deletions and terminating objects.
+    Prefix(Vec<u8>),
+    /// The writes that a filter chooses.
+    Chosen(KeyFilter),
+}
+
+/// One change of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyChange {
+    /// The key after it, with the first bytes of the value or all of it.
+    pub entry: KeyEntry,
+    /// Whether it deleted the key.
+    pub deleted: bool,
+    /// What the whole value says about its deletion.
+    pub lifecycle: Lifecycle,
+    /// When the agent received it; `None`: it is known from a snapshot.
+    pub time_ms: Option<i64>,
+    /// The earliest and the latest time at which etcd may have served it.
+    pub served_ms: (i64, i64),
+    /// The key's lease, as the log knows it.
+    pub lease: Option<LogLease>,
+    /// The history that it belongs to.
+    pub lineage: Vec<u8>,
+}
+
+/// Revisions whose changes may be missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unknown {
+    /// The lowest.
+    pub first: i64,
+    /// The highest.
+    pub last: i64,
+    /// Their history.
+    pub lineage: Vec<u8>,
+}
+
+/// Reads the changes.
+pub struct KeyHistory<'a> {
+    chain: &'a Chain,
+    restorable: &'a Restorable,
+    wanted: Wanted,
+    /// What is still to be read, oldest first.
+    parts: Vec<Part<'a>>,
+    /// The parts that end before this time are left out when their turn comes.
+    skipped_before_ms: i64,
+    /// How far back the caller will read; `None`: it may stop anywhere.
+    goal: Option<RecoveryPoint>,
+    /// What was read and not returned yet, oldest first.
+    changes: Vec<KeyChange>,
+    unknown: Vec<Unknown>,
+    obstacles: Vec<String>,
+}
+
+type Objects = BoxStream<'static, Result<(OpenedLog, Vec<OwnedRecord>), ChainError>>;
+
+type Scan = RemoteHandle<Result<Vec<KeyChange>, BrowseError>>;
+
+enum Part<'a> {
+    /// A snapshot's records after a point.
+    Snapshot(&'a CatalogueEntry, RecoveryPoint, Option<Scan>),
+    /// The log of a span up to a revision.
+    Log(&'a Span, i64, Option<Objects>),
+}
+
+#[derive(Clone)]
+struct Wanted {
+    keys: Keys,
+    values: Values,
+}
+
+impl Keys {
+    fn writes(&self, key: &[u8]) -> Writes {
+        match self {
+            Keys::Exact(wanted) if key == wanted => Writes::All,
+            Keys::Prefix(prefix) if key.starts_with(prefix) => Writes::All,
+            Keys::Chosen(filter) => filter(key),
+            _ => Writes::None,
+        }
+    }
+}
+
+impl Wanted {
+    fn change(
+        &self,
+        record: &Record<'_>,
+        lineage: &[u8],
+        served_ms: (i64, i64),
+    ) -> Option<KeyChange> {
+        let content =
+            KeyValue::decode(record.value).ok().filter(|one| match self.keys.writes(one.key) {
+                Writes::None => false,
+                Writes::Deletions => record.tombstone,
+                Writes::All => true,
+            })?;
+        let start = self.values.of(content.value);
+        let entry = KeyEntry {
+            mod_revision: record.main,
+            value_bytes: content.value.len() as u64,
+            ..KeyEntry::of(&KeyValue { value: start, ..content })
+        };
+        Some(KeyChange {
+            entry,
+            deleted: record.tombstone,
+            lifecycle: Lifecycle::of(content.value),
+            time_ms: None,
+            served_ms,
+            lease: None,
+            lineage: lineage.to_vec(),
+        })
+    }
+}
+
+impl KeyChange {
+    /// Whether it deletes the key, or belongs to its deletion.
+    pub fn is_of_deletion(&self) -> bool {
+        self.deleted || self.lifecycle == Lifecycle::Terminating
+    }
+}
+
+impl<'a> KeyHistory<'a> {
+    /// Begins at the end of the newest lineage.
+    pub fn new(chain: &'a Chain, restorable: &'a Restorable, keys: Keys) -> KeyHistory<'a> {
+        let mut parts = Vec::new();
+        for spans in restorable.spans.chunk_by(|a, b| a.base.lineage_id == b.base.lineage_id) {
+            let mut reached = RecoveryPoint { revision: 1, time_ms: 0 };
+            for (at, span) in spans.iter().enumerate() {
+                if reached.revision < span.base.revision {
+                    parts.push(Part::Snapshot(&span.base, reached, None));
+                }
+                let next = spans.get(at + 1).map_or(i64::MAX, |next| next.base.revision);
+                parts.push(Part::Log(span, next, None));
+                reached = span.end();
+            }
+        }
+        let obstacles = restorable.problem.iter().cloned().collect();
+        KeyHistory {
+            chain,
+            restorable,
+            wanted: Wanted { keys, values: Values::Start },
+            parts,
+            skipped_before_ms: i64::MIN,
+            goal: None,
+            changes: Vec::new(),
+            unknown: Vec::new(),
+            obstacles,
+        }
+    }
+
+    /// Makes the changes carry whole values.
+    #[must_use]
+    pub fn with_values(mut self) -> KeyHistory<'a> {
+        self.wanted.values = Values::Whole;
+        self
+    }
+
+    /// The ranges so far, newest first.
+    pub fn unknown(&self) -> &[Unknown] {
+        &self.unknown
+    }
+
+    /// What was lost or damaged so far, and may have had changes.
+    pub fn obstacles(&self) -> &[String] {
+        &self.obstacles
+    }
+
+    /// Leaves out the parts of the vault that end before this time. An earlier time brings back
+    /// those that were not passed yet.
+    pub fn skip_before(&mut self, time_ms: i64) {
+        self.skipped_before_ms = time_ms;
+    }
+
+    fn is_skipped(&self, part: &Part<'_>) -> bool {
+        match part {
+            Part::Snapshot(entry, ..) => entry.time_ms < self.skipped_before_ms,
+            Part::Log(span, ..) => {
+                span.end().time_ms < self.skipped_before_ms && span.route.complete_ms != 0
+            }
+        }
+    }
+
+    /// Leaves out the other histories, and the parts of this one that end below a revision.
+    pub fn skip_below(&mut self, lineage: &[u8], revision: i64) {
+        self.parts.retain(|part| match part {
+            Part::Snapshot(entry, ..) => entry.lineage_id == lineage && entry.revision >= revision,
+            Part::Log(span, ..) => {
+                span.base.lineage_id == lineage && span.route.through >= revision
+            }
+        });
+    }
+
+    /// For a caller who will go back to the revision or the time of `goal`: asks for much of the
+    /// log at once, and reads the next snapshot beside the log that follows it.
+    pub fn read_ahead(&mut self, goal: RecoveryPoint) {
+        self.goal = Some(goal);
+        let is_due = |part: &Part<'_>| matches!(part, Part::Snapshot(..)) && !self.is_skipped(part);
+        let next = self.parts.iter().rposition(is_due);
+        if let Some(at) = next
+            && let Part::Snapshot(entry, after, None) = self.parts[at]
+        {
+            self.parts[at] = Part::Snapshot(entry, after, Some(self.scan(entry, after)));
+        }
+    }
+
+    /// The change before the last one.
+    ///
+    /// # Errors
+    /// See [`BrowseError`].
+    pub async fn next(&mut self) -> Result<Option<KeyChange>, BrowseError> {
+        while self.changes.is_empty()
+            && let Some(part) = self.parts.pop()
+        {
+            match part {
+                _ if self.is_skipped(&part) => {}
+                Part::Snapshot(entry, after, scan) => {
+                    self.read_snapshot(entry, after, scan).await?;
+                }
+                Part::Log(span, through, objects) => {
+                    let mut objects = objects.unwrap_or_else(|| {
+                        let keys = self.wanted.keys.clone();
+                        let start = RecoveryPoint {
+                            revision: span.base.revision,
+                            time_ms: span.base.moment_ms(),
+                        };
+                        let percent =
+                            self.goal.map_or(0, |goal| percent_after(goal, start, span.end()));
+                        self.restorable.log.backward(
+                            &span.route,
+                            Arc::new(move |key| keys.writes(key)),
+                            percent,
+                        )
+                    });
+                    match objects.next().await {
+                        None => continue,
+                        Some(Ok((log, records))) => self.take(span, through, &log, &records),
+                        Some(Err(error)) if !error.is_loss() => return Err(error.into()),
+                        Some(Err(error)) if self.obstacles.len() < 10 => {
+                            self.obstacles.push(error.to_string());
+                        }
+                        Some(Err(_)) => {}
+                    }
+                    self.parts.push(Part::Log(span, through, Some(objects)));
+                }
+            }
+        }
+        Ok(self.changes.pop())
+    }
+
+    fn take(&mut self, span: &Span, through: i64, log: &OpenedLog, records: &[OwnedRecord]) {
+        let mut times = log.times().peekable();
+        for record in records.iter().filter(|record| record.revision.0 <= through) {
+            while times.next_if(|(revision, _)| *revision < record.revision.0).is_some() {}
+            let time_ms = times.peek().map_or(0, |(_, time_ms)| *time_ms);
+            let is_late = record.revision.0 <= log.late_through();
+            let served_ms = (if is_late { log.message.late_since_ms } else { time_ms }, time_ms);
+            let change = self.wanted.change(&record.as_record(), &span.base.lineage_id, served_ms);
+            let Some(change) = change else { continue };
+            let lease = log.message.used_leases.iter().find(|lease| lease.id == change.entry.lease);
+            self.changes.push(KeyChange {
+                time_ms: Some(time_ms),
+                lease: lease.copied(),
+                ..change
+            });
+        }
+    }
+
+    async fn read_snapshot(
+        &mut self,
+        entry: &CatalogueEntry,
+        reached @ RecoveryPoint { revision: after, time_ms }: RecoveryPoint,
+        scan: Option<Scan>,
+    ) -> Result<(), BrowseError> {
+        if after + 1 < entry.compact_revision {
+            let (first, last) = (after + 1, entry.compact_revision - 1);
+            self.unknown.push(Unknown { first, last, lineage: entry.lineage_id.to_vec() });
+        }
+        if let Keys::Exact(key) = &self.wanted.keys {
+            let (keys, mut found) = (&self.wanted, Vec::new());
+            let is_known = |record: &Record<'_>| {
+                let change = keys.change(record, &entry.lineage_id, (time_ms, entry.time_ms));
+                found.extend(change.filter(|_| record.main > after));
+                record.main <= after
+            };
+            let view = SnapshotView::open(self.chain, entry.number).await?;
+            view.newest(self.chain.access(), (key, i64::MAX), is_known).await?;
+            self.changes.extend(found.into_iter().rev());
+            return Ok(());
+        }
+        self.changes = scan.unwrap_or_else(|| self.scan(entry, reached)).await?;
+        Ok(())
+    }
+
+    /// Begins to read the records that a snapshot has after a point.
+    fn scan(&self, entry: &CatalogueEntry, reached: RecoveryPoint) -> Scan {
+        let (mut chain, number, keys) = (self.chain.clone(), entry.number, self.wanted.clone());
+        let (lineage, served_ms) = (entry.lineage_id.clone(), (reached.time_ms, entry.time_ms));
+        let after = reached.revision.max(entry.compact_revision - 1);
+        let scan = async move {
+            let reader = SnapshotReader::open(&mut chain, number).await?;
+            let mut stream = reader.records_after(after, ReadOptions::default());
+            // The thread ends soon after this future is dropped.
+            let waiting = Arc::new(());
+            let waiter = Arc::downgrade(&waiting);
+            blocking(move || {
+                let (is_chosen, mut found) = (matches!(keys.keys, Keys::Chosen(_)), Vec::new());
+                while waiter.strong_count() > 0
+                    && let Some(record) = stream.next()?
+                {
+                    let change =
+                        keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
+                    found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));
+                }
+                Ok(found)
+            })
+            .await
+        };
+        let (task, handle) = scan.remote_handle();
+        tokio::spawn(task);
+        handle
+    }
+}
+
+/// How much of the way from `start` to `end` is after both the revision and the time of `goal`.
+fn percent_after(goal: RecoveryPoint, start: RecoveryPoint, end: RecoveryPoint) -> usize {
+    let percent = |goal: i64, start: i64, end: i64| match goal <= start {
+        true => 100,
+        false => end.saturating_sub(goal).saturating_mul(100) / end.saturating_sub(start).max(1),
+    };
+    let of_revisions = percent(goal.revision, start.revision, end.revision);
+    of_revisions.min(percent(goal.time_ms, start.time_ms, end.time_ms)).try_into().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearer_of_revision_and_time_limits_a_search() {
+        let point = |(revision, time_ms)| RecoveryPoint { revision, time_ms };
+        let percent = |goal, end| percent_after(point(goal), point((100, 1000)), point(end));
+        let goals = [(0, 0), (150, 0), (0, 1900), (150, 1200), (201, 0), (0, i64::MAX)];
+        assert_eq!(goals.map(|goal| percent(goal, (200, 2000))), [100, 50, 10, 50, 0, 0]);
+        assert_eq!(goals.map(|goal| percent(goal, (100, 1000))), [100, 0, 0, 0, 0, 0]);
+    }
+}

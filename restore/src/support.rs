@@ -1,0 +1,7 @@
+//! Text and private temporary files. Nothing here knows a snapshot.
+
+pub mod note;
+pub(crate) mod sandbox;
+pub(crate) mod shell;
+pub mod spool;
+pub mod text;

@@ -1,0 +1,5 @@
+//! Says whether a restore would work: [`drill`] tries one in a sandbox, and [`readiness`] judges by
+//! what the vault records.
+
+pub mod drill;
+pub mod readiness;

@@ -1,0 +1,91 @@
+//! Errors of opening sealed objects.
+
+use crate::format::keys::{ServiceError, WrapError};
+use crate::format::{FormatError, SeedId};
+use crate::store::StoreError;
+
+/// Why a sealed object cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    /// From the store.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The object itself.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// The first provider cannot wrap a seed, or cannot open the wrap that was just stored.
+    #[error(transparent)]
+    Wrap(Box<WrapError>),
+    /// The key service does not report its current key id.
+    #[error("cannot get the key id of the first provider's key service: {source}")]
+    Service {
+        /// What it returned.
+        source: ServiceError,
+    },
+    /// No configured provider opens the seed.
+    #[error("seed {seed} cannot be opened: {}", list(errors))]
+    Locked {
+        /// Its id.
+        seed: SeedId,
+        /// The name of each wrap that was tried, and why it does not open.
+        errors: Vec<(String, WrapError)>,
+    },
+    /// A wrap that was just stored reads back with other content.
+    #[error(
+        "seed {seed}: its wrapped key reads back different from what was written; run `holdfast \
+         store doctor`"
+    )]
+    WrapMismatch {
+        /// Its id.
+        seed: SeedId,
+    },
+    /// A commit lists a seed with an invalid id.
+    #[error("the chain lists a seed whose id does not have 16 bytes: run `holdfast vault check`")]
+    BadSeedId,
+    /// The store lists no wrap of this seed, and no head that was read names one.
+    #[error(
+        "seed {seed}: the store has no wrapped key for it, so the objects sealed under it cannot \
+         be opened"
+    )]
+    NoWrap {
+        /// Its id.
+        seed: SeedId,
+    },
+    /// Every wrap that the head lists was read by name and is missing.
+    #[error(
+        "seed {seed}: all {wraps} wrapped keys for it are missing from the store, both copies of \
+         each. The objects sealed under it cannot be opened, unless another copy of the vault has \
+         the wrapped keys"
+    )]
+    WrapsGone {
+        /// Its id.
+        seed: SeedId,
+        /// How many wraps the head lists.
+        wraps: usize,
+    },
+}
+
+impl From<WrapError> for AccessError {
+    fn from(error: WrapError) -> Self {
+        AccessError::Wrap(Box::new(error))
+    }
+}
+
+impl AccessError {
+    /// Whether a key service caused the error: it is unreachable, refuses, or returns an invalid
+    /// response.
+    pub fn is_key_service(&self) -> bool {
+        let by_service = |error: &WrapError| matches!(error, WrapError::Service { .. });
+        match self {
+            AccessError::Wrap(error) => by_service(error),
+            AccessError::Service { .. } => true,
+            AccessError::Locked { errors, .. } => errors.iter().any(|(_, error)| by_service(error)),
+            _ => false,
+        }
+    }
+}
+
+fn list(errors: &[(String, WrapError)]) -> String {
+    let lines = errors.iter().map(|(name, error)| format!("{name}: {error}"));
+    lines.collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,78 @@
+//! The data seed of one writer's run. It is wrapped and stored before it seals anything.
+//!
+//! A seed that a prune has retired, or that was not committed within 6 hours, is not used again.
+//! Its wraps are stored and read back before a commit names it.
+
+use crate::chain::Chain;
+use crate::chain::access::{Access, AccessError};
+use crate::chain::rules::{RECHECK_AFTER_MS, ROUND_LIMIT_MS};
+use crate::format::keys::DataSeed;
+use crate::proto;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The data seed of a run.
+#[derive(Debug)]
+pub struct WriterKeys {
+    data: DataSeed,
+    seed: proto::Seed,
+    made_boot_ms: i64,
+    committed: AtomicBool,
+}
+
+impl WriterKeys {
+    /// Creates a data seed and stores its wraps.
+    pub async fn create(access: &Access) -> Result<WriterKeys, AccessError> {
+        // The age counts from before the upload of the wraps: the store's response may take longer
+        // than orphans are kept.
+        let made_boot_ms = access.clock().boot_ms();
+        let data = DataSeed::random(&mut **access.entropy());
+        let seed = access.store_seed(data.seed()).await?;
+        access.add_seed(data.seed().clone());
+        Ok(WriterKeys { data, seed, made_boot_ms, committed: AtomicBool::new(false) })
+    }
+
+    /// The seed.
+    pub fn data(&self) -> &DataSeed {
+        &self.data
+    }
+
+    /// The seed's entry in a commit.
+    pub fn seed(&self) -> &proto::Seed {
+        &self.seed
+    }
+
+    /// Records that a commit which names the seed was stored.
+    pub fn mark_committed(&self) {
+        self.committed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the seed may still seal objects, given `chain`'s head.
+    pub fn is_usable(&self, chain: &Chain) -> bool {
+        let listed = chain.head().seeds.iter().find(|seed| seed.seed_id == self.seed.seed_id);
+        match listed {
+            // A retired seed has no wraps in use. Only seeds that are older than a week and that no
+            // object names are retired, so this hardly happens within a round of six hours.
+            Some(seed) => !seed.wraps.is_empty(),
+            None => {
+                let age = chain.access().clock().boot_ms() - self.made_boot_ms;
+                !self.committed.load(Ordering::Relaxed) && (0..ROUND_LIMIT_MS).contains(&age)
+            }
+        }
+    }
+
+    /// Checks before a commit that the wraps still exist, if no commit names them yet and they are
+    /// older than an hour.
+    pub async fn recheck(&self, chain: &Chain) -> Result<(), AccessError> {
+        let access = chain.access();
+        let age = access.clock().boot_ms() - self.made_boot_ms;
+        if self.committed.load(Ordering::Relaxed) || age <= RECHECK_AFTER_MS {
+            return Ok(());
+        }
+        for wrap in &self.seed.wraps {
+            for name in access.wrap_names(&self.seed, wrap) {
+                access.store().head(&name).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,294 @@
+//! Finds the log objects that continue a state, across epochs, as far as no revision is missing.
+//!
+//! Only a few objects are read for that. Damage in the others shows when a cursor reads them, and
+//! it then asks for another route.
+
+use super::objects::{Log, LogSummary};
+use super::{Place, Run, record_digest};
+use crate::chain::{Chain, ChainError};
+use crate::data::snapshot::SnapshotError;
+use crate::data::snapshot::view::SnapshotView;
+use crate::proto::CatalogueEntry;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A state that the log may continue.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Position {
+    pub(super) lineage: Bytes,
+    pub(super) revision: i64,
+    /// Of its last record; empty: unknown.
+    pub(super) digest: Bytes,
+}
+
+/// Consecutive objects of one epoch, and the revisions that they add.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Leg {
+    pub(super) epoch: u64,
+    pub(super) numbers: Range<u64>,
+    pub(super) after: i64,
+    pub(super) through: i64,
+}
+
+/// The log after a state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Route {
+    pub(super) start: Position,
+    pub(super) legs: Vec<Leg>,
+    /// The last revision that it reaches.
+    pub through: i64,
+    /// It has everything that etcd had acknowledged at this time; 0: unknown.
+    pub complete_ms: i64,
+    /// What hides later revisions; `None`: the log ends here.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why the log goes on, but a route does not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// An object is lost or damaged.
+    Lost(String),
+    /// The agent has missed revisions.
+    Gap(String),
+    /// The log has other records for this revision.
+    OtherHistory(i64),
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::Lost(text) | Obstacle::Gap(text) => f.write_str(text),
+            Obstacle::OtherHistory(revision) => write!(
+                f,
+                "the log after it belongs to another history, with other records in revision \
+                 {revision}"
+            ),
+        }
+    }
+}
+
+impl Route {
+    /// The revision that it continues.
+    pub fn after(&self) -> i64 {
+        self.start.revision
+    }
+
+    /// The first and the last object of each of its parts.
+    pub(crate) fn ends(&self) -> impl Iterator<Item = super::Place> {
+        let legs = self.legs.iter().filter(|leg| !leg.numbers.is_empty());
+        legs.flat_map(|leg| [(leg.epoch, leg.numbers.start), (leg.epoch, leg.numbers.end - 1)])
+    }
+
+    /// The epochs that it passes through.
+    pub fn epochs(&self) -> impl Iterator<Item = u64> {
+        self.legs.iter().map(|leg| leg.epoch)
+    }
+
+    pub(super) fn places(&self) -> impl Iterator<Item = Place> + Send + use<> {
+        let legs = self.legs.clone().into_iter();
+        legs.flat_map(|leg| leg.numbers.map(move |number| (leg.epoch, number)))
+    }
+}
+
+/// What an epoch does for a state.
+enum Step {
+    Continues(Leg, Arc<LogSummary>),
+    Blocked(Obstacle),
+    /// It ends at or before the state.
+    Behind,
+}
+
+impl Log {
+    /// The log that continues a snapshot.
+    #[crate::boxed]
+    pub async fn route(
+        &self,
+        chain: &Chain,
+        base: &CatalogueEntry,
+    ) -> Result<Route, SnapshotError> {
+        // The route without the proof shows whether the snapshot must be read at all, and has the
+        // same objects.
+        let route = self.find(base).await?;
+        if route.legs.is_empty() && route.complete_ms <= base.taken_ms {
+            return Ok(route);
+        }
+        let digest = self.last_record_digest(chain, base).await?;
+        Ok(self.route_from(Position { digest, ..route.start }).await?)
+    }
+
+    /// The route from a snapshot's revision, without the proof that it continues that snapshot.
+    pub(crate) async fn find(&self, base: &CatalogueEntry) -> Result<Route, ChainError> {
+        let (lineage, revision) = (base.lineage_id.clone(), base.revision);
+        self.route_from(Position { lineage, revision, digest: Bytes::new() }).await
+    }
+
+    /// Empty if the snapshot has no record of its own revision, or only the one that raises it.
+    pub(crate) async fn last_record_digest(
+        &self,
+        chain: &Chain,
+        base: &CatalogueEntry,
+    ) -> Result<Bytes, SnapshotError> {
+        if let Some(known) = self.learned().snapshots.get(&base.number) {
+            return Ok(known.clone());
+        }
+        let view = SnapshotView::open(chain, base.number).await?;
+        let last = view.last_records(&self.access, 1).await?.pop();
+        let last = last.filter(|record| !record.value.is_empty());
+        let digest = last.map(|record| record_digest(&record.value)).unwrap_or_default();
+        self.learned().snapshots.insert(base.number, digest.clone());
+        Ok(digest)
+    }
+
+    #[crate::boxed]
+    pub(super) async fn route_from(&self, start: Position) -> Result<Route, ChainError> {
+        let runs: Vec<&Run> = self.runs_of(&start.lineage).collect();
+        let ends: Vec<_> =
+            runs.iter().map(|run| self.last_readable(run, run.numbers.clone())).collect();
+        let ends: Vec<_> = futures::stream::iter(ends).buffered(32).try_collect().await?;
+        let (mut at, mut route) = (start.clone(), Route::default());
+        'legs: loop {
+            route.obstacle = None;
+            for (run, end) in runs.iter().zip(&ends) {
+                match self.step(run, end.as_deref(), &at).await? {
+                    Step::Continues(leg, last) => {
+                        (at.revision, at.digest) =
+                            (leg.through, last.message.last_record_digest.clone());
+                        route.complete_ms = last.message.complete_ms;
+                        route.legs.push(leg);
+                        continue 'legs;
+                    }
+                    // The oldest epoch that is blocked is the nearest to the cause.
+                    Step::Blocked(obstacle) => route.obstacle = Some(obstacle),
+                    Step::Behind => {}
+                }
+            }
+            break;
+        }
+        // Objects without revisions show that nothing was written since.
+        let idle = ends.iter().flatten().find(|end| {
+            end.through() == at.revision && agree(&end.message.last_record_digest, &at.digest)
+        });
+        route.complete_ms = idle.map_or(route.complete_ms, |end| end.message.complete_ms);
+        if let Some((run, end)) =
+            runs.first().zip(ends.first()).filter(|_| route.obstacle.is_none())
+        {
+            let next = end.as_ref().map_or(run.numbers.start, |end| end.number() + 1);
+            let reached = end.as_ref().map_or(run.listed.after_revision, |end| end.through());
+            let is_needed =
+                next < run.numbers.end && (reached >= at.revision || run.reached > at.revision);
+            route.obstacle =
+                self.fault((run.epoch(), next)).filter(|_| is_needed).map(Obstacle::Lost);
+        }
+        let unlisted = || self.unlisted_after(&start.lineage, at.revision).map(Obstacle::Lost);
+        route.obstacle = route.obstacle.or_else(unlisted);
+        Ok(Route { start, through: at.revision, ..route })
+    }
+
+    async fn step(
+        &self,
+        run: &Run,
+        end: Option<&LogSummary>,
+        at: &Position,
+    ) -> Result<Step, ChainError> {
+        let (epoch, reached) = (run.epoch(), at.revision);
+        let missing =
+            |last: i64| format!("revisions {} to {last} are missing in the log", reached + 1);
+        if run.listed.after_revision > reached {
+            return Ok(Step::Blocked(Obstacle::Lost(missing(run.listed.after_revision))));
+        }
+        if end.is_none_or(|end| end.through() <= reached) {
+            return Ok(Step::Behind);
+        }
+        let is_beyond = |object: &LogSummary| object.through() > reached;
+        let Some(first) = self.first_where(run, run.numbers.clone(), &is_beyond).await? else {
+            return Ok(Step::Behind);
+        };
+        if first.message.after_revision > reached {
+            let text = missing(first.message.after_revision);
+            let before = Some(first.number() - 1).filter(|before| *before >= run.numbers.start);
+            return Ok(Step::Blocked(match &first.message.gap {
+                Some(gap) if gap.after_revision <= reached => {
+                    Obstacle::Gap(format!("{text}: {}", gap.reason))
+                }
+                _ => match before.and_then(|before| self.fault((epoch, before))) {
+                    Some(fault) => Obstacle::Lost(format!("{text}: {fault}")),
+                    None => Obstacle::Gap(text),
+                },
+            }));
+        }
+        if !at.digest.is_empty() && !agree(&self.digest_at(&first, reached).await?, &at.digest) {
+            return Ok(Step::Blocked(Obstacle::OtherHistory(reached)));
+        }
+        let mut later = first.number() + 1..run.numbers.end;
+        let hole = later.find(|number| self.fault((epoch, *number)).is_some());
+        let mut numbers = first.number()..hole.unwrap_or(run.numbers.end);
+        let mut last = self.last_readable(run, numbers.clone()).await?;
+        let is_after_gap = |object: &LogSummary| object.message.unbroken_after > reached;
+        if last.as_deref().is_some_and(is_after_gap) {
+            let gap = self.first_where(run, numbers.clone(), &is_after_gap).await?;
+            numbers.end = gap.map_or(numbers.end, |gap| gap.number());
+            last = self.last_readable(run, numbers.clone()).await?;
+        }
+        let last = last.unwrap_or(first);
+        numbers.end = last.number() + 1;
+        Ok(Step::Continues(Leg { epoch, numbers, after: reached, through: last.through() }, last))
+    }
+
+    /// The digest of the last record of `revision` in the history of an object that contains that
+    /// revision or begins after it; empty: unknown.
+    async fn digest_at(&self, object: &LogSummary, revision: i64) -> Result<Bytes, ChainError> {
+        let (epoch, number) = (object.position.epoch, object.number());
+        if object.message.after_revision < revision {
+            let records = self.access.log_records(&self.read((epoch, number)).await?).await?;
+            let last = records.iter().rfind(|record| record.revision.0 == revision);
+            return Ok(last.map(|record| record_digest(&record.value)).unwrap_or_default());
+        }
+        if !object.message.after_record_digest.is_empty() {
+            return Ok(object.message.after_record_digest.clone());
+        }
+        let before = self.summary((epoch, number - 1)).await?;
+        let before = before.filter(|before| before.through() == revision);
+        Ok(before.map(|before| before.message.last_record_digest.clone()).unwrap_or_default())
+    }
+
+    /// For each epoch whose last objects are lost although no number is missing: the first of
+    /// them, and the revisions that the next epoch shows to be missing.
+    pub(crate) async fn lost_ends(
+        &self,
+        chain: &Chain,
+    ) -> Result<Vec<(Place, String)>, ChainError> {
+        let mut lost = Vec::new();
+        for runs in self.runs().chunk_by(|a, b| a.listed.lineage_id == b.listed.lineage_id) {
+            let mut reached = 0;
+            for (run, next) in runs.iter().zip(&runs[1..]) {
+                let end = self.last_readable(run, run.numbers.clone()).await?;
+                let after = next.listed.after_revision;
+                reached = end
+                    .as_ref()
+                    .map_or(run.listed.after_revision, |end| end.through())
+                    .max(reached);
+                let is_reported = end.as_ref().map_or(run.numbers.start, |end| end.number() + 1)
+                    < run.numbers.end;
+                // After an epoch without any object, the next one begins at the newest snapshot.
+                let follows_snapshot = end.is_none()
+                    && chain.catalogue().entries().any(|entry| {
+                        entry.number < next.listed.since_number && entry.revision >= after
+                    });
+                if reached < after && !is_reported && !follows_snapshot {
+                    let text =
+                        format!("it is missing, and with it revisions {} to {after}", reached + 1);
+                    lost.push(((run.epoch(), run.numbers.end), text));
+                }
+            }
+        }
+        Ok(lost)
+    }
+}
+
+/// Whether nothing shows that two digests belong to different records.
+fn agree(a: &Bytes, b: &Bytes) -> bool {
+    a.is_empty() || b.is_empty() || a == b
+}

@@ -1,0 +1,197 @@
+//! The part of the log that a restore adds to a snapshot.
+//!
+//! Its objects are opened first to find out how far it reaches and which leases exist at its end,
+//! which a restore needs before the first record. A [`Log`] that caches fetches each of them once.
+
+use super::times::{TimeDoubt, Timeline};
+use super::{Log, LogCursor, Obstacle, Route};
+use crate::chain::{Chain, ChainError};
+use crate::data::snapshot::SnapshotError;
+use crate::format::{OwnedRecord, Record};
+use crate::proto::{CatalogueEntry, LogLease, LogObject};
+use std::collections::BTreeMap;
+
+/// Where a tail should end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Until {
+    /// At the last revision that can be reached.
+    End,
+    /// At this revision.
+    Revision(i64),
+    /// Before the first revision that was received after this time.
+    Time(i64),
+}
+
+/// Consecutive revisions after a snapshot.
+#[derive(Debug, Clone, PartialEq)]
+pub struct LogTail {
+    /// The snapshot's revision.
+    pub after: i64,
+    /// The last revision; `after` if there is none.
+    pub through: i64,
+    /// When that revision was received.
+    pub time_ms: i64,
+    /// Whether the log goes on with a revision beyond the requested end.
+    pub continues: bool,
+    /// What ended it before the requested end and the end of the log.
+    pub obstacle: Option<Obstacle>,
+    /// Why its end may not be the state at the requested time.
+    pub doubt: Option<TimeDoubt>,
+    /// If the log ends with it: the time up to which it is complete; 0: unknown.
+    pub complete_ms: i64,
+    /// etcd's compaction revision at its end; -1: none. `None`: the log does not record it.
+    pub compact_revision: Option<i64>,
+    /// Its records; estimated for an object of which it has only a part.
+    pub record_count: u64,
+    /// The bytes of their values.
+    pub record_bytes: u64,
+    /// The bytes of its objects as stored.
+    pub stored_bytes: u64,
+    /// Leases at its end, by id.
+    pub leases: BTreeMap<i64, LogLease>,
+    /// Whether those are all leases; otherwise the snapshot's exist too.
+    pub has_all_leases: bool,
+    log: Log,
+    route: Route,
+}
+
+impl LogTail {
+    /// Follows the log from a snapshot.
+    #[crate::boxed]
+    pub async fn find(
+        log: &Log,
+        chain: &Chain,
+        base: &CatalogueEntry,
+        until: Until,
+    ) -> Result<LogTail, SnapshotError> {
+        let mut tail = LogTail {
+            after: base.revision,
+            through: base.revision,
+            time_ms: 0,
+            continues: false,
+            obstacle: None,
+            doubt: None,
+            complete_ms: 0,
+            compact_revision: None,
+            record_count: 0,
+            record_bytes: 0,
+            stored_bytes: 0,
+            leases: BTreeMap::new(),
+            has_all_leases: false,
+            log: log.clone(),
+            route: log.route(chain, base).await?,
+        };
+        tail.read(base, until).await?;
+        Ok(tail)
+    }
+
+    async fn read(&mut self, base: &CatalogueEntry, until: Until) -> Result<(), ChainError> {
+        let moment_ms = if let Until::Time(time_ms) = until { time_ms } else { i64::MAX };
+        let (mut cursor, mut timeline) =
+            (self.cursor(), Timeline::new(base.moment_ms(), moment_ms));
+        while !self.continues && until != Until::Revision(self.through) {
+            let Some((log, _)) = cursor.next(false).await? else {
+                (self.obstacle, self.complete_ms) =
+                    (cursor.obstacle().cloned(), cursor.complete_ms());
+                break;
+            };
+            let known = self.through;
+            for (revision, time_ms) in log.times().filter(|(revision, _)| *revision > known) {
+                self.continues = match until {
+                    Until::End => false,
+                    Until::Revision(last) => revision > last,
+                    Until::Time(_) => timeline.is_after(&log, revision, time_ms),
+                };
+                if self.continues {
+                    break;
+                }
+                (self.through, self.time_ms) = (revision, time_ms);
+            }
+            timeline.passed(&log);
+            // A compaction that came later would take history from the chosen moment, but no key.
+            if self.through > known || !self.continues {
+                self.compact_revision = Some(log.message.compact_revision)
+                    .filter(|recorded| *recorded != 0)
+                    .map(|recorded| recorded.min(self.through));
+            }
+            let (taken, all) =
+                (self.through.abs_diff(known), log.message.time_deltas_ms.len() as u64);
+            let share = |whole: u64| whole.saturating_mul(taken).div_ceil(all.max(1));
+            self.record_count += share(log.message.record_count);
+            self.record_bytes += share(log.message.record_bytes);
+            self.stored_bytes += log.size_bytes();
+            self.add_leases(&log.message);
+        }
+        self.doubt = timeline.doubt;
+        if self.doubt.is_none() && moment_ms < i64::MAX {
+            let newest = self.log.newest().await?;
+            self.doubt = newest.and_then(|last| last.message.clock_step?.doubt(moment_ms));
+        }
+        Ok(())
+    }
+
+    /// The log that it is part of.
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// A cursor at its beginning.
+    pub fn cursor(&self) -> LogCursor {
+        LogCursor::new(&self.log, &self.route)
+    }
+
+    /// Fails unless `cursor` has reached the end of this tail.
+    pub fn check_reached(&self, cursor: &LogCursor) -> Result<(), SnapshotError> {
+        if cursor.reached() >= self.through {
+            return Ok(());
+        }
+        let reason = cursor.obstacle().map_or("it ends early".to_owned(), Obstacle::to_string);
+        Err(SnapshotError::Base { detail: format!("the log changed while it was read: {reason}") })
+    }
+
+    /// A lease that a list lacks has ended by the list's last revision, or was granted after its
+    /// first one. In that case a later record names it, or no key needs it.
+    fn add_leases(&mut self, object: &LogObject) {
+        let used = object.used_leases.iter().filter(|lease| lease.revision <= self.through);
+        self.leases.extend(used.map(|lease| (lease.id, *lease)));
+        if let Some(list) = &object.lease_list
+            && self.after < list.from_revision
+            && list.to_revision <= self.through
+        {
+            self.leases.retain(|_, lease| lease.revision > list.from_revision);
+            for lease in &list.leases {
+                self.leases.entry(lease.id).or_insert(*lease);
+            }
+            self.has_all_leases = true;
+        }
+    }
+}
+
+/// The records of a tail, for a thread that may block.
+pub(crate) struct TailRecords {
+    tail: LogTail,
+    cursor: LogCursor,
+    runtime: tokio::runtime::Handle,
+    records: Vec<OwnedRecord>,
+    next: usize,
+}
+
+impl TailRecords {
+    pub(crate) fn new(tail: &LogTail) -> TailRecords {
+        let (cursor, runtime) = (tail.cursor(), tokio::runtime::Handle::current());
+        TailRecords { tail: tail.clone(), cursor, runtime, records: Vec::new(), next: 0 }
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<Record<'_>>, SnapshotError> {
+        while self.next == self.records.len() {
+            let Some((_, records)) =
+                self.runtime.block_on(self.cursor.next_records(self.tail.through))?
+            else {
+                return self.tail.check_reached(&self.cursor).map(|()| None);
+            };
+            (self.records, self.next) = (records, 0);
+        }
+        self.next += 1;
+        Ok(Some(self.records[self.next - 1].as_record()))
+    }
+}

@@ -1,0 +1,227 @@
+//! Takes over the log, seals its objects and stores them.
+//!
+//! Sealing needs no store, so a writer goes on while the store is away. An object counts as stored
+//! only when it was read back.
+
+use super::times::WriterClock;
+use crate::chain::access::{Access, AccessError, sha256};
+use crate::chain::writer::WriterKeys;
+use crate::chain::{Chain, ChainError, Draft};
+use crate::data::vault::Vault;
+use crate::format::{BLOCK_OBJECTS, ChangedKeys, LogRecords, NewObject, ObjectContext, seal_log};
+use crate::proto::action::Kind;
+use crate::proto::{CatalogueEntry, FailedAudit, HighWater, LogEpoch, LogObject, LogPosition};
+use crate::store::{Store, StoreError};
+use bytes::Bytes;
+use std::sync::Arc;
+
+const MAX_EPOCHS: usize = 1024;
+
+/// Where and how a new writer continues the log.
+#[derive(Debug, Clone, Default)]
+pub struct NewEpoch {
+    /// The lineage of its revisions.
+    pub lineage_id: Bytes,
+    /// Its first revision is the one above this.
+    pub after_revision: i64,
+    /// The highest revision that the log so far knows to have been served.
+    pub served_revision: i64,
+    /// How far back every revision stays restorable.
+    pub window_ms: i64,
+    /// The writer's machine.
+    pub host: String,
+}
+
+/// Seals the objects of one epoch.
+#[derive(Debug)]
+pub struct LogWriter {
+    access: Arc<Access>,
+    keys: WriterKeys,
+    last: LogPosition,
+    /// The keys of the block so far.
+    block: ChangedKeys,
+    clock: WriterClock,
+}
+
+/// A log object that is ready to be stored.
+#[derive(Debug, Clone)]
+pub struct SealedLog {
+    /// Its epoch, number and last revision.
+    pub position: LogPosition,
+    /// Its bytes.
+    pub bytes: Bytes,
+}
+
+impl Vault {
+    /// Takes over the log with a commit. The writer before stops when it reads that commit.
+    pub async fn begin_epoch(&mut self, new: &NewEpoch) -> Result<LogWriter, ChainError> {
+        let has_room = |chain: &Chain| {
+            (chain.head().log_epochs().len() < MAX_EPOCHS)
+                .then_some(())
+                .ok_or(ChainError::TooManyEpochs)
+        };
+        has_room(self.chain())?;
+        self.prepare_to_write().await?;
+        let (round, access) = (self.round(), self.access().clone());
+        let keys = WriterKeys::create(&access).await?;
+        // A store that was rolled back may have objects of epochs that its chain does not know.
+        let folders = access.store().folders(&access.names().logs()).await?;
+        let used = folders.iter().filter_map(|name| name.parse::<u32>().ok()).max().unwrap_or(0);
+        let mut used = self.head().epoch.max(used.into());
+        // Or had them: the names that a versioned bucket hides are not used again either.
+        let folder = |epoch: u64| format!("{}/{epoch}/", access.names().logs());
+        while access
+            .store()
+            .versions(&folder(used + 1))
+            .await
+            .is_ok_and(|it| it.is_some_and(|it| !it.is_empty()))
+        {
+            used += 1;
+        }
+        let mut epoch = 0;
+        let draft = |chain: &Chain| {
+            has_room(chain)?;
+            let (head, time_ms) = (chain.head(), access.clock().now_ms());
+            epoch = head.epoch.max(used) + 1;
+            let mut log = head.revision_log.clone().unwrap_or_default();
+            log.window_ms = new.window_ms;
+            log.epochs.push(LogEpoch {
+                epoch,
+                lineage_id: new.lineage_id.clone(),
+                data_seed_id: keys.seed().seed_id.clone(),
+                first_number: 1,
+                since_number: head.number + 1,
+                begun_ms: time_ms,
+                host: new.host.clone(),
+                after_revision: new.after_revision,
+            });
+            Ok(Some(Draft {
+                new_epoch: Some(epoch),
+                revision_log: Some(log),
+                seeds: vec![keys.seed().clone()],
+                high_water: Some(HighWater {
+                    revision: new.served_revision,
+                    time_ms,
+                    ..head.high_water.unwrap_or_default()
+                }),
+                ..Draft::of(Kind::Epoch, 0, &new.host)
+            }))
+        };
+        self.small_commit_in_round(round, draft).await?;
+        let last = LogPosition {
+            epoch,
+            through_revision: new.after_revision,
+            lineage_id: new.lineage_id.clone(),
+            ..LogPosition::default()
+        };
+        Ok(LogWriter {
+            access,
+            keys,
+            last,
+            block: ChangedKeys::default(),
+            clock: WriterClock::default(),
+        })
+    }
+
+    /// Records that `base` and the log up to `through_revision` do not give the source's HashKV.
+    pub async fn record_failed_audit(
+        &mut self,
+        base: &CatalogueEntry,
+        through_revision: i64,
+    ) -> Result<(), ChainError> {
+        let draft = |chain: &Chain| {
+            let mut log = chain.head().revision_log.clone().unwrap_or_default();
+            let (lineage_id, after_revision) = (base.lineage_id.clone(), base.revision);
+            log.failed_audits.retain(|one| {
+                (&one.lineage_id, one.after_revision) != (&lineage_id, after_revision)
+            });
+            log.failed_audits.push(FailedAudit {
+                lineage_id,
+                after_revision,
+                through_revision,
+                since_number: chain.head().number + 1,
+            });
+            Ok(Some(Draft {
+                revision_log: Some(log),
+                ..Draft::of(Kind::Log, base.number, "an audit failed")
+            }))
+        };
+        self.small_commit(draft).await.map(drop)
+    }
+}
+
+impl LogWriter {
+    /// The position of the last object that it sealed; number 0 before the first.
+    pub fn last(&self) -> &LogPosition {
+        &self.last
+    }
+
+    /// Goes on with the times of the lineage's last object.
+    pub fn continue_clock(&mut self, last: &LogObject) {
+        self.clock = WriterClock::after(last);
+    }
+
+    /// Seals the next object. `message` has one time for each revision of `records`.
+    pub fn seal(
+        &mut self,
+        mut message: LogObject,
+        records: &LogRecords,
+        zstd_level: i32,
+    ) -> Result<SealedLog, ChainError> {
+        let index = self.access.sealing_seed().ok_or(ChainError::ReadOnly)?;
+        let context = ObjectContext { data: Some(self.keys.data()), ..self.access.context(&index) };
+        let new = NewObject::random(&mut **self.access.entropy());
+        let through_revision = message.through_revision();
+        let position = LogPosition {
+            number: self.last.number + 1,
+            sha256: Bytes::new(),
+            through_revision,
+            ..self.last.clone()
+        };
+        self.block.add_object(position.number, records.keys());
+        if position.number.is_multiple_of(BLOCK_OBJECTS) {
+            let new = NewObject::random(&mut **self.access.entropy());
+            let index = std::mem::take(&mut self.block).seal(
+                &context,
+                new,
+                (position.epoch, position.number),
+            );
+            message.key_index = index.map_err(AccessError::from)?.into();
+        }
+        message.clock_step = self.clock.follow(&message);
+        message.position = Some(position.clone());
+        message.previous = Some(self.last.clone()).filter(|last| last.number > 0);
+        message.sealed_ms = self.access.clock().now_ms();
+        let bytes =
+            seal_log(&context, new, message, records, zstd_level).map_err(AccessError::from)?;
+        self.last = LogPosition { sha256: sha256(&bytes).to_vec().into(), ..position };
+        Ok(SealedLog { position: self.last.clone(), bytes: bytes.into() })
+    }
+}
+
+/// Stores a log object or the copy of a commit, and reads it back. A damaged object of that name is
+/// replaced, a sound one never. It can be repeated after any error.
+///
+/// # Errors
+/// `AlreadyExists`: another sound object has the name.
+pub async fn store_verified(store: &Store, name: &str, bytes: &Bytes) -> Result<(), StoreError> {
+    let mut failure = StoreError::Unreachable {
+        name: name.to_owned(),
+        detail: "it does not return what was written".to_owned(),
+    };
+    for attempt in 1..=4 {
+        match store.put_if_absent(name, bytes.clone()).await {
+            Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
+            Err(error) if error.is_temporary() => failure = error,
+            Err(error) => return Err(error),
+        }
+        match store.get_sealed(name).await {
+            Ok(Some(found)) if found == bytes => return Ok(()),
+            Ok(Some(_)) => return Err(StoreError::AlreadyExists { name: name.to_owned() }),
+            Err(StoreError::NotFound { .. }) => store.pause(attempt).await,
+            Err(error) if !error.is_loss() => return Err(error),
+            Ok(None) | Err(_) => store.put(name, bytes.clone()).await?,
+        }
+    }
+    Err(failure)
+}

@@ -1,0 +1,333 @@
+//! An open vault: one cluster's chain, and every operation on it.
+
+use crate::chain::access::Access;
+use crate::chain::draft::Draft;
+use crate::chain::{Chain, ChainError, CommitOutcome, Round, Witness};
+use crate::format::{HoldId, ObjectId};
+use crate::proto::action::Kind;
+use crate::proto::{
+    CatalogueEntry, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, Seed, VaultIdentity,
+};
+
+use crate::chain::writer::WriterKeys;
+use crate::data::snapshot::{
+    Outcome, SnapshotError, SnapshotOptions, SnapshotReader, Source, take,
+};
+use crate::store::Store;
+use crate::store::doctor::probe_collision;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// An open vault. Its view of the chain is as old as the last call that read the chain; every write
+/// reads it again first.
+#[derive(Debug)]
+pub struct Vault {
+    chain: Chain,
+    root: VaultIdentity,
+    keys: Option<WriterKeys>,
+    store_probed: bool,
+    wraps_repaired: bool,
+}
+
+/// How often a small commit is attempted while other writers win.
+const COMMIT_ATTEMPTS: u32 = 16;
+/// Reports that are kept; each new report removes older ones beyond this number.
+const KEPT_REPORTS: usize = 64;
+
+impl Vault {
+    pub(crate) fn from_chain(chain: Chain, root: VaultIdentity) -> Vault {
+        chain.access().adopt_recipient(chain.head());
+        Vault { chain, root, keys: None, store_probed: false, wraps_repaired: false }
+    }
+
+    /// The chain as last read.
+    pub fn chain(&self) -> &Chain {
+        &self.chain
+    }
+
+    /// Only the chain, for callers that don't write.
+    pub fn into_chain(self) -> Chain {
+        self.chain
+    }
+
+    /// Store, object names and keys.
+    pub fn access(&self) -> &Arc<Access> {
+        self.chain.access()
+    }
+
+    /// The store.
+    pub fn store(&self) -> &Store {
+        self.access().store()
+    }
+
+    /// The newest commit that was read.
+    pub fn head(&self) -> &Commit {
+        self.chain.head()
+    }
+
+    /// The existing snapshots, oldest first.
+    pub fn snapshots(&self) -> Vec<CatalogueEntry> {
+        self.chain.catalogue().entries().cloned().collect()
+    }
+
+    pub(crate) fn root(&self) -> &VaultIdentity {
+        &self.root
+    }
+
+    /// Whether the vault was created without encryption. Every command should warn about it.
+    pub fn is_unsealed(&self) -> bool {
+        self.root.unsealed
+    }
+
+    /// What a state file should store about the head.
+    pub fn witness(&self) -> Witness {
+        self.chain.witness()
+    }
+
+    /// Reads the chain up to its head.
+    pub async fn refresh(&mut self) -> Result<(), ChainError> {
+        self.chain.refresh().await?;
+        self.access().adopt_recipient(self.head());
+        Ok(())
+    }
+
+    /// Takes a snapshot. The first call of a process tests whether the store refuses an existing
+    /// name, restores missing copies of wraps, and creates this writer's own data seed.
+    #[crate::boxed]
+    pub async fn snapshot(
+        &mut self,
+        source: Box<dyn Source>,
+        options: &SnapshotOptions,
+    ) -> Result<Outcome, SnapshotError> {
+        let known = options.known.unwrap_or(self.head().number);
+        let mut options = SnapshotOptions { known: Some(known), ..options.clone() };
+        let began_ms = self.access().clock().boot_ms();
+        self.chain.refresh().await?;
+        self.prepare_to_write().await?;
+        let gone = self.access().repair_wraps(&self.seeds_to_check()).await;
+        // After a round's time limit, a rewrap by another process may be the reason why they are
+        // missing.
+        let in_time = Round::begin(began_ms).may_attempt(self.access().clock().boot_ms());
+        self.wraps_repaired |= in_time;
+        options.damaged.extend(objects_without_seed(&self.chain, &gone).filter(|_| in_time));
+        let is_usable =
+            |keys: &WriterKeys| keys.is_usable(&self.chain) && !gone.contains(&keys.seed().seed_id);
+        if !self.keys.as_ref().is_some_and(is_usable) {
+            self.keys = Some(WriterKeys::create(self.access()).await?);
+        }
+        let Some(keys) = &self.keys else { return Err(ChainError::ReadOnly.into()) };
+        take(&mut self.chain, keys, source, &options).await
+    }
+
+    /// All seeds the first time. Later those that the next snapshot may need: this process has them
+    /// in memory, and would not notice the loss of their wraps.
+    fn seeds_to_check(&self) -> Vec<Seed> {
+        let (listed, own) = (&self.head().seeds, self.keys.as_ref().map(WriterKeys::seed));
+        let live = self.chain.state().live().map(|(_, one)| &one.object.data_seed_id);
+        let needed: BTreeSet<&Bytes> = live.chain(own.map(|own| &own.seed_id)).collect();
+        let unlisted = own.filter(|own| listed.iter().all(|seed| seed.seed_id != own.seed_id));
+        let is_due = |seed: &&Seed| !self.wraps_repaired || needed.contains(&seed.seed_id);
+        listed.iter().filter(is_due).chain(unlisted).cloned().collect()
+    }
+
+    /// Opens snapshot `number` for reading. Call `refresh` first to see the newest.
+    pub async fn reader(&mut self, number: u64) -> Result<SnapshotReader, SnapshotError> {
+        SnapshotReader::open(&mut self.chain, number).await
+    }
+
+    /// Pins a snapshot: retention keeps it until `expires_ms` (0: for ever) and lists the reason.
+    pub async fn pin(
+        &mut self,
+        snapshot: u64,
+        reason: &str,
+        expires_ms: i64,
+    ) -> Result<u64, SnapshotError> {
+        let created_ms = self.access().clock().now_ms();
+        let pin = Pin { snapshot, reason: reason.to_owned(), created_ms, expires_ms };
+        self.commit_for_snapshot(self.round(), (snapshot, Kind::Pin, reason), move |draft, head| {
+            let mut pins = head.pins.clone();
+            pins.retain(|old| old.snapshot != snapshot);
+            pins.push(pin.clone());
+            draft.pins = Some(pins);
+        })
+        .await
+    }
+
+    /// Removes the pin of a snapshot.
+    pub async fn unpin(&mut self, snapshot: u64) -> Result<u64, SnapshotError> {
+        self.commit_for_snapshot(
+            self.round(),
+            (snapshot, Kind::Pin, "removed"),
+            move |draft, head| {
+                let mut pins = head.pins.clone();
+                pins.retain(|old| old.snapshot != snapshot);
+                draft.pins = Some(pins);
+            },
+        )
+        .await
+    }
+
+    /// Keeps a snapshot and every object that it needs until `expires_ms`: for drills and
+    /// investigations.
+    pub async fn hold(
+        &mut self,
+        snapshot: u64,
+        reason: &str,
+        expires_ms: i64,
+    ) -> Result<HoldId, SnapshotError> {
+        let id = HoldId::random(&mut **self.access().entropy());
+        let reason_text = reason.to_owned();
+        self.commit_for_snapshot(
+            self.round(),
+            (snapshot, Kind::Hold, reason),
+            move |draft, head| {
+                let mut holds = head.holds.clone();
+                let (hold_id, reason) = (id.to_bytes(), reason_text.clone());
+                holds.push(Hold { hold_id, snapshot, expires_ms, reason });
+                draft.holds = Some(holds);
+            },
+        )
+        .await?;
+        Ok(id)
+    }
+
+    /// Stores a drill's report, and raises the snapshot's proven level if the drill passed. `level`
+    /// is stored as in the catalogue: the highest level shown plus 1.
+    #[crate::boxed]
+    pub async fn report(&mut self, report: &Report) -> Result<u64, SnapshotError> {
+        self.chain.refresh().await?;
+        self.prepare_to_write().await?;
+        let round = self.round();
+        let object = self.access().put_message(ObjectKind::Report, report).await?;
+        let (snapshot, level, when) = (report.snapshot, report.level + 1, report.finished_ms);
+        let passed = report.passed;
+        let reason = if passed { String::new() } else { report.failure.clone() };
+        self.commit_for_snapshot(round, (snapshot, Kind::Proven, &reason), move |draft, _| {
+            draft.added.push(object.clone());
+            if passed {
+                draft.catalogue.proven.insert(snapshot, (level, when));
+            }
+        })
+        .await
+    }
+
+    /// Makes a commit that concerns one snapshot, which must exist.
+    async fn commit_for_snapshot(
+        &mut self,
+        round: Round,
+        (snapshot, kind, reason): (u64, Kind, &str),
+        change: impl Fn(&mut Draft, &Commit),
+    ) -> Result<u64, SnapshotError> {
+        let outcome = self
+            .small_commit_in_round(round, |chain| {
+                if chain.catalogue().get(snapshot).is_none() {
+                    return Ok(None);
+                }
+                let mut draft = Draft::of(kind, snapshot, reason);
+                change(&mut draft, chain.head());
+                remove_old_reports(&mut draft, chain);
+                Ok(Some(draft))
+            })
+            .await?;
+        outcome.ok_or(SnapshotError::NoSnapshot { number: snapshot, was_there: false })
+    }
+
+    /// A round that begins now. Call it before an upload for a small commit: an unnamed object that
+    /// is older than a round may be deleted as an orphan.
+    pub(crate) fn round(&self) -> Round {
+        Round::begin(self.access().clock().boot_ms())
+    }
+
+    /// Makes a small commit for which nothing was uploaded before.
+    pub(crate) async fn small_commit(
+        &mut self,
+        draft: impl FnMut(&Chain) -> Result<Option<Draft>, ChainError>,
+    ) -> Result<Option<u64>, ChainError> {
+        self.small_commit_in_round(self.round(), draft).await
+    }
+
+    /// Builds a draft from the head and commits it, again from each new head until it wins. `None`:
+    /// the draft was empty.
+    pub(crate) async fn small_commit_in_round(
+        &mut self,
+        round: Round,
+        mut draft: impl FnMut(&Chain) -> Result<Option<Draft>, ChainError>,
+    ) -> Result<Option<u64>, ChainError> {
+        self.chain.refresh().await?;
+        self.prepare_to_write().await?;
+        for _ in 0..COMMIT_ATTEMPTS {
+            let Some(draft) = draft(&self.chain)? else { return Ok(None) };
+            if let CommitOutcome::Won(number) = self.chain.commit(&draft, round, 0).await? {
+                return Ok(Some(number));
+            }
+        }
+        Err(ChainError::LostRaces { times: COMMIT_ATTEMPTS })
+    }
+
+    /// Makes the next snapshot create a new data seed.
+    pub(crate) fn drop_writer_keys(&mut self) {
+        self.keys = None;
+    }
+
+    /// Checks that this version may write to this chain and, at the first write of a process, that
+    /// the store refuses to create an object whose name exists.
+    pub(crate) async fn prepare_to_write(&mut self) -> Result<(), ChainError> {
+        self.chain.check_writable()?;
+        if self.store_probed {
+            return Ok(());
+        }
+        let access = self.access();
+        let name = access.names().probe(access.random_object_id());
+        if !probe_collision(access.store(), &name).await? {
+            let address = access.store().address().to_owned();
+            return Err(ChainError::UnsafeStore { address });
+        }
+        self.store_probed = true;
+        Ok(())
+    }
+}
+
+/// The live objects that cannot be opened because one of their seeds has no wrap left.
+fn objects_without_seed(chain: &Chain, gone: &BTreeSet<Bytes>) -> impl Iterator<Item = ObjectId> {
+    let lost = |object: &ObjectRef| {
+        gone.contains(&object.data_seed_id) || gone.contains(&object.index_seed_id)
+    };
+    chain.state().live().filter(move |(_, one)| lost(&one.object)).map(|(id, _)| *id)
+}
+
+/// Removes the oldest reports from the live set.
+fn remove_old_reports(draft: &mut Draft, chain: &Chain) {
+    let mut reports: Vec<_> = chain
+        .state()
+        .live()
+        .filter(|(_, extant)| extant.object.kind() == ObjectKind::Report)
+        .map(|(id, extant)| (extant.added, *id))
+        .collect();
+    reports.sort();
+    let excess = reports.len().saturating_sub(KEPT_REPORTS);
+    for (_, id) in reports.into_iter().take(excess) {
+        draft.removed.push(id);
+        draft.condemned.push(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_send<T: Send>(_: &T) {}
+
+    /// Embedding programs spawn these futures, so they must be `Send`.
+    #[expect(dead_code, reason = "it is enough that it compiles")]
+    fn futures_can_be_spawned(
+        vault: &mut Vault,
+        source: Box<dyn Source>,
+        options: &SnapshotOptions,
+    ) {
+        is_send(&vault.refresh());
+        is_send(&vault.reader(1));
+        is_send(&vault.rewrap());
+        is_send(&vault.snapshot(source, options));
+    }
+}

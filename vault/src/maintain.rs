@@ -1,0 +1,8 @@
+//! Keeps a vault sound: prunes, copies, checks, new wraps and object locks.
+
+pub mod check;
+pub mod copy;
+pub mod hidden;
+pub mod locks;
+pub mod prune;
+pub mod rewrap;

@@ -1,0 +1,86 @@
+//! Checks the revision log: every object up to the last of its epoch exists, opens, and names the
+//! one before it, and every epoch reaches the next.
+
+use super::{Checker, Level};
+use crate::chain::ChainError;
+use crate::data::log::{Log, Run};
+use crate::format::OpenedLog;
+use futures::StreamExt;
+
+impl Checker<'_> {
+    pub(super) async fn log(&mut self, log: &Log) -> Result<(), ChainError> {
+        for run in log.runs() {
+            self.report.objects += run.numbers.clone().count();
+            for number in run.numbers.clone().filter(|number| !run.sizes.contains_key(number)) {
+                self.add_log_finding((run.epoch(), number), "it is missing");
+            }
+            if self.level > Level::L0 {
+                self.read_run(log, run).await?;
+            }
+        }
+        // Without its seeds, the log's objects were reported above.
+        let ends = log.lost_ends(self.vault.chain()).await;
+        for (place, fault) in ends.or_else(|error| self.without_seeds(error))? {
+            self.add_log_finding(place, &fault);
+        }
+        let (latest, head) = (self.vault.chain().catalogue().latest(), self.vault.head());
+        if let Some(fault) =
+            latest.and_then(|one| log.unlisted_after(&one.lineage_id, one.revision))
+        {
+            let name = self.vault.access().names().commit(head.era, head.number + 1);
+            self.report.findings.retain(|finding| finding.object != name);
+            self.add_finding(&name, fault, Vec::new());
+        }
+        Ok(())
+    }
+
+    async fn read_run(&mut self, log: &Log, run: &Run) -> Result<(), ChainError> {
+        let places: Vec<_> = run.sizes.keys().map(|number| (run.epoch(), *number)).collect();
+        let (mut reads, mut previous) = (log.read_ahead(places.into_iter()), None::<OpenedLog>);
+        while let Some((place, read)) = reads.next().await {
+            let before = previous.take().filter(|before| before.position.number + 1 == place.1);
+            let fault = match self.open_log(log, read).await {
+                Ok(object) => {
+                    self.report.read_bytes += object.size_bytes();
+                    let follows = before
+                        .is_none_or(|before| object.message.previous == Some(before.position));
+                    previous = Some(object);
+                    (!follows).then(|| "it does not follow the object before it".to_owned())
+                }
+                Err(ChainError::Damaged { detail, .. }) => Some(detail),
+                Err(ChainError::Store(error)) if error.is_loss() => error.loss(),
+                Err(error)
+                    if error.is_loss() || self.lost_seeds.contains(&run.listed.data_seed_id) =>
+                {
+                    Some(error.to_string())
+                }
+                Err(error) => return Err(error),
+            };
+            if let Some(fault) = fault {
+                self.add_log_finding(place, &fault);
+            }
+        }
+        Ok(())
+    }
+
+    async fn open_log(
+        &self,
+        log: &Log,
+        read: Result<OpenedLog, ChainError>,
+    ) -> Result<OpenedLog, ChainError> {
+        let object = read?;
+        if self.level == Level::L2 {
+            log.open_all(&object).await?;
+        }
+        Ok(object)
+    }
+
+    fn without_seeds<T: Default>(&self, error: ChainError) -> Result<T, ChainError> {
+        if self.lost_seeds.is_empty() { Err(error) } else { Ok(T::default()) }
+    }
+
+    fn add_log_finding(&mut self, (epoch, number): (u64, u64), fault: &str) {
+        let detail = format!("{fault}; revisions up to the next snapshot may be lost");
+        self.add_finding(&self.vault.access().names().log(epoch, number), detail, Vec::new());
+    }
+}

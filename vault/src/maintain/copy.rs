@@ -1,0 +1,246 @@
+//! Copies a cluster to another store, with the same names and bytes, and heals a store from a copy.
+//!
+//! Objects come first, then the commits that name them, and deletions last, so the target's head
+//! can be restored at any moment. A new target gets its root at the end. Nothing damaged is copied,
+//! and everything that is written is read back. A target with commits of its own is left alone.
+
+mod transfer;
+
+use crate::chain::inventory::{Item, commits, objects};
+use crate::chain::{Chain, ChainError};
+use crate::data::log::Log;
+use crate::data::status;
+use crate::data::vault::Vault;
+use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
+use crate::maintain::prune::unnamed;
+use crate::open::relief::Relief;
+pub use crate::store::digest::has_digest;
+use crate::store::{Deletions, ObjectInfo, Store, StoreError};
+use bytes::Bytes;
+use futures::StreamExt;
+use std::collections::BTreeMap;
+use transfer::Transferred;
+
+const MAX_NAMES: usize = 8_000_000;
+
+/// What a copy is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyMode {
+    /// Adds what the target lacks or has with another length, and deletes what the source has
+    /// pruned.
+    Mirror,
+    /// Also reads the target's objects and replaces damaged ones. Deletes nothing, and the target
+    /// may be ahead.
+    Heal,
+}
+
+/// The result of a copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CopyReport {
+    /// Objects that were written.
+    pub copied: usize,
+    /// Their bytes.
+    pub copied_bytes: u64,
+    /// Objects that were deleted.
+    pub deleted: usize,
+    /// Objects that the target needs, and that are lost or damaged in the source.
+    pub unavailable: Vec<String>,
+}
+
+/// Why a copy failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    /// The source's chain cannot be read.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    /// One of the stores failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The target has the root of another vault.
+    #[error("{0} holds another vault; copy to an empty place")]
+    OtherVault(String),
+    /// The target has a commit that the source does not have.
+    #[error(
+        "{address} has a commit {number} that the source does not have: it is ahead, or was \
+         written to by itself. Nothing was copied; compare both with `holdfast snapshots`. To \
+         give up what only it has, move its contents away and copy again"
+    )]
+    Branch {
+        /// The target.
+        address: String,
+        /// The commit.
+        number: u64,
+    },
+}
+
+impl Vault {
+    /// Copies this cluster to `target`. A copy that was interrupted continues with the next call.
+    pub async fn copy_to(
+        &mut self,
+        target: &Store,
+        mode: CopyMode,
+    ) -> Result<CopyReport, CopyError> {
+        self.copy_suspecting(target, mode, &[]).await
+    }
+
+    /// Like [`Vault::copy_to`], but reads the named objects in the target in any mode.
+    #[crate::boxed(?Send)]
+    pub async fn copy_suspecting(
+        &mut self,
+        target: &Store,
+        mode: CopyMode,
+        suspects: &[String],
+    ) -> Result<CopyReport, CopyError> {
+        // Listed first, so that the head knows all that another copy has put there.
+        let listed = target.list_all(&self.access().names().folder(), MAX_NAMES).await?;
+        // Read before the chain and the log, so that it names nothing that the target lacks.
+        let status_name = self.access().names().status();
+        let status = status::read_bytes(self.access()).await;
+        self.refresh().await?;
+        let (chain, source) = (self.chain(), self.store());
+        chain.check_writable()?;
+        let root = missing_root(chain, target).await?;
+        check_same_chain(chain, target, &listed, mode).await?;
+        if let Some(stands_for) = self.relief_of() {
+            Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
+        }
+        let present: BTreeMap<&str, u64> =
+            listed.iter().map(|item| (item.name.as_str(), item.size_bytes)).collect();
+        let sizes = small_sizes(chain).await?;
+        let mut report = CopyReport::default();
+        for (items, at_once) in
+            [(objects(chain, &sizes), 1), (log(chain).await?, 4), (commits(chain, &sizes), 1)]
+        {
+            let wanted = items.iter().filter(|item| {
+                mode == CopyMode::Heal || !item.is_in(&present) || suspects.contains(&item.name)
+            });
+            let transfer = |item| transfer::transfer(item, source, target, &present);
+            let mut transfers = futures::stream::iter(wanted).map(transfer).buffered(at_once);
+            while let Some(transferred) = transfers.next().await {
+                match transferred? {
+                    Transferred::Nothing => {}
+                    Transferred::Bytes(bytes) => {
+                        report.copied += 1;
+                        report.copied_bytes += bytes;
+                    }
+                    Transferred::Unavailable(name) => report.unavailable.push(name),
+                }
+            }
+        }
+        if let Some(root) = root {
+            target.put(ROOT_NAME, root).await?;
+            if missing_root(chain, target).await?.is_some() {
+                return Err(transfer::not_returned(target, ROOT_NAME).into());
+            }
+        }
+        if mode == CopyMode::Mirror && report.unavailable.is_empty() {
+            // In the vault an agent may be writing. A replica knows neither its uploads nor its
+            // newest status.
+            let marker = chain.access().names().replica();
+            let is_copy_back =
+                !present.contains_key(marker.as_str()) && source.exists(&marker).await?;
+            report.deleted = delete_pruned(chain, target, &listed, is_copy_back).await?;
+            let keeps_own = is_copy_back && present.contains_key(status_name.as_str());
+            if let (Ok(bytes), false) = (status, keeps_own) {
+                status::store_bytes(chain.access(), target, bytes).await?;
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// The source's root, if the target has no sound one.
+async fn missing_root(chain: &Chain, target: &Store) -> Result<Option<Bytes>, CopyError> {
+    let limit = MAX_CLEAR_BYTES as u64;
+    match target.get(ROOT_NAME, limit).await.map(|bytes| decode_root(&bytes)) {
+        Ok(Ok((vault, _))) if vault == chain.access().vault() => Ok(None),
+        Ok(Err(crate::format::ClearError::Damaged { .. })) | Err(StoreError::NotFound { .. }) => {
+            // A file of that name that never was a root belongs to somebody else.
+            if target.exists(ROOT_NAME).await?
+                && target.folders(&chain.access().names().folder()).await?.is_empty()
+            {
+                return Err(CopyError::OtherVault(target.address().to_owned()));
+            }
+            Ok(Some(chain.access().store().get(ROOT_NAME, limit).await?))
+        }
+        Ok(_) => Err(CopyError::OtherVault(target.address().to_owned())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Compares the newest sound commit that both have; it names the digests of all before it.
+async fn check_same_chain(
+    chain: &Chain,
+    target: &Store,
+    listed: &[ObjectInfo],
+    mode: CopyMode,
+) -> Result<(), CopyError> {
+    let (head, access) = (chain.head(), chain.access());
+    for item in listed.iter().rev() {
+        let Some((era, number)) = access.names().parse_commit(&item.name) else { continue };
+        let branch = || CopyError::Branch { address: target.address().to_owned(), number };
+        if (era, number) > (head.era, head.number) {
+            if mode == CopyMode::Mirror {
+                return Err(branch());
+            }
+        } else if number >= head.floor
+            && let Some(theirs) = target.get_sealed(&item.name).await?
+            && let Some(ours) = access.store().get_sealed(&item.name).await?
+        {
+            return if ours == theirs { Ok(()) } else { Err(branch()) };
+        }
+    }
+    Ok(())
+}
+
+/// The lengths of the wraps and commits, which the chain does not record.
+async fn small_sizes(chain: &Chain) -> Result<BTreeMap<String, u64>, StoreError> {
+    let (access, mut sizes) = (chain.access(), BTreeMap::new());
+    for folder in access.names().keys().into_iter().chain([access.names().commits()]) {
+        let listed = access.store().list_all(&folder, MAX_NAMES).await?;
+        sizes.extend(listed.into_iter().map(|item| (item.name, item.size_bytes)));
+    }
+    Ok(sizes)
+}
+
+async fn log(chain: &Chain) -> Result<Vec<Item>, ChainError> {
+    let (log, names, mut items) = (Log::list(chain).await?, chain.access().names(), Vec::new());
+    for run in log.runs() {
+        let item =
+            |number| Item::sealed(names.log(run.epoch(), number), run.sizes.get(&number).copied());
+        items.extend(run.numbers.clone().map(item));
+    }
+    let lost = log.lost_ends(chain).await?.into_iter();
+    items.extend(lost.map(|((epoch, number), _)| Item::sealed(names.log(epoch, number), None)));
+    Ok(items)
+}
+
+/// Deletes what the chain has let go of. What is merely missing in the source stays.
+async fn delete_pruned(
+    chain: &Chain,
+    target: &Store,
+    listed: &[ObjectInfo],
+    keeps_unnamed: bool,
+) -> Result<usize, StoreError> {
+    let (head, names, is_unnamed) = (chain.head(), chain.access().names(), unnamed(chain));
+    // Commits go from the lowest number up, and only if the hint names the head.
+    let mut deletes_commits = match target.put(&names.hint(), head.number.to_string().into()).await
+    {
+        Err(StoreError::Retained { .. }) => false,
+        written => written.map(|()| true)?,
+    };
+    let (mut deleted, mut deletions) = (0, Deletions::default());
+    for item in listed {
+        let commit = names.parse_commit(&item.name);
+        let is_pruned = !keeps_unnamed && is_unnamed(item)
+            || names.parse_log(&item.name).is_some_and(|place| head.has_expired(place))
+            || deletes_commits && commit.is_some_and(|(_, number)| number < head.floor);
+        // The target may be the source under another address, with uploads of a running round.
+        if is_pruned && !chain.access().store().exists(&item.name).await? {
+            let is_gone = deletions.delete_listed(target, item).await?;
+            deleted += usize::from(is_gone);
+            deletes_commits &= is_gone || commit.is_none();
+        }
+    }
+    Ok(deleted)
+}

@@ -1,0 +1,124 @@
+//! Decides what the recovery window needs, and which log objects expire.
+//!
+//! The *anchor* is the newest snapshot from before the window. It stays, with all later snapshots
+//! and the log after it. What the anchor covers expires in one prune and is deleted by the next, so
+//! that a running restore can finish.
+
+use crate::chain::{Chain, ChainError};
+use crate::data::log::{LONGEST_EPOCH, Log, LogSummary, Place};
+use holdfast_policies::duration::millis;
+
+use super::PruneOptions;
+use crate::proto::{CatalogueEntry, Commit, RevisionLog};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The newest epoch stays listed for this long beyond the window. Its writer may be cut off from
+/// the store, with objects in its spool.
+const SPOOL_MS: i64 = 7 * 86_400_000;
+
+/// What has expired.
+#[derive(Debug, Default)]
+pub(crate) struct Expiry {
+    anchor: u64,
+    first_numbers: BTreeMap<u64, u64>,
+    ended: BTreeSet<u64>,
+    window_ms: Option<i64>,
+    /// The objects that expire, with their sizes.
+    pub(crate) objects: Vec<(Place, u64)>,
+}
+
+fn window_start_ms(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option<i64> {
+    let recorded = chain.head().revision_log.as_ref()?.window_ms;
+    let window_ms = options.log_window_ms.unwrap_or(recorded);
+    Some(now_ms.saturating_sub(window_ms.max(options.precautions.window_ms.unwrap_or(0))))
+}
+
+fn anchor<'c>(
+    chain: &'c Chain,
+    start_ms: i64,
+    broken: &BTreeSet<u64>,
+) -> Option<&'c CatalogueEntry> {
+    chain
+        .catalogue()
+        .entries()
+        .rev()
+        .find(|entry| entry.time_ms <= start_ms && !broken.contains(&entry.number))
+}
+
+/// The number of the oldest snapshot that the window needs; `None`: there is no log.
+pub(crate) fn first_needed(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option<u64> {
+    let first = chain.head().log_epochs().first()?;
+    let before_log =
+        chain.catalogue().entries().rev().find(|entry| {
+            entry.number < first.since_number && entry.revision <= first.after_revision
+        });
+    let anchor = anchor(chain, window_start_ms(chain, options, now_ms)?, &options.broken);
+    Some(anchor.into_iter().chain(before_log).map(|entry| entry.number).max().unwrap_or(0))
+}
+
+impl Expiry {
+    /// Looks up where the anchor lies in each epoch.
+    pub(crate) async fn find(
+        chain: &Chain,
+        log: &Log,
+        options: &PruneOptions,
+        now_ms: i64,
+    ) -> Result<Expiry, ChainError> {
+        let mut expiry = Expiry { window_ms: options.log_window_ms, ..Expiry::default() };
+        let Some(start_ms) = window_start_ms(chain, options, now_ms) else { return Ok(expiry) };
+        let Some(anchor) = anchor(chain, start_ms, &options.broken) else { return Ok(expiry) };
+        expiry.anchor = anchor.number;
+        let successors = log.runs().iter().skip(1).map(Some).chain([None]);
+        let runs = log.runs().iter().zip(successors);
+        for (run, next) in runs.filter(|(run, _)| run.listed.since_number < anchor.number) {
+            let epoch = &run.listed;
+            let covered =
+                if epoch.lineage_id == anchor.lineage_id { anchor.revision } else { i64::MAX };
+            let is_kept =
+                |log: &LogSummary| log.through() > covered || log.message.sealed_ms > start_ms;
+            let last = log.last_readable(run, run.numbers.clone()).await?;
+            // Objects that this store has lost may be in the window, and a replica may have them.
+            let may_continue = match (next, &last) {
+                (Some(next), _) => next.listed.begun_ms > start_ms,
+                (None, Some(last)) if last.number() + 1 == run.numbers.end => {
+                    last.message.sealed_ms > start_ms.saturating_sub(SPOOL_MS)
+                }
+                (None, _) => {
+                    epoch.begun_ms > start_ms.saturating_sub(SPOOL_MS + millis(LONGEST_EPOCH))
+                }
+            };
+            let kept = log.first_where(run, run.numbers.clone(), &is_kept).await?;
+            // The last object tells the next writer where to go on.
+            let first = match kept.or(last.filter(|_| may_continue)) {
+                // A lost object before it may have had revisions that are needed.
+                Some(kept) => log
+                    .last_readable(run, run.numbers.start..kept.number())
+                    .await?
+                    .map_or(run.numbers.start, |expired| expired.number() + 1),
+                None if may_continue => continue,
+                None => {
+                    expiry.ended.insert(epoch.epoch);
+                    run.numbers.end
+                }
+            };
+            expiry.first_numbers.insert(epoch.epoch, first);
+            let expired = run.sizes.range(..first);
+            expiry.objects.extend(expired.map(|(number, size)| ((epoch.epoch, *number), *size)));
+        }
+        Ok(expiry)
+    }
+
+    /// The log of `head` without what has expired; `None`: nothing changes.
+    pub(crate) fn apply(&self, head: &Commit) -> Option<RevisionLog> {
+        let before = head.revision_log.as_ref()?;
+        let mut log = before.clone();
+        log.window_ms = self.window_ms.unwrap_or(log.window_ms);
+        log.epochs.retain(|epoch| !self.ended.contains(&epoch.epoch));
+        for epoch in &mut log.epochs {
+            let first = self.first_numbers.get(&epoch.epoch).copied().unwrap_or(0);
+            epoch.first_number = epoch.first_number.max(first);
+        }
+        log.failed_audits.retain(|audit| audit.since_number > self.anchor);
+        (log != *before).then_some(log)
+    }
+}

@@ -1,0 +1,343 @@
+//! Keys: how much each key opens, new wraps under the first provider, new seeds.
+//!
+//! A rewrap changes no data. Afterwards each seed has a wrap under the first provider, and one for
+//! the recovery key if there is one. New wraps are stored, read back and opened before one commit
+//! names them and condemns the old ones. The old ones stay until the grace ends, so after a crash
+//! at any point one of the two opens. A rewrap does not revoke a key: old wraps remain in object
+//! versions, locked objects and copies. After a key was stolen, new seeds and a full copy forward
+//! are needed.
+
+use crate::chain::ChainError;
+use crate::chain::access::{Access, AccessError, is_recovery};
+use crate::chain::draft::Draft;
+use crate::data::log::Log;
+use crate::data::vault::Vault;
+use crate::format::SeedId;
+use crate::format::keys::{IndexSeed, Recipient};
+use crate::proto::action::Kind;
+use crate::proto::{Seed, SeedKind, WrapRef};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One key, and how much it opens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyUse {
+    /// `aesgcm`, `kms` and so on.
+    pub provider_kind: String,
+    /// The provider's name.
+    pub provider_name: String,
+    /// The key's id.
+    pub key_id: String,
+    /// Seeds that it opens.
+    pub seeds: usize,
+    /// Seeds that no other key opens.
+    pub only_seeds: usize,
+    /// Objects sealed under those seeds.
+    pub objects: usize,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Condemned wraps of it that are not deleted yet.
+    pub condemned_wraps: usize,
+    /// The first provider would use this key for a new wrap.
+    pub current: bool,
+}
+
+/// What a rewrap did.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RewrapReport {
+    /// Seeds with a new wrap.
+    pub rewrapped: usize,
+    /// Seeds whose wraps were current.
+    pub current: usize,
+    /// Seeds that only the recovery key opens, which is not configured.
+    pub locked: usize,
+    /// Seeds that have no wrap left and cannot be opened.
+    pub lost: usize,
+    /// The number of the commit; `None`: there was nothing to do.
+    pub number: Option<u64>,
+}
+
+/// Which wraps a seed lacks; later also the new ones.
+#[derive(Default)]
+struct Renewal {
+    /// Wraps to condemn. Wraps that another rewrap adds meanwhile are not in this list and stay.
+    replaced: BTreeSet<Bytes>,
+    first: bool,
+    recovery: bool,
+    new: Vec<WrapRef>,
+}
+
+impl Renewal {
+    /// `None`: the seed has a wrap under the first provider, and one for the recovery key if there
+    /// is one.
+    async fn plan(access: &Access, seed: &Seed) -> Result<Option<Renewal>, AccessError> {
+        let recipient = access.recipient();
+        let mut plan = Renewal { first: true, recovery: recipient.is_some(), ..Renewal::default() };
+        let (mut others, needs_old) = (Vec::new(), access.needs_condemned(seed).await);
+        for wrap in &seed.wraps {
+            // A lost one is made again while an old one still opens the seed.
+            let current = access.is_current(wrap).await? && (!needs_old || is_recovery(wrap, None));
+            plan.first &= !current;
+            if is_recovery(wrap, recipient) {
+                plan.recovery = false;
+            } else if !current {
+                others.push(wrap);
+            }
+        }
+        // With a current wrap under the first provider, only old recovery wraps are replaced.
+        others.retain(|wrap| plan.first || is_recovery(wrap, None));
+        plan.replaced = others.into_iter().map(|wrap| wrap.wrap_id.clone()).collect();
+        Ok((plan.first || plan.recovery).then_some(plan))
+    }
+
+    /// Opens the seed and stores the wraps that it lacks.
+    async fn store_missing_wraps(
+        mut self,
+        access: &Access,
+        seed: &Seed,
+    ) -> Result<Renewal, AccessError> {
+        let id = SeedId::from_bytes(&seed.seed_id).map_err(|_| AccessError::BadSeedId)?;
+        access.ensure_seed(id).await?;
+        let keyring = access.keyring();
+        let open = match seed.kind() {
+            SeedKind::Data => keyring.data(&id).map(|seed| seed.seed().clone()),
+            _ => keyring.index(&id).map(|seed| seed.seed().clone()),
+        };
+        let open = open.ok_or(AccessError::NoWrap { seed: id })?;
+        if self.first {
+            self.new.push(access.store_wrap(&open).await?);
+        }
+        if let (true, Some(recipient)) = (self.recovery, access.recipient()) {
+            self.new.push(access.store_recovery_wrap(&open, recipient).await?);
+        }
+        Ok(self)
+    }
+
+    /// The seed's entry in the next commit.
+    fn applied(&self, seed: &Seed, now_ms: i64) -> Seed {
+        let mut changed = seed.clone();
+        let old = std::mem::replace(&mut changed.wraps, self.new.clone());
+        for wrap in old {
+            if self.replaced.contains(&wrap.wrap_id) {
+                changed.condemned_wraps.push(WrapRef { condemned_ms: now_ms, ..wrap });
+            } else {
+                changed.wraps.push(wrap);
+            }
+        }
+        changed
+    }
+}
+
+impl Vault {
+    /// How much each key id still opens. Call `refresh` first.
+    pub async fn key_uses(&self) -> Result<Vec<KeyUse>, ChainError> {
+        let mut sealed: BTreeMap<Bytes, (usize, u64)> = BTreeMap::new();
+        for extant in self.chain().state().objects().values() {
+            for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
+                let entry = sealed.entry(seed.clone()).or_default();
+                entry.0 += 1;
+                entry.1 += extant.object.size_bytes;
+            }
+        }
+        for run in Log::list(self.chain()).await?.runs() {
+            let entry = sealed.entry(run.listed.data_seed_id.clone()).or_default();
+            *entry = (entry.0 + run.sizes.len(), entry.1 + run.bytes());
+        }
+        let mut uses: BTreeMap<(String, String, String), KeyUse> = BTreeMap::new();
+        for seed in &self.head().seeds {
+            let needs_old = self.access().needs_condemned(seed).await;
+            let (objects, bytes) = sealed.get(&seed.seed_id).copied().unwrap_or_default();
+            for (wrap, condemned) in seed
+                .wraps
+                .iter()
+                .map(|wrap| (wrap, false))
+                .chain(seed.condemned_wraps.iter().map(|wrap| (wrap, true)))
+            {
+                let (kind, name, id) = (&wrap.provider_kind, &wrap.provider_name, &wrap.key_id);
+                let key = (kind.clone(), name.clone(), id.clone());
+                let current =
+                    !condemned && self.access().providers().is_current(wrap).await.unwrap_or(false);
+                let line = uses.entry(key).or_insert_with(|| KeyUse {
+                    provider_kind: kind.clone(),
+                    provider_name: name.clone(),
+                    key_id: id.clone(),
+                    seeds: 0,
+                    only_seeds: 0,
+                    objects: 0,
+                    bytes: 0,
+                    condemned_wraps: 0,
+                    current: false,
+                });
+                line.current |= current;
+                if condemned && !needs_old {
+                    line.condemned_wraps += 1;
+                    continue;
+                }
+                line.seeds += 1;
+                line.only_seeds += usize::from(seed.wraps.len() == 1);
+                line.objects += objects;
+                line.bytes += bytes;
+            }
+        }
+        Ok(uses.into_values().collect())
+    }
+
+    /// The recovery key that the vault was created with, or that its last rewrap used.
+    pub fn recovery_key(&self) -> Option<Recipient> {
+        Recipient::from_bytes(&self.head().recovery_public)
+    }
+
+    /// The configured recovery key, if it is not the vault's. A rewrap would make it that.
+    pub fn other_recovery_key(&self) -> Option<Recipient> {
+        self.access().recipient().filter(|key| Some(*key) != self.recovery_key())
+    }
+
+    /// Says so if `configured` is not the vault's recovery key, or no single one opens everything.
+    pub async fn recovery_key_problem(&self, configured: Option<Recipient>) -> Option<String> {
+        let (own, seeds) = (self.recovery_key(), &self.head().seeds);
+        let mut wraps = seeds.iter().flat_map(|seed| &seed.wraps);
+        let key_id = match configured.or(own) {
+            Some(key) => key.key_id(),
+            None => wraps.find(|wrap| is_recovery(wrap, None))?.key_id.clone(),
+        };
+        let opens = |wrap: &WrapRef| is_recovery(wrap, None) && wrap.key_id == key_id;
+        let mut is_lacking = configured.is_some_and(|key| Some(key) != own);
+        for seed in
+            seeds.iter().filter(|seed| !seed.wraps.is_empty() && !seed.wraps.iter().any(opens))
+        {
+            let Ok(id) = SeedId::from_bytes(&seed.seed_id) else { continue };
+            // No rewrap helps a seed that is lost.
+            is_lacking = is_lacking
+                || !matches!(
+                    self.access().ensure_seed(id).await,
+                    Err(AccessError::WrapsGone { .. })
+                );
+        }
+        let vaults = own.map_or(String::new(), |own| {
+            format!(" The vault's is {} ({}).", own.key_id(), own.to_text())
+        });
+        is_lacking.then(|| {
+            format!(
+                "some data is not wrapped for the recovery key {}.{vaults} Set `vault.recoveryRecipient` \
+                 on every node to the key whose paper you have, restart the agents, and run \
+                 `holdfast vault rewrap --config FILE`",
+                key_id.escape_debug()
+            )
+        })
+    }
+
+    /// Wraps every seed under the first provider that has no such wrap yet.
+    #[crate::boxed]
+    pub async fn rewrap(&mut self) -> Result<RewrapReport, ChainError> {
+        let (providers, unsealed) = (self.access().providers(), self.is_unsealed());
+        providers.check_wraps(unsealed).map_err(AccessError::from)?;
+        self.refresh().await?;
+        self.prepare_to_write().await?;
+        self.access().repair_wraps(&self.head().seeds).await;
+        let access = self.access().clone();
+        let round = self.round();
+        let mut report = RewrapReport::default();
+        let mut fresh: BTreeMap<Bytes, Renewal> = BTreeMap::new();
+        for seed in &self.head().seeds {
+            if seed.wraps.is_empty() {
+                continue;
+            }
+            let Some(renewal) = Renewal::plan(&access, seed).await? else {
+                report.current += 1;
+                continue;
+            };
+            let renewed = match renewal.store_missing_wraps(&access, seed).await {
+                Ok(renewed) => renewed,
+                Err(error) if seed.wraps.iter().all(|wrap| is_recovery(wrap, None)) => {
+                    tracing::warn!(%error, "cannot rewrap a seed: only the recovery key opens it");
+                    report.locked += 1;
+                    continue;
+                }
+                Err(error @ AccessError::WrapsGone { .. }) => {
+                    tracing::error!(%error, "cannot rewrap a seed: all its wraps are lost");
+                    report.lost += 1;
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            fresh.insert(seed.seed_id.clone(), renewed);
+            report.rewrapped += 1;
+        }
+        let public = access.recipient().map(|key| Bytes::copy_from_slice(key.as_bytes()));
+        let recovery_public = public.filter(|public| *public != self.head().recovery_public);
+        if fresh.is_empty() && recovery_public.is_none() {
+            return Ok(report);
+        }
+        let now_ms = access.clock().now_ms();
+        report.number = self
+            .small_commit_in_round(round, |chain| {
+                let mut draft = Draft::of(Kind::Seed, 0, "rewrap");
+                draft.recovery_public.clone_from(&recovery_public);
+                for seed in &chain.head().seeds {
+                    // A seed that was retired meanwhile stays retired.
+                    let renewal = fresh.get(&seed.seed_id).filter(|_| !seed.wraps.is_empty());
+                    draft.seeds.extend(renewal.map(|renewal| renewal.applied(seed, now_ms)));
+                }
+                Ok(Some(draft))
+            })
+            .await?;
+        Ok(report)
+    }
+
+    /// Creates a new index seed, which seals commits, bodies and indexes from then on. Objects that
+    /// were sealed under the old one stay readable with it.
+    pub async fn rotate_index_seed(&mut self) -> Result<u64, ChainError> {
+        self.refresh().await?;
+        self.prepare_to_write().await?;
+        let access = self.access().clone();
+        let round = self.round();
+        let index = IndexSeed::random(&mut **access.entropy());
+        let mut seed = access.store_seed(index.seed()).await?;
+        // The seed with the newest time seals, so it must be newer than all others even if the
+        // clock is behind.
+        let newest = self.head().seeds.iter().map(|seed| seed.created_ms).max().unwrap_or(0);
+        seed.created_ms = seed.created_ms.max(newest + 1);
+        let before = access.sealing_seed();
+        // The commit that names the seed is already sealed under it; its unencrypted
+        // header has the seed's id.
+        access.add_seed(index.seed().clone());
+        let number = self
+            .small_commit_in_round(round, |_| {
+                let mut draft = Draft::of(Kind::Seed, 0, "a new index seed");
+                draft.seeds.push(seed.clone());
+                Ok(Some(draft))
+            })
+            .await;
+        // Without a commit that names the seed, its wraps would be deleted as orphans: seal under
+        // the old one again.
+        if let (Err(_), Some(before)) = (&number, before) {
+            access.add_seed(before.seed().clone());
+        }
+        self.drop_writer_keys();
+        number?.ok_or(ChainError::ReadOnly)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wrap(id: &'static [u8]) -> WrapRef {
+        WrapRef { wrap_id: Bytes::from_static(id), ..WrapRef::default() }
+    }
+
+    /// Two rewraps run at once, with different first keys. Without `replaced`, the loser condemns
+    /// the winner's new wraps.
+    #[test]
+    fn a_rewrap_keeps_wraps_added_by_a_concurrent_rewrap() {
+        let planned = Renewal {
+            replaced: [Bytes::from_static(b"old")].into(),
+            new: vec![wrap(b"ours")],
+            ..Renewal::default()
+        };
+        let seed = Seed { wraps: vec![wrap(b"theirs"), wrap(b"old")], ..Seed::default() };
+        let changed = planned.applied(&seed, 7);
+        assert_eq!(changed.wraps, [wrap(b"ours"), wrap(b"theirs")]);
+        assert_eq!(changed.condemned_wraps, [WrapRef { condemned_ms: 7, ..wrap(b"old") }]);
+    }
+}

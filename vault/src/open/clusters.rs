@@ -1,0 +1,286 @@
+//! Several clusters in one vault: adds one, and finds the one that the user selected.
+//!
+//! Each cluster has a random id, seeds, a tag key and a chain of its own below `c/<id>/`; they
+//! share only the root. A cluster is added only on request and only if the root is sound. An
+//! ambiguous selection is an error.
+
+use crate::chain::access::{Access, AccessError};
+use crate::chain::names::CLUSTERS;
+use crate::chain::{Names, newest_listed};
+use crate::data::vault::Vault;
+use crate::format::keys::Providers;
+use crate::format::{ClusterId, MAX_COMMIT_BYTES, SystemEntropy};
+use crate::open::init::{VaultError, VaultOptions, begin_chain, check_store_is_safe, make_access};
+use crate::open::root::read_root;
+use crate::proto::VaultIdentity;
+use crate::store::clock::Clock;
+use crate::store::{Store, StoreError};
+use std::sync::Arc;
+
+/// Minimum number of hex digits to select a cluster by the beginning of its id.
+const PREFIX_DIGITS: usize = 4;
+/// Longest name of a cluster, bytes.
+const NAME_BYTES: usize = 64;
+
+impl Vault {
+    /// Adds a cluster to an existing vault, under the name in `options`.
+    ///
+    /// # Errors
+    /// `NoVault`; `Sealing` if the vault was created with the other choice of sealing; `Cluster` if
+    /// the name is taken or not valid.
+    pub async fn add_cluster(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
+        let root = read_root(&store).await?;
+        let address = store.address().to_owned();
+
+        let unsealed = options.providers.unsealed();
+        options.providers.check_wraps(unsealed).map_err(AccessError::from)?;
+        if root.unsealed != unsealed {
+            let detail =
+                "the vault was created with the other choice of sealing, which all its clusters \
+                 share: use the same configuration, or another address"
+                    .to_owned();
+            return Err(VaultError::Sealing { detail });
+        }
+        check_store_is_safe(&store, &mut *options.entropy).await?;
+        if let Some(name) = options.name.clone() {
+            check_name(&name).map_err(|detail| VaultError::Cluster { address, detail })?;
+            let known = named_clusters(&store, &root, &Opener::of(&options)).await?;
+            if known.iter().any(|one| one.name == name) {
+                return Err(cluster_list_error(
+                    &store,
+                    &format!("the name {name:?} is taken"),
+                    &known,
+                ));
+            }
+        }
+        let cluster = ClusterId::random(&mut *options.entropy);
+        let name = options.name.take().unwrap_or_default();
+        begin_chain(make_access(store, &root, cluster, options)?, root, None, &name).await
+    }
+
+    /// The other chains of this vault, which have seeds of their own.
+    pub async fn other_clusters(&self) -> Result<Vec<ClusterId>, StoreError> {
+        let mut others = with_commits(self.store()).await?;
+        others.retain(|cluster| *cluster != self.access().cluster());
+        Ok(others)
+    }
+
+    /// The chains of which the store lists a folder, but no commit.
+    pub async fn removed_clusters(&self) -> Result<Vec<ClusterId>, StoreError> {
+        let mut all = all(self.store()).await?;
+        if all.len() < 2 {
+            return Ok(Vec::new());
+        }
+        let living = keep_with_commits(self.store(), all.clone()).await?;
+        all.retain(|cluster| !living.contains(cluster));
+        Ok(all)
+    }
+
+    /// Whether `text` selects this cluster: by its name, or by the beginning of its id.
+    pub fn is_selected_by(&self, text: &str) -> bool {
+        let id = self.access().cluster().to_string();
+        self.cluster_name() == text || (is_prefix(text) && id.starts_with(text))
+    }
+
+    /// The cluster's name; empty if it has none.
+    pub fn cluster_name(&self) -> &str {
+        &self.head().cluster_name
+    }
+}
+
+/// The clusters of a vault, including relief chains and those without a commit.
+pub(crate) async fn all(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
+    let folders = store.folders(CLUSTERS).await?;
+    Ok(folders.iter().filter_map(|name| name.parse().ok()).collect())
+}
+
+/// The clusters that have a chain, including relief chains.
+pub(crate) async fn with_commits(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
+    let all = all(store).await?;
+    keep_with_commits(store, all).await
+}
+
+async fn keep_with_commits(
+    store: &Store,
+    all: Vec<ClusterId>,
+) -> Result<Vec<ClusterId>, StoreError> {
+    let mut found = Vec::new();
+    for cluster in &all {
+        // A bucket with versions also lists the folders of a removed chain. That matters only
+        // beside another chain, so the usual vault is spared the longer listing.
+        let has_commits = match all.len() {
+            1 => !store.folders(&Names::new(*cluster).commits()).await?.is_empty(),
+            _ => newest_listed(store, *cluster).await?.is_some(),
+        };
+        found.extend(has_commits.then_some(*cluster));
+    }
+    Ok(found)
+}
+
+/// The selected cluster, or the only one that is not a relief chain.
+pub(crate) async fn choose(
+    store: &Store,
+    wanted: Option<ClusterId>,
+) -> Result<ClusterId, VaultError> {
+    if let Some(cluster) = wanted {
+        return Ok(cluster);
+    }
+    let (reliefs, mut all) = futures::try_join!(crate::open::relief::reliefs(store), all(store))?;
+    all.retain(|cluster| reliefs.iter().all(|relief| relief.cluster != *cluster));
+    let there = keep_with_commits(store, all).await?;
+    let address = store.address().to_owned();
+    match there[..] {
+        [only] => Ok(only),
+        [] => {
+            let detail = "the vault has no cluster; `holdfast vault init` creates one".to_owned();
+            Err(VaultError::Cluster { address, detail })
+        }
+        _ => {
+            let names: Vec<String> = there.iter().map(ToString::to_string).collect();
+            let detail =
+                format!("the vault has several clusters, choose one: {}", names.join(", "));
+            Err(VaultError::Cluster { address, detail })
+        }
+    }
+}
+
+/// Checks a cluster's name: printable, and not readable as the beginning of an id.
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    let fine = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if name.is_empty() || name.len() > NAME_BYTES || !name.chars().all(fine) {
+        return Err(format!(
+            "a cluster's name must have 1 to {NAME_BYTES} characters: letters, digits, dots, \
+             hyphens and underscores"
+        ));
+    }
+    if is_prefix(name) {
+        return Err(format!(
+            "{name:?} could be the beginning of a cluster's id; choose another name"
+        ));
+    }
+    Ok(())
+}
+
+fn is_prefix(text: &str) -> bool {
+    text.len() >= PREFIX_DIGITS
+        && text.chars().all(|c| c.is_ascii_digit() || ('a'..='f').contains(&c))
+}
+
+/// What is needed to open the heads of several clusters.
+pub(crate) struct Opener {
+    providers: Providers,
+    clock: Arc<dyn Clock>,
+}
+
+impl Opener {
+    /// The keys and the clock of `options`.
+    pub(crate) fn of(options: &VaultOptions) -> Opener {
+        Opener { providers: options.providers.clone(), clock: options.clock.clone() }
+    }
+}
+
+/// A cluster of the vault and its name; the name is empty if no key opens the chain.
+pub(crate) struct NamedCluster {
+    cluster: ClusterId,
+    name: String,
+}
+
+impl std::fmt::Display for NamedCluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.name.as_str() {
+            "" => write!(f, "{}", self.cluster),
+            name => write!(f, "{} ({name})", self.cluster),
+        }
+    }
+}
+
+/// The clusters of a vault that have a chain, with their names where the configured keys open them.
+pub(crate) async fn named_clusters(
+    store: &Store,
+    root: &VaultIdentity,
+    opener: &Opener,
+) -> Result<Vec<NamedCluster>, VaultError> {
+    let mut found = Vec::new();
+    for cluster in with_commits(store).await? {
+        let name = name_of(store, root, opener, cluster).await.unwrap_or_default();
+        found.push(NamedCluster { cluster, name });
+    }
+    Ok(found)
+}
+
+/// The cluster whose id begins with `text`, or whose name is `text`.
+pub(crate) async fn find(
+    store: &Store,
+    root: &VaultIdentity,
+    opener: &Opener,
+    text: &str,
+) -> Result<ClusterId, VaultError> {
+    let known = named_clusters(store, root, opener).await?;
+    let meant = |one: &&NamedCluster| {
+        one.name == text || (is_prefix(text) && one.cluster.to_string().starts_with(text))
+    };
+    let mut found = known.iter().filter(meant);
+    match (found.next(), found.next()) {
+        (Some(only), None) => Ok(only.cluster),
+        (None, _) => {
+            Err(cluster_list_error(store, &format!("no cluster matches {text:?}"), &known))
+        }
+        _ => Err(cluster_list_error(store, &format!("several clusters match {text:?}"), &known)),
+    }
+}
+
+/// An error that lists the vault's clusters.
+pub(crate) fn cluster_list_error(store: &Store, what: &str, known: &[NamedCluster]) -> VaultError {
+    let list: Vec<String> = known.iter().map(ToString::to_string).collect();
+    let detail = format!(
+        "{what}; select one with --cluster, by name or by the first digits of its id: {}",
+        list.join(", ")
+    );
+    VaultError::Cluster { address: store.address().to_owned(), detail }
+}
+
+/// The name in the newest commit that the store lists.
+async fn name_of(
+    store: &Store,
+    root: &VaultIdentity,
+    opener: &Opener,
+    cluster: ClusterId,
+) -> Result<String, VaultError> {
+    let options = VaultOptions {
+        clock: opener.clock.clone(),
+        entropy: Box::new(SystemEntropy),
+        ..VaultOptions::new(opener.providers.clone())
+    };
+    let access: Access = make_access(store.clone(), root, cluster, options)?;
+    let Some((era, number)) = newest_listed(store, cluster).await? else {
+        return Ok(String::new());
+    };
+    let name = Names::new(cluster).commit(era, number);
+    let bytes = store.get(&name, MAX_COMMIT_BYTES).await?;
+    Ok(access.open_commit((era, number), &bytes).await?.commit.cluster_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_send<T: Send>(_: &T) {}
+
+    /// Embedding programs spawn these futures, so they must be `Send`.
+    #[expect(dead_code, reason = "it is enough that it compiles")]
+    fn futures_can_be_spawned(store: &Store, options: fn() -> VaultOptions) {
+        is_send(&Vault::open(store.clone(), options()));
+        is_send(&Vault::init(store.clone(), options()));
+        is_send(&Vault::add_cluster(store.clone(), options()));
+    }
+
+    #[test]
+    fn names_that_look_like_ids_are_refused() {
+        for name in ["prod", "edge-7", "a", "cafe-1", "beef.local", "abc"] {
+            assert_eq!(check_name(name), Ok(()), "{name}");
+        }
+        for name in ["", "cafe", "12345", "with space", "ü", &"x".repeat(65)] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+    }
+}

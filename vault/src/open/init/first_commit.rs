@@ -1,0 +1,95 @@
+//! The first commit of a cluster's chain: its index seed, tag key and lineage.
+
+use super::VaultError;
+use crate::chain::Chain;
+use crate::chain::access::Access;
+use crate::data::vault::Vault;
+use crate::format::keys::IndexSeed;
+use crate::format::{ClusterId, LineageId, MAX_COMMIT_BYTES, StoreId, TagKey};
+use crate::proto::action::Kind;
+use crate::proto::{Action, Commit, Lineage, StoreRef, VaultIdentity};
+use crate::store::StoreError;
+use std::sync::Arc;
+
+/// Creates the chain of a cluster and opens it. `relief_of`: the cluster that a relief chain stands
+/// in for.
+pub(crate) async fn begin_chain(
+    access: Access,
+    root: VaultIdentity,
+    relief_of: Option<ClusterId>,
+    name: &str,
+) -> Result<Vault, VaultError> {
+    first_commit(&access, &root, relief_of, name).await?;
+    Ok(Vault::from_chain(Chain::load(Arc::new(access)).await?, root))
+}
+
+/// Creates the index seed and the first commit.
+async fn first_commit(
+    access: &Access,
+    root: &VaultIdentity,
+    relief_of: Option<ClusterId>,
+    name: &str,
+) -> Result<(), VaultError> {
+    let index = IndexSeed::random(&mut **access.entropy());
+    let seed = access.store_seed(index.seed()).await?;
+    access.add_seed(index.seed().clone());
+    let attempt = access.random_object_id();
+    let (tag_key, lineage, store) = {
+        let mut entropy = access.entropy();
+        let entropy = &mut **entropy;
+        (TagKey::random(entropy), LineageId::random(entropy), StoreId::random(entropy))
+    };
+    let init = Action { kind: Kind::Init.into(), snapshot: 0, reason: String::new() };
+    let commit = Commit {
+        number: 1,
+        identity: Some(root.clone()),
+        cluster_id: access.cluster().to_bytes(),
+        tag_key: tag_key.to_bytes(),
+        writer_id: access.writer().to_bytes(),
+        attempt_id: attempt.to_bytes(),
+        epoch: crate::chain::rules::FIRST_EPOCH,
+        lineage: Some(Lineage {
+            lineage_id: lineage.to_bytes(),
+            since_number: 1,
+            ..Lineage::default()
+        }),
+        time_ms: access.clock().now_ms(),
+        floor: 1,
+        actions: vec![init],
+        seeds: vec![seed],
+        stores: vec![StoreRef {
+            store_id: store.to_bytes(),
+            name: "authority".to_owned(),
+            authority: true,
+        }],
+        recovery_public: recovery_public(access),
+        cluster_name: name.to_owned(),
+        relief_of: relief_of.map(|cluster| cluster.to_bytes()).unwrap_or_default(),
+        ..Commit::default()
+    };
+    let bytes = access.seal_commit(&commit)?;
+    let name = access.names().commit(0, 1);
+    // The cluster's id is new and random, so no other process writes below it.
+    let mut tries = 1;
+    loop {
+        let answer = access.store().put_if_absent(&name, bytes.clone()).await;
+        match answer {
+            Ok(()) => return Ok(()),
+            Err(error) if tries < 8 && (error.is_already_exists() || error.is_temporary()) => {
+                match access.store().get(&name, MAX_COMMIT_BYTES).await {
+                    Ok(found) if found == bytes => return Ok(()),
+                    Ok(_) | Err(StoreError::NotFound { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+        access.store().pause(tries).await;
+        tries += 1;
+    }
+}
+
+fn recovery_public(access: &Access) -> bytes::Bytes {
+    let recipient = access.recipient();
+    recipient.map(|key| key.as_bytes().to_vec().into()).unwrap_or_default()
+}

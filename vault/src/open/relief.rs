@@ -1,0 +1,132 @@
+//! Relief chains: snapshots that are taken while the key service is away, when nobody can open the
+//! cluster's own chain.
+//!
+//! A relief chain is a cluster of its own in the same vault, `c/<relief>/…`. Its seeds are
+//! wrapped for the recovery key; the other wraps are added when the key service is back. Its
+//! first snapshot contains everything, because the snapshots in the vault cannot be read then.
+//!
+//! The name `relief/<cluster>/<relief>` shows without encryption which cluster a relief chain
+//! belongs to. Each of its commits repeats that in encrypted form. The name only decides which
+//! chain is opened when nobody names a cluster.
+//!
+//! A relief chain is never taken for the cluster's own chain. Without a recovery key no relief
+//! chain is begun.
+
+use crate::chain::access::AccessError;
+use crate::chain::{ChainError, newest_listed};
+use crate::data::vault::Vault;
+use crate::format::ClusterId;
+use crate::open::clusters::choose;
+use crate::open::init::{VaultError, VaultOptions, begin_chain, make_access};
+use crate::open::root::read_root;
+use crate::store::{Store, StoreError};
+use bytes::Bytes;
+
+/// The folder of the names.
+const RELIEFS: &str = "relief";
+/// The largest number of names in a listing.
+const LIST_LIMIT: usize = 100_000;
+const CONTENT: &[u8] = b"A relief chain of a Holdfast vault: docs/FORMAT.md, Relief chains.\n";
+
+/// A relief chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Relief {
+    /// Its own id as a cluster of the vault.
+    pub cluster: ClusterId,
+    /// The cluster that it belongs to.
+    pub stands_for: ClusterId,
+}
+
+/// A relief chain as it looks without any key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ListedRelief {
+    /// Its own id as a cluster of the vault.
+    pub cluster: ClusterId,
+    /// When it was begun, in milliseconds since 1970, by the store's clock.
+    pub begun_ms: i64,
+    /// Whether it has more than its first commit.
+    pub holds_snapshot: bool,
+}
+
+/// All relief chains of a vault.
+pub async fn reliefs(store: &Store) -> Result<Vec<Relief>, StoreError> {
+    let listed = store.list_all(RELIEFS, LIST_LIMIT).await?;
+    Ok(listed.iter().filter_map(|item| Relief::of_name(&item.name)).collect())
+}
+
+/// The relief chains of a cluster, or of the vault's only one, that were begun at `since_ms` or
+/// later. Doesn't open anything.
+pub async fn begun_since(
+    store: &Store,
+    cluster: Option<ClusterId>,
+    since_ms: i64,
+) -> Result<Vec<ListedRelief>, VaultError> {
+    let stands_for = choose(store, cluster).await?;
+    let mut begun = Vec::new();
+    for item in store.list_all(&format!("{RELIEFS}/{stands_for}"), LIST_LIMIT).await? {
+        let relief = Relief::of_name(&item.name).filter(|_| item.modified_ms >= since_ms);
+        let Some(Relief { cluster, .. }) = relief else { continue };
+        // A name without any commit is no chain: its writer stopped before the first commit.
+        let Some((_, number)) = newest_listed(store, cluster).await? else { continue };
+        let holds_snapshot = number > 1;
+        begun.push(ListedRelief { cluster, begun_ms: item.modified_ms, holds_snapshot });
+    }
+    Ok(begun)
+}
+
+impl Relief {
+    pub(crate) fn of_name(name: &str) -> Option<Relief> {
+        let (stands_for, cluster) =
+            name.strip_prefix(RELIEFS)?.strip_prefix('/')?.split_once('/')?;
+        Some(Relief { cluster: cluster.parse().ok()?, stands_for: stands_for.parse().ok()? })
+    }
+
+    /// Writes its name. That comes first, so that an unfinished relief chain is never taken for a
+    /// second cluster of the vault.
+    pub(crate) async fn mark(self, store: &Store) -> Result<(), StoreError> {
+        let name = format!("{RELIEFS}/{}/{}", self.stands_for, self.cluster);
+        if store.exists(&name).await? {
+            return Ok(());
+        }
+        store.put(&name, Bytes::from_static(CONTENT)).await
+    }
+}
+
+impl Vault {
+    /// Begins a relief chain for the cluster that `options` name, or the vault's only one.
+    ///
+    /// # Errors
+    /// If the options' providers have no recovery key: the key service's error.
+    pub async fn begin_relief(store: Store, options: VaultOptions) -> Result<Vault, VaultError> {
+        let root = read_root(&store).await?;
+        let stands_for = choose(&store, options.cluster).await?;
+        let mut options = options;
+        let cluster = ClusterId::random(&mut *options.entropy);
+        let access = make_access(store, &root, cluster, options)?;
+        Relief { cluster, stands_for }.mark(access.store()).await?;
+        begin_chain(access, root, Some(stands_for), "").await
+    }
+
+    /// The cluster that this relief chain belongs to; `None`: this is no relief chain.
+    pub fn relief_of(&self) -> Option<ClusterId> {
+        ClusterId::from_bytes(&self.head().relief_of).ok()
+    }
+
+    /// The number of seeds that only the recovery key opens. A rewrap adds the other wraps when the
+    /// key service is back.
+    pub fn recovery_only_seeds(&self) -> usize {
+        let seeds = self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
+        let alone = |seed: &&crate::proto::Seed| {
+            seed.wraps.iter().all(|wrap| crate::chain::access::is_recovery(wrap, None))
+        };
+        seeds.filter(alone).count()
+    }
+}
+
+/// The key service's error, if the vault could not be opened because the key service is away.
+pub fn key_service_away(error: &VaultError) -> Option<&AccessError> {
+    match error {
+        VaultError::Chain(ChainError::Keys(error)) if error.is_key_service() => Some(error),
+        _ => None,
+    }
+}
