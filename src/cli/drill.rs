@@ -15,6 +15,7 @@ use holdfast_agent::vaults::damage;
 use holdfast_restore::drill::{
     DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page, page_of_error,
 };
+use holdfast_restore::note::{Note, NoteKind};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
@@ -182,9 +183,9 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let progress = Progress::reading("Restoring", vault.store(), total);
     let mut report = drill(&mut vault, &request).await?;
     report.notes.extend(
-        is_replica.then(|| "this store is a replica, to which nothing is written".to_owned()),
+        is_replica.then(|| Note::remark("this store is a replica, to which nothing is written")),
     );
-    report.notes.extend((!has_checksum).then(|| NO_CHECKSUM.to_owned()));
+    report.notes.extend((!has_checksum).then(|| Note::new(NoteKind::NoChecksum, NO_CHECKSUM)));
     drop(progress);
     if !report.passed() {
         report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref()).await;

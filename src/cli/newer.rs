@@ -6,7 +6,7 @@ use super::point::PointArguments;
 use super::replicas;
 use futures::future::join_all;
 use holdfast_agent::vaults;
-use holdfast_restore::point::WARNING;
+use holdfast_restore::note::Note;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::{RecoveryPoint, Restorable};
@@ -21,7 +21,7 @@ pub(super) struct Elsewhere {
 /// What they hold.
 #[derive(Default)]
 pub(super) struct Newer {
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Note>,
     /// The highest revision that a store is known to have beyond the vault, and the warning.
     pub(super) certain: Option<(i64, String)>,
 }
@@ -99,8 +99,7 @@ impl Elsewhere {
                 text::count(waiting, "log object")
             ));
         }
-        let warnings: Vec<String> =
-            warnings.into_iter().map(|text| format!("{WARNING}{text}")).collect();
+        let warnings: Vec<Note> = warnings.into_iter().map(Note::warning).collect();
         warnings.iter().for_each(|warning| eprintln!("{warning}"));
         Newer { warnings, certain }
     }

@@ -141,11 +141,7 @@ impl PointArguments {
 
 /// Prints what is wrong with the selected part of the log.
 pub(crate) fn print_warnings(selected: &Selected) {
-    selected
-        .notes
-        .iter()
-        .filter(|note| note.starts_with(point::WARNING))
-        .for_each(|note| eprintln!("{note}"));
+    selected.warnings().for_each(|text| eprintln!("{}{text}", point::WARNING));
 }
 
 /// Warns if the cluster was restored since a state.

@@ -15,7 +15,7 @@ use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::decide::{Decision, Refusal, Situation, Way, decide};
 use holdfast_restore::recover::distribution::Preparation;
-use holdfast_restore::recover::installation::{NO_BACKUPS, Supply};
+use holdfast_restore::recover::installation::Supply;
 use holdfast_restore::recover::plan::Recovery;
 use holdfast_restore::recover::prepare::Identity;
 use holdfast_restore::recover::services::Services;
@@ -243,7 +243,7 @@ impl Run<'_> {
 
     async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
         let (own, began_ms) = (recovery.own_host(), self.began_ms);
-        let lacking = recovery.plan.warnings.iter().find(|it| it.starts_with(NO_BACKUPS)).cloned();
+        let lacking = recovery.survey.no_backups().map(str::to_owned);
         self.report["changed"] = json!(true);
         eprintln!();
         let progress =

@@ -23,6 +23,7 @@ use crate::node::EtcdManifest;
 use crate::node::start::{Start, TlsFiles, default_client_urls};
 use crate::read::select::Selected;
 use crate::read::state::StateSize;
+use crate::support::note::Note;
 use crate::support::text;
 
 pub use crate::node::quota::Quota;
@@ -143,7 +144,7 @@ pub struct RestorePlan {
     /// What is left out.
     pub dropped: Vec<String>,
     /// What the operator should know.
-    pub notes: Vec<String>,
+    pub notes: Vec<Note>,
     /// The command that starts etcd on it.
     pub command: Vec<String>,
     /// How kubelet starts it, if it does.
@@ -271,11 +272,11 @@ impl RestorePlan {
         let mut command = start_command("etcd", &member, &place, &request.tls);
         command.extend(quota.flag().into_iter().flatten());
         let mut notes = selected.notes.clone();
-        notes.extend(quota.warning(size.database_bytes));
-        notes.extend(print::startup_problems(&member, &place, request));
-        notes.extend(print::warnings(snapshot, &bump, revision, request));
+        notes.extend(quota.note(size.database_bytes));
+        notes.extend(print::startup_problems(&member, &place, request).iter().map(Note::remark));
+        notes.extend(print::warnings(snapshot, &bump, revision, request).iter().map(Note::remark));
         if host.free_bytes.is_some_and(|free| free < need_bytes) {
-            notes.push("the disk may be too small; if it gets full, the restore stops and the existing member stays unchanged".into());
+            notes.push(Note::remark("the disk may be too small; if it gets full, the restore stops and the existing member stays unchanged"));
         }
         let kubelet = joining::kubelet(request, &member, &place);
         let joining = Joining::make(&member, &facts.members, &request.tls);

@@ -4,7 +4,7 @@ use holdfast_vault::proto::Facts;
 use serde::Serialize;
 
 use crate::node::EtcdManifest;
-use crate::support::note::WARNING;
+use crate::support::note::Note;
 use crate::support::text;
 
 /// etcd's quota without `--quota-backend-bytes`.
@@ -39,14 +39,19 @@ impl Quota {
 
     /// A warning if a database of this size leaves less than a fifth of it.
     pub fn warning(&self, size_bytes: u64) -> Option<String> {
+        self.note(size_bytes).map(|note| note.to_string())
+    }
+
+    /// [`Quota::warning`] as a note.
+    pub(crate) fn note(&self, size_bytes: u64) -> Option<Note> {
         (size_bytes > self.bytes / 5 * 4).then(|| {
-            format!(
-                "{WARNING}the database has {}, and {} is {}. Above it etcd refuses writes: start it \
+            Note::warning(format!(
+                "the database has {}, and {} is {}. Above it etcd refuses writes: start it \
                  with a higher --quota-backend-bytes",
                 text::bytes(size_bytes),
                 self.source,
                 text::bytes(self.bytes)
-            )
+            ))
         })
     }
 }

@@ -23,7 +23,7 @@ use super::state::{Draft, KeyTest, among, find};
 use crate::read::browse::{BrowseError, KeyHistory, Keys};
 use crate::read::point::PointError;
 use crate::read::select::Selected;
-use crate::support::note::WARNING;
+use crate::support::note::Note;
 use crate::support::text;
 
 /// Objects are returned together if their deletions are at most this far apart.
@@ -106,7 +106,7 @@ impl Moment {
     }
 
     pub(super) fn warn(&mut self, text: &str) {
-        let note = format!("{WARNING}{text}");
+        let note = Note::warning(text);
         if !self.selected.notes.contains(&note) {
             self.selected.notes.push(note);
         }

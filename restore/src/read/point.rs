@@ -2,7 +2,7 @@
 //!
 //! Without a log this is [`super::select`]. The log comes before a later snapshot that is cut back,
 //! because it knows the leases of that moment. If a restore may give less than was asked for, or
-//! than the vault holds, a note that begins with [`WARNING`] says so.
+//! than the vault holds, a warning says so.
 
 mod deletion;
 
@@ -16,6 +16,7 @@ use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 use crate::read::browse::BrowseError;
 use crate::read::fetch::{self, select_in};
 use crate::read::select::{SelectError, Selected, Selector};
+use crate::support::note::Note;
 pub use crate::support::note::WARNING;
 use crate::support::text;
 
@@ -364,14 +365,14 @@ impl<'a> Points<'a> {
         if let Some(obstacle) = &tail.obstacle {
             let text = format!("the revision log leads only to revision {through}: {obstacle}");
             match obstacle {
-                Obstacle::OtherHistory(_) => selected.notes.push(format!("{WARNING}{text}")),
+                Obstacle::OtherHistory(_) => selected.notes.push(Note::warning(&text)),
                 Obstacle::Lost(_) | Obstacle::Gap(_) => selected.warn_of_loss(text),
             }
         }
         if through == after {
             let is_later = tail.continues || tail.complete_ms > base.moment_ms();
             let note = "users and roles are those of the snapshot's time; the log has only keys";
-            selected.notes.extend(is_later.then(|| note.to_owned()));
+            selected.notes.extend(is_later.then(|| Note::remark(note)));
             return selected;
         }
         if self.chain.head().has_failed_audit(&base.lineage_id, after, through) {
@@ -385,15 +386,20 @@ impl<'a> Points<'a> {
             selected.reason,
             text::time(tail.time_ms)
         );
-        selected.notes.push(format!(
+        selected.notes.push(Note::remark(format!(
             "the log adds {}; users, roles and the counts above are those of revision {after}",
             text::count(through - after, "revision")
-        ));
+        )));
         Selected { log: Some(tail), ..selected }
     }
 }
 
 impl Selected {
+    /// The texts of the notes that are warnings.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.notes.iter().filter_map(Note::as_warning)
+    }
+
     /// Whether the cluster was restored since this state.
     pub fn is_from_earlier_history(&self, chain: &Chain) -> bool {
         let [own, newest] = [chain.catalogue().get(self.number), chain.catalogue().latest()];
@@ -401,7 +407,7 @@ impl Selected {
     }
 
     fn warn_of_loss(&mut self, text: String) {
-        self.notes.push(format!("{WARNING}{text}"));
+        self.notes.push(Note::warning(&text));
         self.loss.get_or_insert(text);
     }
 
@@ -413,7 +419,7 @@ impl Selected {
     }
 
     fn with_warnings(mut self, warnings: Vec<String>) -> Selected {
-        self.notes.extend(warnings.into_iter().map(|text| format!("{WARNING}{text}")));
+        self.notes.extend(warnings.into_iter().map(Note::warning));
         self
     }
 }

@@ -12,7 +12,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::support::note::WARNING;
+use crate::support::note::Note;
 use crate::support::text;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_vault::log::LogTail;
@@ -69,7 +69,7 @@ pub struct Selected {
     /// Why it was selected.
     pub reason: String,
     /// What the operator should know before a restore.
-    pub notes: Vec<String>,
+    pub notes: Vec<Note>,
 }
 
 /// No snapshot can be selected.
@@ -200,22 +200,19 @@ pub fn select(
     let found = newest_first.iter().find(|candidate| candidate.number == selected.number);
     let chosen = found.expect("the selected snapshot is one of the candidates");
     if chosen.lineage != head.lineage {
-        selected.notes.push(format!(
+        selected.notes.push(Note::remark(format!(
             "snapshot {} belongs to an older lineage: the cluster's history was replaced since then, for \
              example by a restore",
             chosen.number
-        ));
+        )));
     }
     if chosen.contested {
-        selected.notes.push(
-            "members had different data in some records; the restore uses the version that was backed \
-             up first"
-                .to_owned(),
-        );
+        selected.notes.push(Note::remark("members had different data in some records; the restore uses the version that was backed \
+             up first"));
     }
     match chosen.proven_level {
-        Some(level) => selected.notes.push(format!("verified up to level L{level}")),
-        None => selected.notes.push("this snapshot was not verified by a drill yet".to_owned()),
+        Some(level) => selected.notes.push(Note::remark(format!("verified up to level L{level}"))),
+        None => selected.notes.push(Note::remark("this snapshot was not verified by a drill yet")),
     }
     Ok(selected)
 }
@@ -235,11 +232,11 @@ fn latest(newest_first: &[&Candidate], now_ms: i64) -> Result<Selected, SelectEr
     };
     let notes = match skipped.len() {
         0 => Vec::new(),
-        _ => vec![format!(
+        _ => vec![Note::remark(format!(
             "skipped, because they are dated after this machine's clock ({}): {}",
             text::time(now_ms),
             listed(&skipped)
-        )],
+        ))],
     };
     Ok(Selected { number: chosen.number, reason, notes, ..Selected::default() })
 }
@@ -255,7 +252,10 @@ fn numbered(
     };
     let mut notes = Vec::new();
     if chosen.is_future(now_ms) {
-        notes.push(format!("it is dated in the future: {}", text::time(chosen.taken_ms)));
+        notes.push(Note::remark(format!(
+            "it is dated in the future: {}",
+            text::time(chosen.taken_ms)
+        )));
     }
     Ok(Selected {
         number,
@@ -286,11 +286,11 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
         chosen.compact_revision.max(1),
         chosen.revision
     );
-    let notes = vec![format!(
+    let notes = vec![Note::remark(format!(
         "records above revision {revision} are dropped; leases, users and roles are those of \
          revision {}",
         chosen.revision
-    )];
+    ))];
     Ok(Selected {
         number: chosen.number,
         trim_to: Some(revision),
@@ -327,22 +327,22 @@ fn at_time(
         .collect();
     let mut notes = Vec::new();
     if !others.is_empty() {
-        notes.push(format!(
+        notes.push(Note::remark(format!(
             "also taken in this second: snapshot {}; select it with `--snapshot {}`",
             others.join(", "),
             others[0]
-        ));
+        )));
     }
     let is_later = |one: &&&Candidate| {
         let after_ms = time_ms.min(chosen.taken_ms.saturating_add(CLOCK_TOLERANCE_MS));
         one.number < chosen.number && one.taken_ms > after_ms && !one.is_future(now_ms)
     };
     if let Some(earlier) = newest_first.iter().find(is_later) {
-        notes.push(format!(
-            "{WARNING}a clock was set back: snapshot {earlier} is older than snapshot {}, so \
+        notes.push(Note::warning(format!(
+            "a clock was set back: snapshot {earlier} is older than snapshot {}, so \
              times are ambiguous",
             chosen.number
-        ));
+        )));
     }
     let reason = format!(
         "the newest one taken at or before {} ({} earlier)",

@@ -200,8 +200,7 @@ impl Preparation {
         files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
         let mut steps = steps(prepared, program, path.as_deref(), request.join.as_deref());
         steps.extend(agent.as_ref().map(|_| "systemctl enable --now holdfast-agent".to_owned()));
-        let notes =
-            selected.notes.iter().filter_map(|it| it.strip_prefix(WARNING)).map(str::to_owned);
+        let notes = selected.warnings().map(str::to_owned);
         let plan = DistributionPlan {
             distribution: program,
             files_from: files_from(prepared),

@@ -96,7 +96,7 @@ impl Agent {
                 }
                 false => "a file names no vault; run `holdfast setup` afterwards",
             };
-            node.warnings.push(format!("{NO_BACKUPS}: {advice}"));
+            warn_of_no_backups(node, advice);
             return Ok(None);
         };
         let in_pod = stored.is_some_and(|it| it.files.iter().any(|file| file.path == config));
@@ -120,7 +120,7 @@ impl Agent {
         let problem = match &url {
             None if in_pod => {
                 let text = "the agent's pod returns with the cluster; then run `holdfast status`";
-                node.warnings.push(format!("{NO_BACKUPS}: {text}"));
+                warn_of_no_backups(node, text);
                 return Ok(None);
             }
             None => {
@@ -140,7 +140,7 @@ impl Agent {
             .writes
             .0
             .retain(|path, _| !(path.starts_with(MANIFESTS) && path.contains(AGENT_UNIT)));
-        node.warnings.push(format!("{NO_BACKUPS}: {problem}"));
+        warn_of_no_backups(node, &problem);
         Ok(None)
     }
 
@@ -201,4 +201,10 @@ impl Agent {
 
 fn own_binary() -> Result<PathBuf, RecoverError> {
     std::env::current_exe().map_err(cannot("find", "this program"))
+}
+
+fn warn_of_no_backups(node: &mut Prepared, reason: &str) {
+    let warning = format!("{NO_BACKUPS}: {reason}");
+    node.warnings.push(warning.clone());
+    node.no_backups = Some(warning);
 }

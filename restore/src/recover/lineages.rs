@@ -11,7 +11,7 @@ use super::{RecoverError, failed};
 use crate::read::point::Points;
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
-use crate::support::note::WARNING;
+use crate::support::note::Note;
 
 /// The most lineages that are looked at.
 const MOST: usize = 16;
@@ -52,7 +52,7 @@ pub(super) async fn read_state(
             format!("the vault's newest state is {what}, so the cluster before it counts")
         }
     };
-    selected.notes.push(format!("{WARNING}{note}"));
+    selected.notes.push(Note::warning(note));
     Ok(read)
 }
 

@@ -13,7 +13,6 @@ use serde::Serialize;
 use super::api_server::ApiServer;
 use super::checks::minor;
 use super::decide::{Decision, Seen, Way};
-use super::installation::NO_BACKUPS;
 use super::journal::destination;
 use super::prepare::Prepared;
 use super::services::Services;
@@ -25,7 +24,7 @@ use crate::node::EtcdManifest;
 use crate::node::control_plane::files::Files;
 use crate::read::point;
 use crate::read::select::Selected;
-use crate::support::note::WARNING;
+use crate::support::note::{Note, WARNING};
 use crate::support::text;
 
 /// What will be done, for people and programs.
@@ -95,6 +94,11 @@ pub(super) fn planned_files(
 }
 
 impl Survey {
+    /// The warning that the recovered node will have no agent, if that is so.
+    pub fn no_backups(&self) -> Option<&str> {
+        self.node.prepared.no_backups.as_deref()
+    }
+
     /// Completes the files for the way that was chosen, and makes the plan.
     ///
     /// # Errors
@@ -160,8 +164,7 @@ impl Survey {
         } else if let Some(agent) = &self.agent {
             plan.warnings.extend(agent.stoppage().await);
         } else {
-            plan.warnings
-                .extend(node.warnings.iter().filter(|it| it.starts_with(NO_BACKUPS)).cloned());
+            plan.warnings.extend(node.no_backups.clone());
         }
         plan.warnings.extend(agreement::lacking(&self.situation).filter(|_| !is_needed));
         if is_of_file {
@@ -323,8 +326,8 @@ impl Survey {
         let node = &self.node.prepared;
         let mut all = [&node.warnings[..], &self.checks.warnings].concat();
         let notes = restore.notes.iter().filter(|_| way != Way::Keep && way != Way::Join);
-        all.extend(notes.filter_map(|note| note.strip_prefix(WARNING)).map(str::to_owned));
-        all.extend(restore.quota.warning(restore.database_bytes).filter(|_| way != Way::Keep));
+        let quota = restore.quota.note(restore.database_bytes).filter(|_| way != Way::Keep);
+        all.extend(notes.chain(&quota).filter_map(Note::as_warning).map(str::to_owned));
         let (layout, was) =
             (node.layout(), self.kubeadm.as_ref().and_then(|it| minor(it.version())));
         if let Some((now, was)) = layout.api_server().and_then(|it| minor(&it.image)).zip(was)
@@ -342,7 +345,6 @@ impl Survey {
             all.push("restart the API servers afterwards: they cache the old data".to_owned());
         }
         let mut seen = BTreeSet::new();
-        all.iter_mut().for_each(|it| *it = it.trim_start_matches(WARNING).to_owned());
         all.retain(|it| seen.insert(it.clone()));
         all
     }

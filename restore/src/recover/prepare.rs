@@ -56,6 +56,8 @@ pub struct Prepared {
     pub old_addresses: Vec<IpAddr>,
     /// What the operator should know.
     pub warnings: Vec<String>,
+    /// The warning among them that the node gets no agent.
+    pub no_backups: Option<String>,
 }
 
 /// Whether an interface of this machine has the address.
@@ -147,6 +149,7 @@ impl Prepared {
             is_renamed: false,
             old_addresses: Vec::new(),
             warnings: Vec::new(),
+            no_backups: None,
         };
         node.add_stored(is_new)?;
         node.adapt(identity)?;

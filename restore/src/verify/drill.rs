@@ -52,6 +52,7 @@ use crate::node::control_plane::coverage::Coverage;
 use crate::node::server::{ServerError, ServerProgram, ServerVersion, version_of};
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
+use crate::support::note::Note;
 use crate::support::sandbox::Sandbox;
 
 /// The member's name in the sandbox.
@@ -183,7 +184,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     }
     let mut report = run.report;
     if let Err(error) = sandbox.remove() {
-        report.notes.push(format!("cannot remove the sandbox: {error}"));
+        report.notes.push(Note::remark(format!("cannot remove the sandbox: {error}")));
     }
     if report.file.is_none() {
         report.opened_by = vault.access().opened_by();
@@ -256,7 +257,7 @@ impl DrillRun<'_> {
         let result = self.compare(&built, &server, offline).await;
         let log = server.log_tail();
         if result.is_err() && !log.is_empty() {
-            self.report.notes.push(format!("the end of the server's log: {log}"));
+            self.report.notes.push(Note::remark(format!("the end of the server's log: {log}")));
         }
         let result = match result.and(decoded) {
             Ok(Some(decoded)) => self.prove_objects(&decoded).await,
@@ -293,7 +294,7 @@ impl DrillRun<'_> {
     }
 
     fn note(&mut self, text: &str) {
-        self.report.notes.push(text.to_owned());
+        self.report.notes.push(Note::remark(text));
     }
 
     /// Records a step that began at the end of the previous one.

@@ -4,7 +4,7 @@
 use anyhow::bail;
 use clap::Args;
 use holdfast_restore::node::{EtcdManifest, Node};
-use holdfast_restore::point::WARNING;
+use holdfast_restore::note::Note;
 use holdfast_restore::start::{Certificate, TlsFiles};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
@@ -90,7 +90,7 @@ pub(crate) struct Member {
     /// The values that came from the manifest, written as flags.
     pub(super) from_manifest: Vec<String>,
     /// Why etcd may not start on the restored data.
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Note>,
 }
 
 impl TlsArguments {
@@ -166,7 +166,7 @@ impl MemberArguments {
             .into_iter()
             .chain(peer_urls.iter().filter_map(|url| foreign_address(url)));
         Ok(Member {
-            warnings: warnings.map(|text| format!("{WARNING}{text}")).collect(),
+            warnings: warnings.map(Note::warning).collect(),
             data_dir: data_dir.unwrap_or_default(),
             wal_dir,
             name,

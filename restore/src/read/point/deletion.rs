@@ -8,11 +8,12 @@ use std::sync::mpsc;
 
 use holdfast_vault::snapshot::SnapshotReader;
 
-use super::{PointError, Points, WARNING};
+use super::{PointError, Points};
 use crate::read::browse::{
     BrowseError, KeyChange, KeyEntry, KeyHistory, Keys, Lifecycle, Listing, Unknown, Values, list,
 };
 use crate::read::select::Selected;
+use crate::support::note::Note;
 use crate::support::text;
 
 /// Deletions below a prefix belong together if they are at most this far apart: in time or, if
@@ -74,9 +75,7 @@ impl Points<'_> {
         };
         selected.reason = format!("{what}; {}", selected.reason);
         let hidden = hidden.map(|hidden| format!("{hidden}; a later deletion may be among them"));
-        selected
-            .notes
-            .extend(hidden.iter().chain(&warnings).map(|text| format!("{WARNING}{text}")));
+        selected.notes.extend(hidden.iter().chain(&warnings).map(Note::warning));
         Ok(selected.with_lost_head(self.chain.lost_head().await))
     }
 

@@ -9,7 +9,7 @@ use std::fmt::Display;
 
 use holdfast_vault::proto::Report;
 
-use super::report::{HASH_STEP, LOG_STEP, NO_CHECKSUM};
+use super::report::{HASH_STEP, LOG_STEP};
 use super::{DrillReport, History, Level, Objects};
 use crate::support::text;
 use markup::Markup;
@@ -134,7 +134,7 @@ fn levels(out: &mut Markup, report: &DrillReport) {
     for (level, claim) in LEVELS {
         let (class, result) = match level {
             _ if report.failure.as_ref().is_some_and(|it| it.level == level) => ("bad", "FAILED"),
-            Level::L1 | Level::L2 if report.notes.iter().any(|it| it == NO_CHECKSUM) => {
+            Level::L1 | Level::L2 if report.lacks_checksum() => {
                 ("faint", "no checksum to compare with")
             }
             Level::L4 if report.level > Some(level) && !report.has_step(LOG_STEP) => {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::Objects;
 use super::kubernetes::some_of;
 use crate::node::control_plane::coverage::Coverage;
+use crate::support::note::{Note, NoteKind};
 use crate::support::text;
 
 /// The name of the step that proves L4.
@@ -84,7 +85,7 @@ pub struct DrillReport {
     /// The objects, if the data is that of Kubernetes.
     pub kubernetes: Option<Objects>,
     /// What could not be verified, and other remarks.
-    pub notes: Vec<String>,
+    pub notes: Vec<Note>,
     /// Whether the report was written into the vault.
     pub recorded: Recorded,
 }
@@ -154,6 +155,11 @@ impl DrillReport {
             (Some(level), _) => level.to_string(),
             (None, _) => "nothing".to_owned(),
         }
+    }
+
+    /// Whether the backup is a file without a SHA-256.
+    pub(super) fn lacks_checksum(&self) -> bool {
+        self.notes.iter().any(|note| note.kind() == NoteKind::NoChecksum)
     }
 
     pub(super) fn has_step(&self, name: &str) -> bool {

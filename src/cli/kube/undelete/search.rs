@@ -14,7 +14,6 @@ use holdfast_kube::undelete::{Action, Loss, Plan, Step, first_loss};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::objects::moment::{Moment, Series};
-use holdfast_restore::point::WARNING;
 use holdfast_restore::text;
 use std::collections::BTreeSet;
 
@@ -54,7 +53,7 @@ pub(super) struct Choice {
 
 impl Choice {
     fn new(past: &Past<'_>, state: State, roots: Vec<Place>, moment: Moment) -> Choice {
-        let notes = moment.selected.notes.iter().filter_map(|it| it.strip_prefix(WARNING));
+        let notes = moment.selected.warnings();
         // A snapshot does not tell when its earlier revisions were written.
         let limit = if moment.selected.trim_to.is_some() { "before " } else { "" };
         Choice {
