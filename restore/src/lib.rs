@@ -28,5 +28,6 @@ pub use database::{export, rebuild};
 pub use member::{check, plan, restore, swap};
 pub use node::{control_plane, server, start};
 pub use read::{browse, fetch, point, select, state};
+pub use support::origin::Origin;
 pub use support::{note, spool, text};
 pub use verify::{drill, readiness};

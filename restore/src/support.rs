@@ -1,6 +1,7 @@
 //! Text and private temporary files. Nothing here knows a snapshot.
 
 pub mod note;
+pub(crate) mod origin;
 pub(crate) mod sandbox;
 pub(crate) mod shell;
 pub mod spool;

@@ -1,14 +1,13 @@
 //! The options that choose a point in a cluster's history.
 
-use super::describe;
 use super::progress::Progress;
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use clap::Args;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_restore::Origin;
 use holdfast_restore::browse::Keys;
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::select::{Selected, Selector};
-use holdfast_restore::text;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::restorable::RecoveryPoint;
 use jiff::{Timestamp, tz::TimeZone};
@@ -105,17 +104,10 @@ impl PointArguments {
 
     /// Selects the state. Prints which one, unless the options name it.
     pub(crate) async fn select(&self, chain: &Chain) -> anyhow::Result<Selected> {
-        if !chain.access().store().is_temporary() {
-            return self.select_in(chain).await;
-        }
         ensure!(
-            self.time.is_none(),
+            self.time.is_none() || Origin::of(chain) == Origin::Vault,
             "a snapshot file has no times: choose with --revision or --before-delete"
         );
-        self.select_in(chain).await.map_err(|error| anyhow!(text::for_file(&describe(&error))))
-    }
-
-    async fn select_in(&self, chain: &Chain) -> anyhow::Result<Selected> {
         let selector = self.selector()?;
         let has_log = !chain.head().log_epochs().is_empty();
         let progress =

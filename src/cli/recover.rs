@@ -13,7 +13,7 @@ use holdfast_agent::log::rival::evidence_of_busy_cluster;
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::recover::decide::{Decision, Refusal, Situation, Way, decide};
+use holdfast_restore::recover::decide::{Decision, Refusal, Situation, Way, decide_from};
 use holdfast_restore::recover::distribution::Preparation;
 use holdfast_restore::recover::installation::Supply;
 use holdfast_restore::recover::plan::Recovery;
@@ -22,7 +22,7 @@ use holdfast_restore::recover::services::Services;
 use holdfast_restore::recover::survey::{Node, Request, Survey};
 use holdfast_restore::recover::{journal, undo};
 use holdfast_restore::select::Selected;
-use holdfast_restore::text;
+use holdfast_restore::{Origin, text};
 use holdfast_vault::Vault;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -164,8 +164,7 @@ impl Run<'_> {
                 file.packing.list_of_others()
             );
         }
-        let ended = self.recover_from(file.vault, None).await;
-        ended.map_err(|error| anyhow!(text::for_file(&describe(&error))))
+        self.recover_from(file.vault, None).await
     }
 
     /// The state, and the warning of a store with a newer one.
@@ -204,13 +203,15 @@ impl Run<'_> {
             return self.prepare(prepared).await;
         }
         let survey = Survey::take(&mut vault, selected, node, request).await?;
+        let origin = Origin::of(vault.chain());
+        let refused = |refusal: Refusal| anyhow!(refusal.message(origin));
         let (decided, mut lost) =
-            (decide(&survey.situation, &arguments.lost), arguments.lost.clone());
+            (decide_from(origin, &survey.situation, &arguments.lost), arguments.lost.clone());
         if let Err(Refusal::Unconfirmed { names, .. }) = &decided {
             self.report["unconfirmed"] = json!(names);
             lost.extend(names.iter().cloned());
         }
-        let decision = decide(&survey.situation, &lost)?;
+        let decision = decide_from(origin, &survey.situation, &lost).map_err(refused)?;
         check_newer(newer, &survey.situation, decision.way)?;
         let mut recovery = survey.plan(&vault, decision.clone()).await?;
         self.report["plan"] = json!(recovery.plan);
@@ -222,14 +223,14 @@ impl Run<'_> {
                 confirm_lost(&names)?;
                 true
             }
-            Err(refusal) => return Err(refusal.into()),
+            Err(refusal) => return Err(refused(refusal)),
             Ok(_) if arguments.dry_run || !recovery.plan.is_needed => return Ok(ExitCode::SUCCESS),
             Ok(_) => confirm("Go on?", arguments.yes).map(|()| !arguments.yes)?,
         };
         if has_asked {
             self.began_ms = now_ms();
             recovery.survey.ask_members(&mut vault).await?;
-            let now = decide(&recovery.survey.situation, &lost)?;
+            let now = decide_from(origin, &recovery.survey.situation, &lost).map_err(refused)?;
             ensure!(
                 now.does_the_same_as(&decision),
                 "nothing was changed: the members have changed meanwhile; run this again"

@@ -11,8 +11,9 @@ use holdfast_vault::snapshot::{ReadOptions, SnapshotError, SnapshotReader};
 
 use crate::database::export::{Export, ExportError, Exported};
 use crate::database::rebuild::RebuildError;
-use crate::read::select::{Candidate, SelectError, Selected, Selector, select};
+use crate::read::select::{Candidate, SelectError, Selected, Selector, select_from};
 use crate::read::state::StateReader;
+use crate::support::origin::Origin;
 
 /// A snapshot that could not be copied.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +47,7 @@ impl From<SnapshotError> for FetchError {
     }
 }
 
-/// The parts of a catalogue entry that [`select`] needs.
+/// The parts of a catalogue entry that a selection needs.
 pub fn candidate(entry: &CatalogueEntry) -> Candidate {
     Candidate {
         number: entry.number,
@@ -65,7 +66,7 @@ pub fn candidate(entry: &CatalogueEntry) -> Candidate {
 /// See [`SelectError`].
 pub fn select_in(chain: &Chain, selector: Selector) -> Result<Selected, SelectError> {
     let candidates: Vec<Candidate> = chain.catalogue().entries().map(candidate).collect();
-    select(&candidates, selector, chain.access().clock().now_ms())
+    select_from(Origin::of(chain), &candidates, selector, chain.access().clock().now_ms())
 }
 
 /// Reads all buckets of a snapshot except `key`, with the leases at the end of its log.

@@ -18,6 +18,7 @@ use crate::read::fetch::{self, select_in};
 use crate::read::select::{SelectError, Selected, Selector};
 use crate::support::note::Note;
 pub use crate::support::note::WARNING;
+use crate::support::origin::Origin;
 use crate::support::text;
 
 /// The requested point cannot be reached.
@@ -46,11 +47,11 @@ pub enum PointError {
         obstacle: Option<String>,
     },
     /// The vault knows no deletion of the key. It may be hidden for this reason.
-    #[error(
-        "the vault holds no deletion of this key{}; `holdfast log` lists its changes",
-        .0.as_ref().map(|reason| format!(", but {reason}")).unwrap_or_default()
-    )]
+    #[error("{}", not_deleted(Origin::Vault, .0.as_deref()))]
     NotDeleted(Option<String>),
+    /// A snapshot file knows no deletion of the key. It may be hidden for this reason.
+    #[error("{}", not_deleted(Origin::File, .0.as_deref()))]
+    NotDeletedInFile(Option<String>),
     /// The state before a deletion cannot be restored.
     #[error("{what}, but {source}")]
     BeforeDeletion {
@@ -59,6 +60,11 @@ pub enum PointError {
         /// Why not.
         source: Box<PointError>,
     },
+}
+
+fn not_deleted(origin: Origin, obstacle: Option<&str>) -> String {
+    let doubt = obstacle.map(|reason| format!(", but {reason}")).unwrap_or_default();
+    format!("the {origin} holds no deletion of this key{doubt}; `holdfast log` lists its changes")
 }
 
 /// The points of a vault that can be selected.
@@ -237,7 +243,8 @@ impl<'a> Points<'a> {
             entries.partition(|entry| !self.restorable.broken.contains_key(&entry.number));
         let among = |entries: &[&CatalogueEntry]| {
             let candidates: Vec<_> = entries.iter().copied().map(fetch::candidate).collect();
-            crate::read::select::select(
+            super::select::select_from(
+                Origin::of(self.chain),
                 &candidates,
                 Selector::Revision(revision),
                 chain.access().clock().now_ms(),

@@ -13,6 +13,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::support::note::Note;
+use crate::support::origin::Origin;
 use crate::support::text;
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_vault::log::LogTail;
@@ -82,21 +83,21 @@ pub enum SelectError {
     Empty,
     /// Every snapshot is from the future.
     #[error(
-        "every snapshot is dated in the future (this machine's clock says {now}; the vault has \
-         {existing}): set the clock, or select a snapshot by its number"
+        "every snapshot is dated in the future (this machine's clock says {now}; {existing}): \
+         set the clock, or select a snapshot by its number"
     )]
     OnlyFuture {
         /// This machine's clock.
         now: String,
-        /// The newest snapshots.
+        /// A clause that names the newest snapshots.
         existing: String,
     },
     /// No snapshot has this number.
-    #[error("there is no snapshot {number}; the vault has {existing}")]
+    #[error("there is no snapshot {number}; {existing}")]
     NoNumber {
         /// The requested number.
         number: u64,
-        /// The newest snapshots.
+        /// A clause that names the newest snapshots.
         existing: String,
     },
     /// No snapshot contains this revision.
@@ -186,15 +187,25 @@ pub fn select(
     selector: Selector,
     now_ms: i64,
 ) -> Result<Selected, SelectError> {
+    select_from(Origin::Vault, catalogue, selector, now_ms)
+}
+
+/// [`select`], with errors that name the origin.
+pub(super) fn select_from(
+    origin: Origin,
+    catalogue: &[Candidate],
+    selector: Selector,
+    now_ms: i64,
+) -> Result<Selected, SelectError> {
     let mut newest_first: Vec<&Candidate> = catalogue.iter().collect();
     newest_first.sort_by_key(|candidate| std::cmp::Reverse(candidate.number));
     let Some(head) = newest_first.first() else {
         return Err(SelectError::Empty);
     };
     let mut selected = match selector {
-        Selector::Latest => latest(&newest_first, now_ms)?,
-        Selector::Number(number) => numbered(&newest_first, number, now_ms)?,
-        Selector::Revision(revision) => at_revision(&newest_first, revision)?,
+        Selector::Latest => latest(origin, &newest_first, now_ms)?,
+        Selector::Number(number) => numbered(origin, &newest_first, number, now_ms)?,
+        Selector::Revision(revision) => at_revision(origin, &newest_first, revision)?,
         Selector::Time(time_ms) => at_time(&newest_first, time_ms, now_ms)?,
     };
     let found = newest_first.iter().find(|candidate| candidate.number == selected.number);
@@ -217,11 +228,15 @@ pub fn select(
     Ok(selected)
 }
 
-fn latest(newest_first: &[&Candidate], now_ms: i64) -> Result<Selected, SelectError> {
+fn latest(
+    origin: Origin,
+    newest_first: &[&Candidate],
+    now_ms: i64,
+) -> Result<Selected, SelectError> {
     let (future, usable): (Vec<&Candidate>, Vec<&Candidate>) =
         newest_first.iter().partition(|candidate| candidate.is_future(now_ms));
     let Some(chosen) = usable.first() else {
-        let (now, existing) = (text::time(now_ms), listed(newest_first));
+        let (now, existing) = (text::time(now_ms), existing(origin, newest_first));
         return Err(SelectError::OnlyFuture { now, existing });
     };
     let skipped: Vec<&Candidate> =
@@ -242,13 +257,14 @@ fn latest(newest_first: &[&Candidate], now_ms: i64) -> Result<Selected, SelectEr
 }
 
 fn numbered(
+    origin: Origin,
     newest_first: &[&Candidate],
     number: u64,
     now_ms: i64,
 ) -> Result<Selected, SelectError> {
     let found = newest_first.iter().find(|candidate| candidate.number == number);
     let Some(chosen) = found else {
-        return Err(SelectError::NoNumber { number, existing: listed(newest_first) });
+        return Err(SelectError::NoNumber { number, existing: existing(origin, newest_first) });
     };
     let mut notes = Vec::new();
     if chosen.is_future(now_ms) {
@@ -265,7 +281,11 @@ fn numbered(
     })
 }
 
-fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, SelectError> {
+fn at_revision(
+    origin: Origin,
+    newest_first: &[&Candidate],
+    revision: i64,
+) -> Result<Selected, SelectError> {
     let newest_lineage = newest_first.first().map(|head| head.lineage);
     // The lowest revision above the requested one: its leases and users are the closest.
     let order = |candidate: &&&Candidate| {
@@ -275,7 +295,7 @@ fn at_revision(newest_first: &[&Candidate], revision: i64) -> Result<Selected, S
     };
     let chosen = newest_first.iter().filter(|one| one.contains(revision)).min_by_key(order);
     let Some(chosen) = chosen else {
-        return Err(SelectError::NoRevision { revision, ranges: ranges(newest_first) });
+        return Err(SelectError::NoRevision { revision, ranges: ranges(origin, newest_first) });
     };
     if chosen.revision == revision {
         let reason = format!("taken at exactly revision {revision}");
@@ -352,6 +372,10 @@ fn at_time(
     Ok(Selected { number: chosen.number, reason, notes, ..Selected::default() })
 }
 
+fn existing(origin: Origin, newest_first: &[&Candidate]) -> String {
+    format!("the {origin} has {}", listed(newest_first))
+}
+
 /// The newest snapshots, for error messages.
 fn listed(newest_first: &[&Candidate]) -> String {
     let mut names: Vec<String> =
@@ -363,7 +387,7 @@ fn listed(newest_first: &[&Candidate]) -> String {
 }
 
 /// The revisions that the snapshots contain, as ascending ranges without overlaps.
-fn ranges(candidates: &[&Candidate]) -> String {
+fn ranges(origin: Origin, candidates: &[&Candidate]) -> String {
     let mut spans: Vec<(i64, i64)> =
         candidates.iter().map(|one| (one.compact_revision.max(1), one.revision)).collect();
     spans.sort_unstable();
@@ -382,7 +406,7 @@ fn ranges(candidates: &[&Candidate]) -> String {
     } else {
         String::new()
     };
-    format!("the vault has the revisions {}{more}", texts.join(" and "))
+    format!("the {origin} has the revisions {}{more}", texts.join(" and "))
 }
 
 #[cfg(test)]

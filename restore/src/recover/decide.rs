@@ -3,6 +3,7 @@
 //! A new cluster is begun only if no member is known to serve, and if the operator has named every
 //! voter that gives no answer: it may only be cut off.
 
+use crate::support::origin::Origin;
 use std::collections::BTreeSet;
 
 use holdfast_api::etcdserverpb::Member;
@@ -138,10 +139,7 @@ pub enum Refusal {
         known: Vec<String>,
     },
     /// A member has the data of another cluster.
-    #[error(
-        "{0} holds another cluster than the one in this vault. Check --from and --cluster; if that \
-         data is of no use, stop its etcd (`holdfast recover --stop`) and move its directory away"
-    )]
+    #[error("{}", self.message(Origin::Vault))]
     Foreign(String),
     /// Going back, or beginning anew, beside members that run.
     #[error("{why}, but etcd still runs on {}. Run `holdfast recover --stop` there", names.join(", "))]
@@ -155,9 +153,7 @@ pub enum Refusal {
     #[error("etcd runs here, but cannot be asked ({0}). Run `holdfast recover --stop` first")]
     Unreadable(String),
     /// Another member has more than this node and the vault.
-    #[error(
-        "{name} has newer data than this node and the vault, revision {revision}: recover there"
-    )]
+    #[error("{}", self.message(Origin::Vault))]
     NewerElsewhere {
         /// Its name.
         name: String,
@@ -165,10 +161,7 @@ pub enum Refusal {
         revision: i64,
     },
     /// This node and the vault each have what the other lacks.
-    #[error(
-        "{why}. Choose: --survivor continues from this node's data, revision {own}; --revision \
-         {stored} restores the vault's"
-    )]
+    #[error("{}", self.message(Origin::Vault))]
     Choice {
         /// How that came about.
         why: &'static str,
@@ -189,10 +182,7 @@ pub enum Refusal {
         why: String,
     },
     /// Another member and the vault each have what the other lacks.
-    #[error(
-        "{name} has revision {revision} of another history than the vault's newest. Choose: \
-         recover there; or run `holdfast recover --stop` there and name it in --lost"
-    )]
+    #[error("{}", self.message(Origin::Vault))]
     OtherHistory {
         /// Its name.
         name: String,
@@ -214,7 +204,7 @@ pub enum Refusal {
         reason: String,
     },
     /// `--join` names no living cluster.
-    #[error("{target} serves no cluster of this vault ({seen}): recover that node first")]
+    #[error("{}", self.message(Origin::Vault))]
     NothingToJoin {
         /// What it says.
         target: String,
@@ -227,6 +217,35 @@ pub enum Refusal {
     /// A living member has this node's name.
     #[error("the member {0} runs on another machine: give this one another name with --name")]
     NameInUse(String),
+}
+
+impl Refusal {
+    /// The message for a recovery from this origin.
+    pub fn message(&self, origin: Origin) -> String {
+        let (newest, flags) = (origin.newest(), origin.choose("--from and --cluster", "--file"));
+        match self {
+            Refusal::Foreign(name) => format!(
+                "{name} holds another cluster than the one in this {origin}. Check {flags}; \
+                 if that data is of no use, stop its etcd (`holdfast recover --stop`) and move \
+                 its directory away"
+            ),
+            Refusal::NewerElsewhere { name, revision } => format!(
+                "{name} has newer data than this node and the {origin}, revision {revision}: recover there"
+            ),
+            Refusal::Choice { why, own, stored } => format!(
+                "{why}. Choose: --survivor continues from this node's data, revision {own}; --revision \
+                 {stored} restores the {origin}'s"
+            ),
+            Refusal::OtherHistory { name, revision } => format!(
+                "{name} has revision {revision} of another history than {newest}. Choose: \
+                 recover there; or run `holdfast recover --stop` there and name it in --lost"
+            ),
+            Refusal::NothingToJoin { target, seen } => format!(
+                "{target} serves no cluster of this {origin} ({seen}): recover that node first"
+            ),
+            _ => self.to_string(),
+        }
+    }
 }
 
 impl Data {
@@ -306,7 +325,19 @@ impl Decision {
 /// # Errors
 /// See [`Refusal`].
 pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusal> {
-    let it = Judge { seen: situation, lost };
+    decide_from(Origin::Vault, situation, lost)
+}
+
+/// [`decide`], with reasons that name the origin.
+///
+/// # Errors
+/// See [`Refusal`].
+pub fn decide_from(
+    origin: Origin,
+    situation: &Situation,
+    lost: &[String],
+) -> Result<Decision, Refusal> {
+    let it = Judge { origin, seen: situation, lost };
     it.check_identity()?;
     it.check_names()?;
     let mut decision = match it.living()? {
@@ -326,15 +357,17 @@ pub fn decide(situation: &Situation, lost: &[String]) -> Result<Decision, Refusa
     let is_default_restore = decision.way == Way::Restore && !situation.has_moment;
     for other in situation.others.iter().filter(is_former).filter(|_| is_default_restore) {
         decision.warnings.push(format!(
-            "{} has data of another history than the vault's newest; to continue from that, \
+            "{} has data of another history than {}; to continue from that, \
              recover there with --survivor",
-            other.name
+            other.name,
+            origin.newest()
         ));
     }
     Ok(decision)
 }
 
 struct Judge<'a> {
+    origin: Origin,
     seen: &'a Situation,
     lost: &'a [String],
 }
@@ -405,16 +438,17 @@ impl<'a> Judge<'a> {
     /// What a cluster lacks of the vault's newest state.
     fn shortfall(&self, cluster: &Data) -> Option<String> {
         let Situation { revision: stored, cluster_id, former_ids, .. } = self.seen;
+        let (origin, newest) = (self.origin, self.origin.newest());
         if cluster.cluster_id != *cluster_id && former_ids.contains(&cluster.cluster_id) {
             return Some(format!(
-                "the vault's newest state, revision {stored}, is of a cluster that has replaced it"
+                "{newest} state, revision {stored}, is of a cluster that has replaced it"
             ));
         }
         if cluster.history == History::Diverged {
-            return Some("its records are not those of the vault's newest state".to_owned());
+            return Some(format!("its records are not those of {newest} state"));
         }
         (cluster.revision < *stored)
-            .then(|| format!("it has revision {}, and the vault has {stored}", cluster.revision))
+            .then(|| format!("it has revision {}, and the {origin} has {stored}", cluster.revision))
     }
 
     fn beside(&self, cluster: &'a Data) -> Result<Decision, Refusal> {
@@ -586,10 +620,13 @@ impl<'a> Judge<'a> {
             }
         }
         self.check_all_confirmed()?;
+        let origin = self.origin;
         let (way, source) = match survivor {
-            Some(_) if self.seen.keeps_survivor => (Way::Survivor, "this node's data was chosen"),
-            Some(_) => (Way::Survivor, "this node has all that the vault has"),
-            None => (Way::Restore, "no member has newer data than the vault"),
+            Some(_) if self.seen.keeps_survivor => {
+                (Way::Survivor, "this node's data was chosen".to_owned())
+            }
+            Some(_) => (Way::Survivor, format!("this node has all that the {origin} has")),
+            None => (Way::Restore, format!("no member has newer data than the {origin}")),
         };
         let reason =
             format!("there is no quorum, and {source}; writes after revision {best} are lost");
@@ -601,11 +638,15 @@ impl<'a> Judge<'a> {
         let Situation { local, revision: stored, .. } = self.seen;
         let why = match local.related() {
             None if self.seen.keeps_survivor => return Err(Refusal::NoSurvivor(local.to_string())),
-            Some(data) if data.cluster_id != self.seen.cluster_id => {
-                "this node has the data of the cluster before the vault's newest, which a recovery began"
-            }
+            Some(data) if data.cluster_id != self.seen.cluster_id => self.origin.choose(
+                "this node has the data of the cluster before the vault's newest, which a recovery began",
+                "this node has the data of the cluster before the file's, which a recovery began",
+            ),
             Some(data) if data.cluster_id == self.seen.cluster_id && data.revision > *stored => {
-                "this node's data goes further than the vault's, but differs from it"
+                self.origin.choose(
+                    "this node's data goes further than the vault's, but differs from it",
+                    "this node's data goes further than the file's, but differs from it",
+                )
             }
             _ => return Ok(()),
         };

@@ -134,8 +134,8 @@ async fn choose_token(
     let stored = StoredNodes::newest(chain, |it| fits(&FileSet::of(it))).await.map_err(failed)?;
     let Some(token) = stored.current.last().and_then(|it| FileSet::of(it).read(path).ok()) else {
         return Err(RecoverError::Unfit(format!(
-            "neither this machine nor the vault has the {path} that opens this data: put your \
-             copy there"
+            "{} the {path} that opens this data: put your copy there",
+            node.origin.nobody_has()
         )));
     };
     node.files.put(token);

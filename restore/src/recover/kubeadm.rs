@@ -333,7 +333,8 @@ impl Kubeadm {
             return Ok(());
         }
         Err(RecoverError::Unfit(format!(
-            "neither this machine nor the vault has {}; put your copies there",
+            "{} {}; put your copies there",
+            node.origin.nobody_has(),
             missing.join(", ")
         )))
     }

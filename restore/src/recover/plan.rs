@@ -120,7 +120,8 @@ impl Survey {
         let is_checked = way == Way::Survivor && !self.request.keeps_survivor;
         if let Some(data) = self.situation.local.data().filter(|_| is_checked) {
             let is_same = data.cluster_id == self.contents.cluster_id;
-            survivor::check(&self.dirs(), (data, is_same), &self.state).await?;
+            survivor::check(&self.dirs(), (data, is_same), &self.state, self.node.prepared.origin)
+                .await?;
         }
         let is_needed = way != Way::Keep || self.node.unfinished.is_some() || !self.works().await;
         if is_needed {
@@ -169,8 +170,6 @@ impl Survey {
         plan.warnings.extend(agreement::lacking(&self.situation).filter(|_| !is_needed));
         if is_of_file {
             plan.warnings.extend(file::unused(&self.situation, way));
-            let texts = plan.warnings.iter_mut().chain([&mut plan.reason]);
-            texts.for_each(|it| *it = text::for_file(it));
         }
         Ok(Recovery { plan, survey: self, decision, restore, high_water, restarts_etcd })
     }
@@ -216,8 +215,10 @@ impl Survey {
         let file =
             file.unwrap_or_else(|| "an --encryption-provider-config of the API server".into());
         let text = format!(
-            "the vault's data has values that were encrypted with {missing}, and neither this machine \
-             nor the vault has that key in a form that `recover` can add; add it to {file}"
+            "the {}'s data has values that were encrypted with {missing}, and {} that key in a \
+             form that `recover` can add; add it to {file}",
+            node.origin,
+            node.origin.nobody_has()
         );
         // With another way, the data may be newer than the vault's.
         if way == Way::Restore && !self.request.accepts_missing_keys {
@@ -334,7 +335,8 @@ impl Survey {
             && now != was
         {
             all.push(format!(
-                "the vault's data is of Kubernetes 1.{was}, the manifests of 1.{now}"
+                "the {}'s data is of Kubernetes 1.{was}, the manifests of 1.{now}",
+                node.origin
             ));
         }
         if self.contents.is_kubernetes

@@ -21,6 +21,7 @@ use crate::node::control_plane::files::{Disk, FileSet, Files, Planned};
 use crate::node::control_plane::layout::{
     KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token,
 };
+use crate::support::origin::Origin;
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_kube::providers::{Providers, completed};
 
@@ -46,6 +47,8 @@ pub struct Prepared {
     pub host: String,
     /// The node's name.
     pub name: String,
+    /// What it is recovered from.
+    pub origin: Origin,
     /// The vault's files that were used.
     pub stored: Option<NodeFiles>,
     /// Whether the machine has a control plane of its own.
@@ -150,6 +153,7 @@ impl Prepared {
             old_addresses: Vec::new(),
             warnings: Vec::new(),
             no_backups: None,
+            origin: Origin::Vault,
         };
         node.add_stored(is_new)?;
         node.adapt(identity)?;

@@ -27,6 +27,7 @@ use crate::node::control_plane::files::{Disk, FileSet, Files, resolve};
 use crate::node::control_plane::layout::{Etcd, Layout};
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
+use crate::support::origin::Origin;
 
 /// Of how many of the newest lineages the members are asked.
 const ASKED_LINEAGES: usize = 3;
@@ -116,6 +117,7 @@ impl Node {
         let StoredNodes { current, unreadable } =
             StoredNodes::usable(vault.chain()).await.map_err(failed)?;
         let mut prepared = Prepared::new(Disk::own(), identity, &current, is_new)?;
+        prepared.origin = Origin::of(vault.chain());
         let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
         prepared.warnings.extend(unreadable.into_iter().map(warning));
         Ok(Node { prepared, all: current, unfinished })
@@ -157,9 +159,10 @@ impl Node {
                 }
             };
             return Err(RecoverError::Unfit(format!(
-                "the vault's data is of a cluster with another certificate authority than this \
+                "the {}'s data is of a cluster with another certificate authority than this \
                  node's: {advice}. If the authority was only rotated since, give \
-                 --accept-missing-keys"
+                 --accept-missing-keys",
+                self.prepared.origin
             )));
         }
         self.prepared = Prepared::new(Disk::own(), identity, &older, self.unfinished.is_some())?;
@@ -178,11 +181,13 @@ impl Node {
         self.prepared.layout().etcd.ok_or_else(|| {
             RecoverError::Unfit(match unit {
                 Some(unit) => format!("{unit}.service is not installed: install etcd as it was"),
-                None if nodes.is_empty() => {
-                    "this machine has neither a manifest nor a unit of etcd, \
-                    and the vault has no files of nodes: put your copies in place"
-                        .to_owned()
-                }
+                None if nodes.is_empty() => format!(
+                    "this machine has neither a manifest nor a unit of etcd, and {}: put your \
+                     copies in place",
+                    self.prepared
+                        .origin
+                        .choose("the vault has no files of nodes", "a snapshot has none")
+                ),
                 None => format!(
                     "neither this machine nor the vault has a member of etcd for {}; the vault has \
                      the files of {nodes}: choose one with --name",

@@ -19,6 +19,7 @@ use super::{RecoverError, failed};
 use crate::member::check::open_database;
 use crate::read::fetch::blocking;
 use crate::read::state::StateReader;
+use crate::support::origin::Origin;
 use crate::support::text;
 
 /// What is compared of a record.
@@ -78,56 +79,57 @@ pub(super) async fn check(
     dirs: &MemberDirs,
     (data, is_same): (&Data, bool),
     state: &StateReader,
+    origin: Origin,
 ) -> Result<(), RecoverError> {
     let copy = Copy::if_in_use(dirs).await?;
     let path = copy.as_ref().map_or(dirs, |copy| &copy.dirs).db();
     let (revision, compacted) = (state.revision(), state.reader.entry().compact_revision);
     let (mut stream, id) = (state.reader.records(ReadOptions::default()), data.member_id);
-    let fault = blocking(move || {
-        let db = open_database(&path).map_err(failed)?;
-        let facts = DatabaseFacts::read(&db).map_err(failed)?;
-        let mut alarms = facts.alarms.iter().filter(|it| it.kind == AlarmType::Corrupt as u64);
-        if id != 0 && alarms.any(|it| it.member_id == id) {
-            return Ok(Some("etcd has marked this node's data CORRUPT".to_owned()));
-        }
-        let through = if is_same { revision.min(facts.revision) } else { 0 };
-        let compacted = (facts.meta.marks.effective(), compacted);
-        let mut found = Differences { compacted, ..Differences::default() };
-        let mut stored = next(&mut stream, through);
-        let mut take = |own: Option<Entry>| {
-            while let Ok(Some(it)) = stored
-                && own.is_none_or(|own| it.at <= own.at)
-            {
-                stored = next(&mut stream, through);
-                let same = own.filter(|own| own.at == it.at);
-                found.add(same, Some(it));
-                if same.is_some() {
-                    return;
+    let fault =
+        blocking(move || {
+            let db = open_database(&path).map_err(failed)?;
+            let facts = DatabaseFacts::read(&db).map_err(failed)?;
+            let mut alarms = facts.alarms.iter().filter(|it| it.kind == AlarmType::Corrupt as u64);
+            if id != 0 && alarms.any(|it| it.member_id == id) {
+                return Ok(Some("etcd has marked this node's data CORRUPT".to_owned()));
+            }
+            let through = if is_same { revision.min(facts.revision) } else { 0 };
+            let compacted = (facts.meta.marks.effective(), compacted);
+            let mut found = Differences { compacted, ..Differences::default() };
+            let mut stored = next(&mut stream, through);
+            let mut take = |own: Option<Entry>| {
+                while let Ok(Some(it)) = stored
+                    && own.is_none_or(|own| it.at <= own.at)
+                {
+                    stored = next(&mut stream, through);
+                    let same = own.filter(|own| own.at == it.at);
+                    found.add(same, Some(it));
+                    if same.is_some() {
+                        return;
+                    }
                 }
-            }
-            found.add(own, None);
-        };
-        let scanned = DatabaseRecords::new(&db).scan(&mut |record| {
-            let at = (record.at.revision.main, record.at.revision.sub);
-            if at.0 <= through {
-                take(Some(Entry::of(at, record.at.tombstone, record.raw_value)));
-            }
-            Ok(())
+                found.add(own, None);
+            };
+            let scanned = DatabaseRecords::new(&db).scan(&mut |record| {
+                let at = (record.at.revision.main, record.at.revision.sub);
+                if at.0 <= through {
+                    take(Some(Entry::of(at, record.at.tombstone, record.raw_value)));
+                }
+                Ok(())
+            });
+            take(None);
+            scanned.map_err(failed).and(stored)?;
+            let count = Some(found.total(through)).filter(|count| *count > 0);
+            let describe = |count| text::count(count, "record");
+            Ok::<_, RecoverError>(count.map(|it| {
+                format!("this node's data differs from the {origin}'s in {}", describe(it))
+            }))
         });
-        take(None);
-        scanned.map_err(failed).and(stored)?;
-        let count = Some(found.total(through)).filter(|count| *count > 0);
-        let describe = |count| text::count(count, "record");
-        Ok::<_, RecoverError>(
-            count
-                .map(|it| format!("this node's data differs from the vault's in {}", describe(it))),
-        )
-    });
     let Some(fault) = fault.await? else { return Ok(()) };
     Err(RecoverError::Unfit(format!(
         "{fault}, so it is not continued. Recover on another survivor, or choose: --revision \
-         {revision} restores the vault's data; --survivor continues from this node's all the same, \
-         revision {}",
+         {revision} restores the {origin}'s data; --survivor continues from this node's all the \
+         same, revision {}",
         data.revision
     )))
 }

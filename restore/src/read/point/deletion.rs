@@ -14,6 +14,7 @@ use crate::read::browse::{
 };
 use crate::read::select::Selected;
 use crate::support::note::Note;
+use crate::support::origin::Origin;
 use crate::support::text;
 
 /// Deletions below a prefix belong together if they are at most this far apart: in time or, if
@@ -41,11 +42,18 @@ impl Points<'_> {
     #[holdfast_vault::boxed]
     pub async fn before_delete(&self, keys: Keys) -> Result<Selected, PointError> {
         let mut history = KeyHistory::new(self.chain, &self.restorable, keys.clone());
+        let origin = Origin::of(self.chain);
         let last = loop {
             match history.next().await? {
                 Some(change) if change.is_of_deletion() => break change,
                 Some(_) => {}
-                None => return Err(PointError::NotDeleted(history.obstacles().first().cloned())),
+                None => {
+                    let obstacle = history.obstacles().first().cloned();
+                    return Err(match origin {
+                        Origin::Vault => PointError::NotDeleted(obstacle),
+                        Origin::File => PointError::NotDeletedInFile(obstacle),
+                    });
+                }
             }
         };
         let revision = last.entry.mod_revision;
@@ -55,7 +63,10 @@ impl Points<'_> {
         let (Beginning { first, warnings }, what) = match keys {
             Keys::Exact(_) | Keys::Chosen(_) => {
                 let what = if last.deleted { "was deleted" } else { "was still terminating" };
-                (beginning(history, last).await?, format!("the key {what} in revision {revision}"))
+                (
+                    beginning(origin, history, last).await?,
+                    format!("the key {what} in revision {revision}"),
+                )
             }
             Keys::Prefix(prefix) => self.series(history, last, prefix).await?,
         };
@@ -140,7 +151,7 @@ impl Points<'_> {
             let mut history = KeyHistory::new(self.chain, &self.restorable, Keys::Exact(key));
             while let Some(change) = history.next().await? {
                 if change.entry.mod_revision == revision && change.lineage == lineage {
-                    let earlier = beginning(history, change).await?;
+                    let earlier = beginning(Origin::of(self.chain), history, change).await?;
                     found.warnings.extend(earlier.warnings);
                     if earlier.first.entry.mod_revision < found.first.entry.mod_revision {
                         found.first = earlier.first;
@@ -184,7 +195,11 @@ const ENCRYPTED: &str = "the API server has encrypted the value, so it is unknow
     a deletionTimestamp already; `holdfast log KEY` lists the writes before the deletion";
 
 /// Walks back from `last` through the writes of its key that carry a `deletionTimestamp`.
-async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Beginning, BrowseError> {
+async fn beginning(
+    origin: Origin,
+    mut history: KeyHistory<'_>,
+    last: KeyChange,
+) -> Result<Beginning, BrowseError> {
     let (mut first, obstacles) = (last, history.obstacles().len());
     let mut warnings = Vec::new();
     while first.deleted || first.entry.version > 1 {
@@ -209,7 +224,7 @@ async fn beginning(mut history: KeyHistory<'_>, last: KeyChange) -> Result<Begin
                 if !follows || history.obstacles().len() > obstacles {
                     let revision = first.entry.mod_revision;
                     warnings.push(format!(
-                        "the vault lacks writes of the key before revision {revision}, so its \
+                        "the {origin} lacks writes of the key before revision {revision}, so its \
                          deletion may have begun earlier"
                     ));
                 } else if matches!(entry, Some((Lifecycle::Encrypted, 2..))) {
