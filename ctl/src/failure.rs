@@ -2,10 +2,8 @@
 //!
 //! What must hold: the message contains no password or token.
 
+use holdfast_api::client::Mark;
 use tonic::{Code, Status};
-
-/// The message of a refused login begins with this; the endpoint follows.
-const LOGIN: &str = "login at ";
 
 /// Why a verb failed.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +69,7 @@ impl Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Failure {
         // Upstream's client logs in when it connects, so a refused login is a connection error.
-        let code = if status.message().starts_with(LOGIN) { 2 } else { 1 };
+        let code = if Mark::LoginRefused.is_on(&status) { 2 } else { 1 };
         Failure::new(code, status_message(&status))
     }
 }
@@ -82,7 +80,7 @@ pub(crate) fn status_message(status: &Status) -> String {
     let text = status.message();
     if let Some(at) = text.find("etcdserver: ") {
         // The message of a refused login has the endpoint before etcd's text.
-        if at == 0 || text.starts_with(LOGIN) {
+        if at == 0 || Mark::LoginRefused.is_on(status) {
             return text[at..].to_owned();
         }
     }
@@ -103,7 +101,7 @@ mod tests {
         let ours = "etcdserver: permission denied";
         assert_eq!(output(Code::PermissionDenied, ours), ours);
         let login = format!("login at http://a:1: {ours}");
-        assert_eq!(output(Code::InvalidArgument, &login), ours);
+        assert_eq!(status_message(&Mark::LoginRefused.on(Status::invalid_argument(login))), ours);
         assert_eq!(output(Code::DeadlineExceeded, "late"), "context deadline exceeded");
         assert_eq!(
             output(Code::Unimplemented, "no etcdserver: here"),

@@ -393,6 +393,7 @@ async fn object_locks(config: &Config, vault: &VaultPlace) -> Vec<Finding> {
 async fn try_store(field: &str, store: &Store, token: &str) -> Vec<Finding> {
     let report = doctor::examine(store, token, jiff::Timestamp::now().as_millisecond()).await;
     let wrong = report.outcomes.iter().filter(|outcome| outcome.verdict != Verdict::Pass);
+    let works = wrong.clone().all(|outcome| report.unchecked.contains(&outcome.check));
     let mut findings: Vec<Finding> = wrong
         .map(|outcome| Finding {
             check: format!("{field}, {}", outcome.check),
@@ -401,7 +402,7 @@ async fn try_store(field: &str, store: &Store, token: &str) -> Vec<Finding> {
             advice: outcome.advice.to_owned(),
         })
         .collect();
-    if findings.iter().all(|finding| finding.detail.starts_with("not checked")) {
+    if works {
         let detail = format!("{}: objects can be written, read and deleted", report.address);
         findings.push(Finding::pass(field, detail));
     }

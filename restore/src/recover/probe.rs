@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use holdfast_api::client::{Client, ClientConfig, ClientError};
+use holdfast_api::client::{Client, ClientConfig, ClientError, Mark};
 use holdfast_api::etcdserverpb::{Member, MemberListRequest, RangeRequest};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -105,7 +105,7 @@ impl Prober<'_> {
         match (asked, connect(url).await) {
             (Ok(seen), _) => seen,
             (_, Err(reason)) => Seen::Absent(reason),
-            (Err(error), _) if error.to_string().contains("does not know the CA") => {
+            (Err(error), _) if error.has(Mark::UnknownAuthority) => {
                 Seen::Absent("a server of another certificate authority is there".to_owned())
             }
             (Err(error), _) if error.is_temporary() && !error.needs_other_settings() => {

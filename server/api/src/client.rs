@@ -11,6 +11,7 @@ mod config;
 mod error;
 mod fault;
 mod login;
+mod mark;
 mod route;
 mod socket;
 mod tls;
@@ -18,6 +19,7 @@ mod transport;
 
 pub use config::{ClientConfig, Credentials, DEFAULT_MAX_MESSAGE_BYTES, Pem, Tls};
 pub use error::ClientError;
+pub use mark::Mark;
 pub use socket::MOST_SOCKET_PATH_BYTES;
 pub use tls::{check_server_name, server_verifier};
 pub use transport::Transport;

@@ -123,7 +123,7 @@ impl Flag {
     }
 }
 
-/// The sections of `--help`.
+/// The sections of `--help`, which leaves out the last one.
 pub(crate) const SECTIONS: [Section; 6] = [
     Section { title: "Member", flags: member::MEMBER },
     Section { title: "Clustering", flags: member::CLUSTERING },
@@ -153,7 +153,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Flag> {
 /// The text of `--help`.
 pub(crate) fn help() -> String {
     let mut text = String::new();
-    for section in SECTIONS.iter().filter(|section| !section.title.starts_with("No effect")) {
+    let [listed @ .., _ignored] = &SECTIONS;
+    for section in listed {
         text.push_str(&format!("\n{}:\n", section.title));
         for flag in section.flags {
             text.push_str(&format!("  --{} '{}'\n    {}", flag.name, flag.default, flag.help));

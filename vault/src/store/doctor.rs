@@ -44,6 +44,9 @@ pub struct DoctorReport {
     pub outcomes: Vec<CheckOutcome>,
     /// The store's clock minus this machine's, in milliseconds; `None`: not measured.
     pub clock_ahead_ms: Option<i64>,
+    /// The checks that warn only because this kind of store gives no answer to them.
+    #[serde(skip)]
+    pub unchecked: Vec<&'static str>,
 }
 
 impl DoctorReport {
@@ -62,8 +65,13 @@ impl DoctorReport {
 /// Errors of the store become failed checks, so the report is always complete.
 #[crate::boxed]
 pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
-    let mut doctor =
-        Doctor { store, folder: format!("doctor/{token}"), outcomes: vec![], clock_ahead_ms: None };
+    let mut doctor = Doctor {
+        store,
+        folder: format!("doctor/{token}"),
+        outcomes: vec![],
+        clock_ahead_ms: None,
+        unchecked: vec![],
+    };
     doctor.check_write_and_read(now_ms).await;
     // If the first write and read fail, all other checks would report the same.
     if doctor.outcomes.iter().all(|outcome| outcome.verdict != Verdict::Fail) {
@@ -82,6 +90,7 @@ pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
         address: store.address().to_owned(),
         outcomes: doctor.outcomes,
         clock_ahead_ms: doctor.clock_ahead_ms,
+        unchecked: doctor.unchecked,
     }
 }
 
@@ -115,6 +124,7 @@ struct Doctor<'a> {
     folder: String,
     outcomes: Vec<CheckOutcome>,
     clock_ahead_ms: Option<i64>,
+    unchecked: Vec<&'static str>,
 }
 
 const UNSAFE: &str = "use another store as the authority; this one can only have a replica";
@@ -203,6 +213,7 @@ impl Doctor<'_> {
                 "add a lifecycle rule that expires noncurrent versions after the grace period",
             )
         } else if self.store.may_refuse_overwrites() {
+            self.unchecked.push("versions");
             (
                 Verdict::Warn,
                 "not checked: this service does not tell whether it keeps deleted objects",

@@ -1,6 +1,6 @@
 //! Errors of the client. Each message says what failed, where, and what to do next.
 
-use super::fault;
+use super::mark::Mark;
 use std::error::Error;
 use std::path::PathBuf;
 use tonic::{Code, Status};
@@ -87,7 +87,12 @@ impl ClientError {
 
     /// Whether the connection failed for its TLS settings, which no further attempt changes.
     pub fn needs_other_settings(&self) -> bool {
-        matches!(self, ClientError::Call { status, .. } if fault::is_certain(status.message()))
+        self.has(Mark::Advised) && !self.has(Mark::Guessed)
+    }
+
+    /// Whether a call has failed with this mark.
+    pub fn has(&self, mark: Mark) -> bool {
+        matches!(self, ClientError::Call { status, .. } if mark.is_on(status))
     }
 
     /// Whether a later attempt or another endpoint can help.
@@ -125,7 +130,7 @@ fn message<'a>(endpoint: &str, status: &'a Status) -> &'a str {
 
 /// The code and the next step, unless the message already has them.
 fn code_and_advice(status: &Status) -> String {
-    if fault::has_advice(status.message()) {
+    if Mark::Advised.is_on(status) {
         return String::new();
     }
     format!(" ({:?}){}", status.code(), advice(status))
@@ -177,7 +182,8 @@ mod tests {
         }
         assert!(error.is_temporary());
         let twice = Status::unavailable("https://cp1:2379: it is so: set that (--cert)");
-        let text = ClientError::call("https://cp1:2379", "Status", twice).to_string();
+        let text =
+            ClientError::call("https://cp1:2379", "Status", Mark::Advised.on(twice)).to_string();
         assert_eq!(text, "Status at https://cp1:2379 failed: it is so: set that (--cert)");
         let refused = ClientError::call("x", "Put", Status::permission_denied("no"));
         assert!(!refused.is_temporary());

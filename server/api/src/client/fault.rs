@@ -1,11 +1,12 @@
 //! Explains why a connection could not be made, or broke before the first answer: the cause, what
 //! to do, and the setting of the agent with its command-line flag.
 //!
-//! What must hold: each message names a flag in parentheses. `error.rs` recognises these messages
-//! by it and adds no advice of its own. A message stays until the next connection succeeds or
+//! What must hold: each message names a flag in parentheses, because `error.rs` adds no advice of
+//! its own to these messages. A message stays until the next connection succeeds or
 //! fails, since many calls read it. With TLS 1.3 a server checks the client's certificate after the
 //! handshake, so its refusal arrives in the place of the first answer.
 
+use super::mark::Mark;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,9 +18,12 @@ use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, SignatureScheme};
+use tonic::Status;
 
-/// Every message of this file contains this text, and no server's message does.
-const FLAG: &str = " (--";
+/// DecryptError: the server's CA has the same name but another key, as after a second
+/// `kubeadm init`.
+const UNKNOWN_AUTHORITY: [AlertDescription; 2] =
+    [AlertDescription::UnknownCA, AlertDescription::DecryptError];
 
 const NO_CERTIFICATE: &str = "the server requires a client certificate and none is given: set \
     etcd.certFile and etcd.keyFile (--cert and --key); kubeadm's are \
@@ -35,19 +39,32 @@ const NO_TLS: &str = "the server does not speak TLS: write http:// in etcd.endpo
 const MAY_BE_NO_TLS: &str = "the server ended the connection in the TLS handshake: if it does not \
     speak TLS, write http:// in etcd.endpoints (--endpoints) and leave out the certificates";
 
-/// Whether a message already contains the cause and the advice.
-pub(super) fn has_advice(text: &str) -> bool {
-    text.contains(FLAG)
+/// The cause of a failed connection, with advice.
+#[derive(Debug, Clone)]
+struct Reason {
+    message: String,
+    mark: Option<Mark>,
 }
 
-/// Whether a message names a cause that is certain. A member that stops closes connections too.
-pub(super) fn is_certain(text: &str) -> bool {
-    has_advice(text) && !text.contains(MAY_SPEAK_TLS) && !text.contains(MAY_BE_NO_TLS)
+impl Reason {
+    fn certain(message: &str) -> Reason {
+        Reason { message: message.to_owned(), mark: None }
+    }
+
+    fn guessed(message: &str) -> Reason {
+        Reason { message: message.to_owned(), mark: Some(Mark::Guessed) }
+    }
+
+    fn of_tls(error: &Error, own: &ClientCertificate) -> Reason {
+        let is_unknown = !own.is_missing()
+            && matches!(error, Error::AlertReceived(alert) if UNKNOWN_AUTHORITY.contains(alert));
+        Reason { message: explain(error, own), mark: is_unknown.then_some(Mark::UnknownAuthority) }
+    }
 }
 
 /// Why the last connection to an endpoint failed, if it did and the reason is known.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Fault(Arc<Mutex<Option<String>>>);
+pub(super) struct Fault(Arc<Mutex<Option<Reason>>>);
 
 impl Fault {
     /// Clears the message after a connection that works, or one that failed for an unknown reason.
@@ -56,19 +73,27 @@ impl Fault {
     }
 
     /// Why the last connection failed, if that is known.
-    pub(super) fn message(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn status(&self, endpoint: &str) -> Option<Status> {
+        let Reason { message, mark } =
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let status = Mark::Advised.on(Status::unavailable(format!("{endpoint}: {message}")));
+        Some(match mark {
+            Some(mark) => mark.on(status),
+            None => status,
+        })
     }
 
-    fn set(&self, words: impl Into<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(words.into());
+    fn set(&self, reason: Reason) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
     }
 
     /// Records why a TLS handshake failed.
     pub(super) fn record_handshake_error(&self, error: &io::Error, own: &ClientCertificate) {
         match tls_error(error) {
-            Some(error) => self.set(explain(error, own)),
-            None if error.kind() == io::ErrorKind::UnexpectedEof => self.set(MAY_BE_NO_TLS),
+            Some(error) => self.set(Reason::of_tls(error, own)),
+            None if error.kind() == io::ErrorKind::UnexpectedEof => {
+                self.set(Reason::guessed(MAY_BE_NO_TLS))
+            }
             None => self.clear(),
         }
     }
@@ -133,9 +158,7 @@ fn refused_by_server(alert: AlertDescription, own: &ClientCertificate) -> String
             certs renew`"
                 .to_owned()
         }
-        // DecryptError: the server's CA has the same name but another key, as after a second
-        // `kubeadm init`.
-        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+        alert if UNKNOWN_AUTHORITY.contains(&alert) => {
             "the server does not know the CA that signed our client certificate: etcd.certFile \
             (--cert) needs a certificate that is signed by a CA of the server's --trusted-ca-file"
                 .to_owned()
@@ -220,28 +243,28 @@ impl<S> Observed<S> {
         let text = String::from_utf8_lossy(bytes);
         // A TLS alert, or the HTTP/1 answer of Go's TLS server to a plain request.
         if bytes.starts_with(&[0x15, 0x03]) || text.contains("to an HTTPS server") {
-            self.record_reason(SPEAKS_TLS.to_owned());
+            self.record_reason(Reason::certain(SPEAKS_TLS));
         } else if text.starts_with("HTTP/1.") {
-            self.record_reason(NO_ETCD.to_owned());
+            self.record_reason(Reason::certain(NO_ETCD));
         } else {
             self.fault.clear();
         }
     }
 
     fn record_break(&mut self, error: Option<&io::Error>) {
-        let words = match (&self.own, error.and_then(tls_error)) {
-            (Some(own), Some(error)) => explain(error, own),
+        let reason = match (&self.own, error.and_then(tls_error)) {
+            (Some(own), Some(error)) => Reason::of_tls(error, own),
             _ if self.has_received => return,
-            (Some(own), None) if own.is_missing() => NO_CERTIFICATE.to_owned(),
-            (None, _) => MAY_SPEAK_TLS.to_owned(),
+            (Some(own), None) if own.is_missing() => Reason::certain(NO_CERTIFICATE),
+            (None, _) => Reason::guessed(MAY_SPEAK_TLS),
             _ => return self.fault.clear(),
         };
-        self.record_reason(words);
+        self.record_reason(reason);
     }
 
-    fn record_reason(&mut self, message: String) {
+    fn record_reason(&mut self, reason: Reason) {
         if !self.has_reason {
-            self.fault.set(message);
+            self.fault.set(reason);
         }
         self.has_reason = true;
     }
@@ -358,11 +381,11 @@ mod tests {
             (Error::General("odd".to_owned()), &given, "odd"),
         ] {
             let words = explain(&error, own);
-            assert!(words.contains(says) && has_advice(&words), "{words}");
+            assert!(words.contains(says) && words.contains(" (--"), "{words}");
             assert!(!words.contains("DnsName") && !words.contains("  "), "{words}");
         }
         for words in [SPEAKS_TLS, MAY_SPEAK_TLS, NO_ETCD, NO_TLS, MAY_BE_NO_TLS] {
-            assert!(has_advice(words) && !words.contains("  "), "{words}");
+            assert!(words.contains(" (--") && !words.contains("  "), "{words}");
         }
     }
 }

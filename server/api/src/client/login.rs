@@ -9,6 +9,7 @@
 //! A login is an entry in the cluster's log, so it needs a quorum; a client certificate does not.
 
 use super::config::Credentials;
+use super::mark::{Mark, inherit};
 use super::route::{Route, send};
 use crate::etcdserverpb::AuthenticateRequest;
 use crate::etcdserverpb::auth_client::AuthClient;
@@ -29,7 +30,6 @@ use tower::Service;
 /// How long one login may take, since bcrypt is slow on a busy member. Members without a quorum
 /// answer after 7 s; a call may take 10 s.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(9);
-const TOO_LONG: &str = "login takes too long";
 
 /// A user's current token.
 pub(super) struct Login {
@@ -37,7 +37,7 @@ pub(super) struct Login {
     /// The lock is held during a login, so that all calls wait for the same token.
     state: Mutex<Option<Token>>,
     /// Why the last login found no quorum, for calls that timed out while they waited for it.
-    no_quorum: StdMutex<Option<String>>,
+    no_quorum: StdMutex<Option<Status>>,
 }
 
 /// A token, or the fact that none is needed.
@@ -99,13 +99,12 @@ impl Login {
         let done = self.ask_for_token(routes, generation, state).await;
         let done = done.map_err(|status| self.explain(status));
         let no_quorum = done.as_ref().err().filter(|status| is_without_quorum(status));
-        let words = no_quorum.map(|status| status.message().to_owned());
-        *self.no_quorum.lock().unwrap_or_else(PoisonError::into_inner) = words;
+        *self.no_quorum.lock().unwrap_or_else(PoisonError::into_inner) = no_quorum.cloned();
         done
     }
 
     /// Why the last login found no quorum, if it found none.
-    pub(super) fn no_quorum(&self) -> Option<String> {
+    pub(super) fn no_quorum(&self) -> Option<Status> {
         self.no_quorum.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -114,11 +113,12 @@ impl Login {
             return status;
         }
         let (user, words) = (&self.credentials.user, status.message());
-        Status::unavailable(format!(
+        let explained = Status::unavailable(format!(
             "user {user} cannot log in ({words}): a login by password needs the cluster's quorum. A \
              client certificate with the common name root needs none: set etcd.certFile and \
              etcd.keyFile (--cert and --key) and leave out the user"
-        ))
+        ));
+        Mark::Advised.on(inherit(explained, &status))
     }
 
     async fn ask_for_token(
@@ -136,7 +136,8 @@ impl Login {
             let mut client = AuthClient::new(Direct(Arc::new(route.clone())));
             let call = tokio::time::timeout(LOGIN_TIMEOUT, client.authenticate(request));
             let answer = call.await.unwrap_or_else(|_| {
-                Err(Status::unavailable(format!("{}: {TOO_LONG}", route.endpoint)))
+                let message = format!("{}: login takes too long", route.endpoint);
+                Err(Mark::LoginTimeout.on(Status::unavailable(message)))
             });
             let header = match answer {
                 Ok(answer) => {
@@ -152,10 +153,10 @@ impl Login {
                     continue;
                 }
                 Err(status) => {
-                    return Err(Status::new(
+                    return Err(Mark::LoginRefused.on(Status::new(
                         status.code(),
                         format!("login at {}: {}", route.endpoint, status.message()),
-                    ));
+                    )));
                 }
             };
             return Ok(state.insert(Token { generation, header, issued: Instant::now() }).clone());
@@ -173,8 +174,8 @@ impl fmt::Debug for Login {
 /// Whether a login failed because the cluster has no quorum.
 fn is_without_quorum(status: &Status) -> bool {
     let text = status.message();
-    let signs = ["no leader", "etcdserver: request timed out", TOO_LONG];
-    signs.iter().any(|sign| text.contains(sign))
+    let signs = ["no leader", "etcdserver: request timed out"];
+    Mark::LoginTimeout.is_on(status) || signs.iter().any(|sign| text.contains(sign))
 }
 
 /// Whether a learner has refused a call. It was not applied.

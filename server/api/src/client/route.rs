@@ -79,9 +79,10 @@ pub(super) async fn send(
         Err(error) => Err(error),
     };
     answer.map_err(|error| {
-        let words = route.fault.message().unwrap_or_else(|| chain(&error));
-        let words = format!("{}: {words}", route.endpoint);
-        Failure { not_sent: is_connect(&error), status: Status::new(Code::Unavailable, words) }
+        let unexplained =
+            || Status::new(Code::Unavailable, format!("{}: {}", route.endpoint, chain(&error)));
+        let status = route.fault.status(&route.endpoint).unwrap_or_else(unexplained);
+        Failure { not_sent: is_connect(&error), status }
     })
 }
 

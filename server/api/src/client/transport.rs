@@ -13,6 +13,7 @@
 
 use super::choice::Choice;
 use super::login::{Login, Refusal, Token};
+use super::mark::inherit;
 use super::route::{Route, send};
 use crate::etcdserverpb::RangeRequest;
 use crate::etcdserverpb::kv_client::KvClient;
@@ -73,7 +74,7 @@ pub struct Transport {
     login: Option<Arc<Login>>,
     deadlines: Deadlines,
     /// Why the last attempt reached no endpoint.
-    unreached: Arc<Mutex<String>>,
+    unreached: Arc<Mutex<Option<Status>>>,
 }
 
 /// Metadata key of our own statuses for requests that no server has applied.
@@ -138,12 +139,11 @@ impl Transport {
             Ok(result) => result,
             Err(_) => {
                 let reason = unreached.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                let no_quorum = || login.and_then(|login| login.no_quorum()).unwrap_or_default();
-                let reason = if reason.is_empty() { no_quorum() } else { reason };
-                let because = if reason.is_empty() { "" } else { ": " };
-                let seconds = deadline.as_secs_f32();
-                let what = format!("no answer from {names} within {seconds} s{because}{reason}");
-                Err(Status::deadline_exceeded(what))
+                let reason = reason.or_else(|| login?.no_quorum());
+                let because = reason.as_ref().map(|reason| format!(": {}", reason.message()));
+                let (seconds, because) = (deadline.as_secs_f32(), because.unwrap_or_default());
+                let what = format!("no answer from {names} within {seconds} s{because}");
+                Err(reason.iter().fold(Status::deadline_exceeded(what), inherit))
             }
         }
     }
@@ -198,7 +198,7 @@ impl Transport {
 
     fn note_unreached(&self, status: &Status) {
         let mut reason = self.unreached.lock().unwrap_or_else(PoisonError::into_inner);
-        status.message().clone_into(&mut reason);
+        *reason = Some(status.clone());
     }
 
     /// Sends a request, and again if a new token or a second attempt can help against a refusal.
@@ -266,12 +266,13 @@ impl Transport {
                     return Ok(answer);
                 }
                 Err(failure) if failure.not_sent || is_read => {
-                    reasons.push(failure.status.message().to_owned());
+                    reasons.push(failure.status);
                 }
                 Err(failure) => return Err(failure.status),
             }
         }
-        Err(not_done(Status::unavailable(reasons.join("; "))))
+        let message = Vec::from_iter(reasons.iter().map(Status::message)).join("; ");
+        Err(not_done(reasons.iter().fold(Status::unavailable(message), inherit)))
     }
 }
 

@@ -188,8 +188,8 @@ impl Access {
     fn record_opened(&self, opened: &OpenedSeed) {
         let seed = opened.seed.id();
         let mut all = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        let by = format!(" by {}", opened.by);
-        if !opened.by_first && !all.values().any(|it| it.ends_with(&by)) {
+        let by = opened.by.to_string();
+        if !opened.by_first && !all.values().any(|(_, key)| *key == by) {
             tracing::warn!(
                 %seed,
                 by = %opened.by,
@@ -201,7 +201,7 @@ impl Access {
             crate::proto::SeedKind::Index => "index",
             _ => "data",
         };
-        all.insert(seed, format!("{kind} seed {seed}{by}"));
+        all.insert(seed, (kind, by));
     }
 
     /// Reads the wraps in use of these seeds. Wraps that cannot be read under either name are left
