@@ -14,6 +14,7 @@ mod checks;
 pub mod contents;
 pub mod decide;
 pub mod distribution;
+pub mod elsewhere;
 pub mod execute;
 mod file;
 pub mod installation;

@@ -7,6 +7,7 @@ use super::replicas;
 use futures::future::join_all;
 use holdfast_agent::vaults;
 use holdfast_restore::note::Note;
+use holdfast_restore::recover::elsewhere::NewerState;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::{RecoveryPoint, Restorable};
@@ -23,7 +24,7 @@ pub(super) struct Elsewhere {
 pub(super) struct Newer {
     pub(super) warnings: Vec<Note>,
     /// The highest revision that a store is known to have beyond the vault, and the warning.
-    pub(super) certain: Option<(i64, String)>,
+    pub(super) certain: Option<NewerState>,
 }
 
 impl Elsewhere {
@@ -90,6 +91,7 @@ impl Elsewhere {
         };
         let found = join_all(self.stores.iter().map(look)).await.into_iter().flatten();
         let certain = found.clone().filter_map(Result::ok).max();
+        let certain = certain.map(|(revision, text)| NewerState { revision, text });
         let mut warnings = Vec::from_iter(found.map(|it| it.map_or_else(|text| text, |it| it.1)));
         let waiting = spooled.into_iter().filter(|place| own.log.size(*place).is_none()).count();
         if waiting > 0 {

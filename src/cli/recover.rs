@@ -13,8 +13,9 @@ use holdfast_agent::log::rival::evidence_of_busy_cluster;
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::recover::decide::{Decision, Refusal, Situation, Way, decide_from};
+use holdfast_restore::recover::decide::{Refusal, decide_from};
 use holdfast_restore::recover::distribution::Preparation;
+use holdfast_restore::recover::elsewhere::{NewerState, check_silence};
 use holdfast_restore::recover::installation::Supply;
 use holdfast_restore::recover::plan::Recovery;
 use holdfast_restore::recover::prepare::Identity;
@@ -172,7 +173,7 @@ impl Run<'_> {
         &self,
         (vault, place): (&Vault, Option<&mut VaultPlace>),
         node: &Node,
-    ) -> anyhow::Result<(Selected, Option<(i64, String)>)> {
+    ) -> anyhow::Result<(Selected, Option<NewerState>)> {
         let source = &self.arguments.source;
         let Some(place) = place else {
             return Ok((source.which.select(vault.chain()).await?, None));
@@ -196,9 +197,8 @@ impl Run<'_> {
         if let Some(program) = node.prepared.layout().distribution {
             let prepared =
                 Preparation::plan(&mut vault, selected, (node, program), &request).await?;
-            if let Some((_, text)) = newer.filter(|_| !request.has_moment && request.join.is_none())
-            {
-                bail!("{text}, or give --revision {} to do without it", prepared.plan.revision);
+            if let Some(newer) = newer {
+                newer.check_distribution(&request, prepared.plan.revision)?;
             }
             return self.prepare(prepared).await;
         }
@@ -212,7 +212,9 @@ impl Run<'_> {
             lost.extend(names.iter().cloned());
         }
         let decision = decide_from(origin, &survey.situation, &lost).map_err(refused)?;
-        check_newer(newer, &survey.situation, decision.way)?;
+        if let Some(newer) = newer {
+            newer.check(&survey.situation, decision.way)?;
+        }
         let mut recovery = survey.plan(&vault, decision.clone()).await?;
         self.report["plan"] = json!(recovery.plan);
         self.say(format_args!("\n{}", recovery.plan));
@@ -236,8 +238,10 @@ impl Run<'_> {
                 "nothing was changed: the members have changed meanwhile; run this again"
             );
         }
-        if let Some(place) = &place {
-            check_silence(place, &mut vault, &recovery, &decision).await?;
+        if let Some(place) = place.filter(|place| !place.is_past()) {
+            let log = place.config.and_then(|config| config.revision_log).unwrap_or_default();
+            let evidence = evidence_of_busy_cluster(log, &mut vault);
+            check_silence(&recovery.survey.situation, decision.way, evidence).await?;
         }
         self.execute(recovery).await
     }
@@ -337,37 +341,4 @@ fn confirm_lost(names: &[String]) -> anyhow::Result<()> {
     let typed = BTreeSet::from_iter(answer.split([',', ' ']).filter(|it| !it.is_empty()));
     ensure!(typed == names.iter().map(String::as_str).collect(), "nothing was changed");
     Ok(())
-}
-
-/// A new cluster must not begin below what another store has, unless the operator has chosen.
-fn check_newer(newer: Option<(i64, String)>, seen: &Situation, way: Way) -> anyhow::Result<()> {
-    let is_chosen = seen.has_moment || seen.keeps_survivor;
-    let Some((revision, text)) = newer.filter(|_| !is_chosen) else { return Ok(()) };
-    match (way, seen.local.data()) {
-        (Way::Restore, _) => bail!("{text}, or give --revision {} to do without it", seen.revision),
-        (Way::Survivor, Some(own)) if own.revision < revision => {
-            bail!("{text}, or give --survivor to do without it")
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Members that give no answer here may still reach the store.
-async fn check_silence(
-    place: &VaultPlace,
-    vault: &mut Vault,
-    recovery: &Recovery,
-    decision: &Decision,
-) -> anyhow::Result<()> {
-    let is_new_cluster = matches!(decision.way, Way::Restore | Way::Survivor);
-    if !is_new_cluster || place.is_past() || recovery.survey.situation.local.living().is_some() {
-        return Ok(());
-    }
-    let log = place.config.as_ref().and_then(|config| config.revision_log).unwrap_or_default();
-    match evidence_of_busy_cluster(log, vault).await? {
-        Some(sign) => bail!(
-            "nothing was changed: the cluster lives, although this machine cannot reach it: {sign}"
-        ),
-        None => Ok(()),
-    }
 }

@@ -5,6 +5,7 @@ use super::newer::Elsewhere;
 use super::now_ms;
 use super::point::PointArguments;
 use clap::Args;
+use holdfast_restore::recover::elsewhere::NewerState;
 use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -46,7 +47,7 @@ impl SourceArguments {
         &self,
         place: &VaultPlace,
         vault: &Vault,
-    ) -> anyhow::Result<(Selected, Option<(i64, String)>)> {
+    ) -> anyhow::Result<(Selected, Option<NewerState>)> {
         let elsewhere = Elsewhere::of(place)?;
         let hidden = VaultPlace::warn_of_hidden(vault, LogSearch::Missing);
         let (selected, newer, _) = tokio::join!(
