@@ -6,6 +6,8 @@
 
 pub mod damage;
 pub mod drills;
+pub mod keys;
+pub mod manual_prune;
 pub mod verify;
 
 use crate::config::credentials::Credentials;

@@ -1,15 +1,13 @@
 //! `holdfast vault keys`, `recovery-key` and `rewrap`.
 
-use crate::cli::access::{self, VaultArguments};
+use crate::cli::access::VaultArguments;
 use crate::cli::replicas;
 use crate::cli::table::table;
 use clap::Args;
 use comfy_table::Cell;
-use holdfast_agent::vaults::VaultPlace;
+use holdfast_agent::vaults::keys::{Need, OtherNeeds, misplaces_recovery_key};
 use holdfast_restore::text;
-use holdfast_vault::Vault;
 use holdfast_vault::format::SystemEntropy;
-use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::rewrap::KeyUse;
 use std::process::ExitCode;
@@ -28,8 +26,12 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     let replicas = replicas::of(&place)?;
     let vault = place.open().await?;
     let uses = vault.key_uses().await?;
-    let needs = OtherNeeds::of_replicas(&vault, &uses, &replicas).await;
-    let others = OtherNeeds::of_clusters(&place, &vault, &uses).await?;
+    let mut needs = OtherNeeds::default();
+    for replica in &replicas {
+        let read = replicas::read(&vault, replica, async |copy| Ok(copy.key_uses().await?)).await;
+        needs.add_replica(&replica.address, read, &uses);
+    }
+    let others = OtherNeeds::of_clusters(&place.place, &vault, &uses).await?;
     let mut table =
         table(&["provider", "key id", "opens", "only it opens", "data encrypted with it", ""]);
     for line in uses {
@@ -37,19 +39,7 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
             (kind, "") => kind.to_owned(),
             (kind, name) => format!("{kind} {name}"),
         };
-        let remark = match (line.current, line.seeds, line.condemned_wraps) {
-            (true, ..) => "in use for new data".to_owned(),
-            (_, 1.., _) if &*line.provider_kind == RECOVERY => "on paper".to_owned(),
-            (_, 0, _) if others.has(&line) => "still needed by another cluster".to_owned(),
-            (_, 0, _) if needs.has(&line) => "still needed by a replica".to_owned(),
-            (_, 0, _) if others.is_unknown => "keep it if another cluster may need it".to_owned(),
-            (_, 0, _) if needs.is_unknown => "keep it until every replica can be read".to_owned(),
-            (_, 0, old) => format!(
-                "not needed; {} until the grace period ends",
-                text::count(old, "old wrapped key")
-            ),
-            _ => "still needed: run `holdfast vault rewrap` before you remove it".to_owned(),
-        };
+        let remark = remark(Need::of(&line, &others, &needs), &line);
         table.add_row(
             [
                 provider,
@@ -80,97 +70,22 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keys that this chain does not need, but a replica without its rewrap, or another chain.
-#[derive(Default)]
-struct OtherNeeds {
-    keys: Vec<KeyUse>,
-    /// One of them could not be read.
-    is_unknown: bool,
-    remarks: Vec<String>,
-}
-
-impl OtherNeeds {
-    fn has(&self, key: &KeyUse) -> bool {
-        self.keys.iter().any(|needed| is_same_key(needed, key))
-    }
-
-    async fn of_clusters(
-        place: &access::VaultPlace,
-        vault: &Vault,
-        uses: &[KeyUse],
-    ) -> anyhow::Result<OtherNeeds> {
-        let mut needs = OtherNeeds::default();
-
-        for id in vault.other_clusters().await? {
-            let reading = async {
-                let options =
-                    VaultOptions { cluster: Some(id), cluster_text: None, ..place.place.options() };
-                anyhow::Ok(Vault::open(vault.store().clone(), options).await?.key_uses().await?)
-            };
-            match reading.await {
-                Ok(keys) => {
-                    for key in
-                        needed_only_by(keys, uses).filter(|key| key.provider_kind != RECOVERY)
-                    {
-                        needs.remarks.push(format!(
-                            "The cluster {id} in this vault still needs the key {}: run `holdfast \
-                             vault rewrap --cluster {id}` with its configuration, or with --from \
-                             and --keys. Or keep the key.",
-                            key.key_id
-                        ));
-                        needs.keys.push(key);
-                    }
-                }
-                Err(error) => {
-                    needs.is_unknown = true;
-                    needs
-                        .remarks
-                        .push(format!("The cluster {id} in this vault cannot be read: {error}"));
-                }
-            }
+fn remark(need: Need, key: &KeyUse) -> String {
+    let text = match need {
+        Need::Current => "in use for new data",
+        Need::Paper => "on paper",
+        Need::UntilRewrap => "still needed: run `holdfast vault rewrap` before you remove it",
+        Need::OtherCluster => "still needed by another cluster",
+        Need::Replica => "still needed by a replica",
+        Need::UnreadCluster => "keep it if another cluster may need it",
+        Need::UnreadReplica => "keep it until every replica can be read",
+        Need::Nobody => {
+            let old = text::count(key.condemned_wraps, "old wrapped key");
+            return format!("not needed; {old} until the grace period ends");
         }
-        Ok(needs)
-    }
-
-    async fn of_replicas(vault: &Vault, uses: &[KeyUse], replicas: &[VaultPlace]) -> OtherNeeds {
-        let mut needs = OtherNeeds::default();
-        for replica in replicas {
-            let address = &replica.address;
-            match replicas::read(vault, replica, async |copy| Ok(copy.key_uses().await?)).await {
-                Ok(keys) => {
-                    for key in needed_only_by(keys, uses) {
-                        needs.remarks.push(format!(
-                            "The replica {address} lacks the rewrap and still needs the key {}. The \
-                             agent updates it, and so does `holdfast vault copy --to {address}`.",
-                            key.key_id
-                        ));
-                        needs.keys.push(key);
-                    }
-                }
-                Err(error) => {
-                    needs.is_unknown = true;
-                    needs.remarks.push(format!(
-                        "The replica {address} cannot be read, and may need an old key: {error}"
-                    ));
-                }
-            }
-        }
-        needs
-    }
+    };
+    text.to_owned()
 }
-
-/// The keys that `other` needs and `own` does not.
-fn needed_only_by(other: Vec<KeyUse>, own: &[KeyUse]) -> impl Iterator<Item = KeyUse> {
-    let is_own = |key: &KeyUse| own.iter().any(|own| own.seeds > 0 && is_same_key(own, key));
-    other.into_iter().filter(move |key| key.seeds > 0 && !is_own(key))
-}
-
-fn is_same_key(a: &KeyUse, b: &KeyUse) -> bool {
-    (&a.provider_kind, &a.provider_name, &a.key_id)
-        == (&b.provider_kind, &b.provider_name, &b.key_id)
-}
-
-const RECOVERY: &str = "recovery";
 
 /// Creates a random recovery key.
 pub(crate) fn new_recovery() -> RecoveryKey {
@@ -208,12 +123,8 @@ pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCo
     let place = arguments.vault.resolve()?;
     let mut vault = place.open_to_write().await?;
     let (old_key, new_key) = (vault.recovery_key(), vault.other_recovery_key());
-    let is_other_cluster =
-        |text: &String| vault.relief_of().is_none() && !vault.is_selected_by(text);
-    if let Some(own) = place.configured.as_ref().filter(|own| own.recovery_recipient.is_some())
-        && new_key.is_some()
-        && (own.store_number(&place.place.address).is_none()
-            || own.cluster_id.as_ref().is_some_and(is_other_cluster))
+    if let Some(config) = &place.configured
+        && misplaces_recovery_key(config, &place.place.address, &vault)
     {
         anyhow::bail!(
             "this would give the configuration's recovery key to another cluster. Use that \

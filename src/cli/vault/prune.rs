@@ -4,16 +4,17 @@ use crate::cli::access::VaultArguments;
 use crate::cli::table::table;
 use clap::Args;
 use comfy_table::Cell;
-use holdfast_agent::config::Config;
 use holdfast_agent::report::notes;
 use holdfast_agent::vaults::damage;
 use holdfast_agent::vaults::drills;
+use holdfast_agent::vaults::manual_prune::{
+    Choice, Request, choose, guard_against_weakening, options,
+};
 use holdfast_policies::duration;
-use holdfast_policies::prune::Grace;
 use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
-use holdfast_vault::prune::{AgentPolicy, History, Plan, Precautions, PruneOptions, PruneReport};
+use holdfast_vault::prune::{Plan, PruneReport};
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -69,9 +70,7 @@ pub(crate) struct KeepArguments {
 }
 
 impl KeepArguments {
-    /// The policy from the flags; `None` without any. How long older lineages are kept has no flag
-    /// and comes from `others`.
-    fn policy(&self, others: &RetentionPolicy) -> Option<RetentionPolicy> {
+    fn request(&self) -> Request {
         let flags = [
             self.keep_last,
             self.keep_hourly,
@@ -81,99 +80,18 @@ impl KeepArguments {
             self.keep_yearly,
         ];
         let [last, hourly, daily, weekly, monthly, yearly] = flags.map(Option::unwrap_or_default);
-        let (within, lineages) = (None, others.lineages);
+        let (within, lineages) = (None, RetentionPolicy::default().lineages);
         let policy =
             RetentionPolicy { last, within, hourly, daily, weekly, monthly, yearly, lineages };
-        flags.iter().any(Option::is_some).then_some(policy)
+        let retention = flags.iter().any(Option::is_some).then_some(policy);
+        Request { retention, log_window: self.keep_log, ..Request::default() }
     }
 }
 
-/// The policy that applies, and where it comes from.
-struct Choice {
-    policy: AgentPolicy,
-    source: &'static str,
-    /// Whether the operator has said what to keep.
-    is_confirmed: bool,
-}
-
-/// Uses the flags' policy, else the configuration's, else the agent's, else the default. Time zone
-/// and grace period always come from the policy that applies without flags.
-fn choose(keep: &KeepArguments, config: Option<&Config>, agent: Option<AgentPolicy>) -> Choice {
-    let (policy, source) = match (config, agent) {
-        (Some(config), _) if config.retention.is_some() => {
-            (config.agent_policy(), "the configuration")
-        }
-        (_, Some(agent)) => (agent, "the agent, which stored it in the vault"),
-        (Some(config), None) => (config.agent_policy(), "the default"),
-        (None, None) => (AgentPolicy::default(), "the default"),
-    };
-    match keep.policy(&policy.retention) {
-        Some(retention) => Choice {
-            policy: AgentPolicy { retention, ..policy },
-            source: "the flags",
-            is_confirmed: true,
-        },
-        None => {
-            Choice { policy, source, is_confirmed: config.is_some_and(|it| it.retention.is_some()) }
-        }
+impl PruneArguments {
+    fn request(&self) -> Request {
+        Request { grace: self.grace, orphans: self.orphans, ..self.keep.request() }
     }
-}
-
-/// The options of a prune. Whoever has taken over the agent's node can weaken what the vault
-/// records, so the strongest that any commit has counts wherever the operator has not spoken.
-fn options(
-    arguments: &PruneArguments,
-    config: Option<&Config>,
-    choice: Choice,
-    history: History,
-) -> PruneOptions {
-    let Choice { policy, is_confirmed, .. } = choice;
-    let own = config.filter(|config| config.retention.is_some());
-    let longest = history.policies.iter().map(|it| it.grace).fold(policy.grace, Duration::max);
-    let grace = arguments.grace.or(own.map(|config| config.prune.grace)).unwrap_or(longest);
-    let log_window_ms =
-        arguments.keep.keep_log.map(duration::millis).or(config.and_then(Config::log_window_ms));
-    // The pruning machine's configuration need not have the agent's schedule.
-    let first = history.policies.iter().find_map(|it| it.interval);
-    let intervals = first.into_iter().chain([policy.interval()]).collect();
-    let earlier = history.policies.into_iter().filter(|it| !is_confirmed && !policy.covers(it));
-    let precautions = Precautions {
-        earlier: earlier.collect(),
-        intervals,
-        window_ms: Some(log_window_ms.unwrap_or(history.window_ms)),
-        forgotten: history.forgotten,
-        keeps_commits: false,
-        doubts_floor: true,
-    };
-    PruneOptions {
-        zone: policy.zone,
-        grace: Grace { configured: grace, ..Grace::default() },
-        orphans: arguments.orphans,
-        log_window_ms,
-        precautions,
-        ..PruneOptions::new(policy.retention)
-    }
-}
-
-/// What the head has made weaker, and the operator has not confirmed.
-fn weakenings(vault: &Vault, options: &PruneOptions, is_grace_given: bool) -> Vec<String> {
-    let (precautions, grace) = (&options.precautions, options.grace.configured);
-    let policies = precautions.earlier.iter().map(|it| {
-        format!(
-            "{} (days in {}, rounds every {})",
-            it.retention,
-            it.zone,
-            duration::text(it.interval())
-        )
-    });
-    let is_shorter = !is_grace_given && vault.agent_policy().is_some_and(|it| it.grace < grace);
-    let recorded_ms = vault.head().revision_log.as_ref().map_or(0, |log| log.window_ms);
-    let window_ms =
-        precautions.window_ms.filter(|ms| options.log_window_ms.is_none() && recorded_ms < *ms);
-    policies
-        .chain(is_shorter.then(|| format!("a grace of {}", duration::text(grace))))
-        .chain(window_ms.map(|ms| format!("{} of revision log", text::span(ms))))
-        .collect()
 }
 
 pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode> {
@@ -181,7 +99,8 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     let config = place.config.clone();
     let mut vault =
         if arguments.plan_only { place.open().await? } else { place.open_to_write().await? };
-    let choice = choose(&arguments.keep, config.as_ref(), vault.agent_policy());
+    let request = arguments.request();
+    let choice = choose(&request, config.as_ref(), vault.agent_policy());
     let Choice { policy, source, .. } = &choice;
     println!(
         "Keeping {}; days are counted in {}. This policy comes from {source}.",
@@ -189,12 +108,9 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     );
     let mut history = vault.history().await?;
     let pins = std::mem::take(&mut history.pins);
-    let mut options = options(arguments, config.as_ref(), choice, history);
-    let is_grace_given =
-        arguments.grace.is_some() || config.as_ref().is_some_and(|it| it.retention.is_some());
-    let stronger = weakenings(&vault, &options, is_grace_given);
+    let mut options = options(&request, config.as_ref(), choice, history);
+    let stronger = guard_against_weakening(&vault, &request, config.as_ref(), &mut options);
     if !stronger.is_empty() {
-        options.precautions.keeps_commits = true;
         eprintln!(
             "Warning: the agent's policy has become weaker. This prune also keeps what it asked \
              for earlier: {}. If you made that change, confirm it with the --keep options and \
@@ -361,6 +277,8 @@ fn print_report(report: &PruneReport) {
 mod tests {
     use super::*;
     use clap::Parser;
+    use holdfast_agent::config::Config;
+    use holdfast_vault::prune::{AgentPolicy, History};
 
     #[derive(Parser)]
     struct Flags {
@@ -388,10 +306,10 @@ mod tests {
             ..AgentPolicy::default()
         };
         let precautions = |line: &[&str]| {
-            let arguments = Line::parse_from([&["prune"], line].concat()).arguments;
+            let request = Line::parse_from([&["prune"], line].concat()).arguments.request();
             let history = History { policies: vec![every(900), every(1)], ..History::default() };
-            let choice = choose(&arguments.keep, None, Some(every(1)));
-            options(&arguments, None, choice, history).precautions
+            let choice = choose(&request, None, Some(every(1)));
+            options(&request, None, choice, history).precautions
         };
         assert_eq!(precautions(&[]).earlier, [every(900)]);
         let flagged = precautions(&["--keep-last", "5"]);
@@ -403,7 +321,7 @@ mod tests {
 
     #[test]
     fn retention_policy_source_has_an_order_of_precedence() {
-        let flags = |line: &[&str]| Flags::parse_from([&["prune"], line].concat()).keep;
+        let flags = |line: &[&str]| Flags::parse_from([&["prune"], line].concat()).keep.request();
         let (none, three) = (flags(&[]), flags(&["--keep-last", "3"]));
         let daily = RetentionPolicy { daily: 30, last: 0, hourly: 0, ..RetentionPolicy::default() };
         let agent = AgentPolicy {
