@@ -14,6 +14,7 @@ mod initial_cluster;
 mod member_url;
 mod settings;
 mod values;
+pub mod variables;
 
 pub use discovery::{Discovery, DiscoveryService, without_secrets};
 pub use gates::Gates;

@@ -3,8 +3,6 @@
 //! The process becomes the bundled server, and a thread beside it has it promoted and compares its
 //! data. Whatever can be checked is checked before the cluster is changed.
 
-mod settings;
-
 use super::grow::EtcdArguments;
 use super::progress::{self, Progress};
 use super::restore::member::TlsArguments;
@@ -16,8 +14,11 @@ use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{ClusterQuota, GrowError, GrowEvent, MemberStart, NewMember};
 use holdfast_restore::node::Node;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::start::{PLACEHOLDER, TlsFiles};
+use holdfast_restore::start::{Certificate, PLACEHOLDER, TlsFiles};
 use holdfast_server::config::Config;
+use holdfast_server::config::variables::{
+    UNIT_SETTINGS, Variables, as_variables, of_unit, with_absolute_paths,
+};
 use holdfast_server::engine::EngineBoot;
 use holdfast_server::listen::check_ports;
 use holdfast_server::log::Logger;
@@ -25,7 +26,6 @@ use holdfast_server::member::Member;
 use holdfast_server::metrics::Metrics;
 use holdfast_server::run::{Boot, Started};
 use holdfast_server::tls::ServerTls;
-use settings::{UNIT_SETTINGS, Variables, as_variables, with_absolute_paths};
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -103,7 +103,7 @@ impl Launch<'_> {
         }
         self.variables.correct(&mut command);
         command.extend(self.arguments.server_flags.iter().cloned());
-        self.variables.allow_auto_tls(&mut command);
+        self.variables.allow_auto_tls(&mut command, PLACEHOLDER);
         command
     }
 
@@ -165,8 +165,8 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     let (name, peer_urls, client_urls) = (name.clone(), peer_urls.clone(), client_urls.clone());
     let member = NewMember { name, peer_urls, client_urls };
     let variables = Variables(server::environment());
-    let tls = arguments.tls.files(variables.tls(Node::inspect(Path::new("/")).tls()));
-    let unit = match settings::of_unit(Path::new(UNIT_SETTINGS)) {
+    let tls = arguments.tls.files(tls_of(&variables, Node::inspect(Path::new("/")).tls()));
+    let unit = match of_unit(Path::new(UNIT_SETTINGS)) {
         Err(_) if arguments.data_dir.is_some() => None,
         unit => unit.context("no --data-dir is given")?,
     };
@@ -336,4 +336,13 @@ impl Finishing {
 fn largest_file(dir: &Path) -> u64 {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|it| it.len()).max().unwrap_or(0)
+}
+
+/// The certificates that the variables name; `known` supplies a side for which there are none.
+fn tls_of(variables: &Variables, known: TlsFiles) -> TlsFiles {
+    let side = |prefix: &str| {
+        let file = |name: &str| variables.get(&format!("{prefix}{name}_FILE")).map(Into::into);
+        Some(Certificate { cert: file("CERT")?, key: file("KEY")?, trusted_ca: file("TRUSTED_CA") })
+    };
+    TlsFiles { client: side("ETCD_").or(known.client), peer: side("ETCD_PEER_").or(known.peer) }
 }

@@ -1,14 +1,13 @@
-//! The flags of the joining server: from the options, the `ETCD_…` variables, and the settings of
+//! The flags of a server that joins: from a command, the `ETCD_…` variables, and the settings of
 //! the unit that will start the member later.
 
-use anyhow::{Context, bail};
+use super::{Config, ConfigError, Mode};
 use holdfast_policies::document::{read_text, read_variables};
-use holdfast_restore::start::{Certificate, PLACEHOLDER, TlsFiles};
-use holdfast_server::config::{self, Config, Mode};
+use std::error::Error;
 use std::path::Path;
 
 /// The file from which `holdfast-server.service` reads its variables.
-pub(super) const UNIT_SETTINGS: &str = "/etc/default/holdfast-server";
+pub const UNIT_SETTINGS: &str = "/etc/default/holdfast-server";
 /// The data directory of that unit, unless the file names another.
 const UNIT_DATA_DIR: &str = "/var/lib/holdfast-server";
 /// Flags that `join` only guesses, so that a variable knows better.
@@ -18,14 +17,14 @@ const DECIDED: [&str; 2] = ["ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTER_STATE"
 
 /// Environment variables, with their values.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Variables(pub(super) Vec<(String, String)>);
+pub struct Variables(pub Vec<(String, String)>);
 
 fn variable_of(flag: &str) -> String {
     format!("ETCD_{}", flag.trim_start_matches('-').to_uppercase().replace('-', "_"))
 }
 
 /// The command with paths that mean the same in any working directory.
-pub(super) fn with_absolute_paths(mut command: Vec<String>) -> Vec<String> {
+pub fn with_absolute_paths(mut command: Vec<String>) -> Vec<String> {
     let is_path = |flag: &str| {
         flag.starts_with('-') && ["-dir", "-file"].iter().any(|end| flag.ends_with(end))
     };
@@ -43,7 +42,7 @@ pub(super) fn with_absolute_paths(mut command: Vec<String>) -> Vec<String> {
 }
 
 /// The flags of a command as variables; of repeated ones the last.
-pub(super) fn as_variables(command: &[String]) -> Variables {
+pub fn as_variables(command: &[String]) -> Variables {
     let (mut words, mut found) = (command.iter().peekable(), Vec::<(String, String)>::new());
     while let Some(word) = words.next() {
         if !word.starts_with('-') {
@@ -60,26 +59,14 @@ pub(super) fn as_variables(command: &[String]) -> Variables {
 }
 
 impl Variables {
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    /// The last value of a variable, unless that is empty.
+    pub fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().rfind(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// The certificates that the variables name; `known` supplies a side for which there are none.
-    pub(super) fn tls(&self, known: TlsFiles) -> TlsFiles {
-        let side = |prefix: &str| {
-            let file = |name: &str| self.get(&format!("{prefix}{name}_FILE")).map(Into::into);
-            Some(Certificate {
-                cert: file("CERT")?,
-                key: file("KEY")?,
-                trusted_ca: file("TRUSTED_CA"),
-            })
-        };
-        TlsFiles { client: side("ETCD_").or(known.client), peer: side("ETCD_PEER_").or(known.peer) }
-    }
-
     /// Replaces the values that `join` has only guessed.
-    pub(super) fn correct(&self, command: &mut [String]) {
+    pub fn correct(&self, command: &mut [String]) {
         for at in 1..command.len() {
             let flag = Some(command[at - 1].as_str()).filter(|flag| GUESSED.contains(flag));
             if let Some(value) = flag.and_then(|flag| self.get(&variable_of(flag))) {
@@ -89,7 +76,7 @@ impl Variables {
     }
 
     /// The variables that the server takes beside this command: it refuses one that repeats a flag.
-    pub(super) fn beside(&self, command: &[String]) -> Variables {
+    pub fn beside(&self, command: &[String]) -> Variables {
         let given = as_variables(command);
         let is_free = |(name, _): &&(String, String)| given.0.iter().all(|(flag, _)| flag != name);
         Variables(self.0.iter().filter(is_free).cloned().collect())
@@ -97,9 +84,9 @@ impl Variables {
 
     /// The command with the variables that count beside it as further flags, so that it starts the
     /// same server anywhere. Discovery has no effect on a member, and has a password.
-    pub(super) fn completed(&self, command: &[String]) -> Vec<String> {
+    pub fn completed(&self, command: &[String]) -> Vec<String> {
         let as_flag = |(name, value): (String, String)| {
-            let flag = config::flag_of_variable(&name)?;
+            let flag = super::flag_of_variable(&name)?;
             (!value.is_empty() && !flag.starts_with("discovery"))
                 .then(|| format!("--{flag}={value}"))
         };
@@ -111,19 +98,19 @@ impl Variables {
     }
 
     /// Whether one of them stands for a flag, so that the server refuses a completed command.
-    pub(super) fn set_any_flag(&self) -> bool {
-        self.0.iter().any(|(name, _)| config::flag_of_variable(name).is_some())
+    pub fn set_any_flag(&self) -> bool {
+        self.0.iter().any(|(name, _)| super::flag_of_variable(name).is_some())
     }
 
     /// Takes the placeholders for certificates out of a command where the server makes its own.
-    pub(super) fn allow_auto_tls(&self, command: &mut Vec<String>) {
+    pub fn allow_auto_tls(&self, command: &mut Vec<String>, placeholder: &str) {
         let all = as_variables(&self.completed(command));
         for side in ["--", "--peer-"] {
             let is_off = |value: &str| matches!(value.to_lowercase().as_str(), "false" | "f" | "0");
             let is_auto =
                 all.get(&variable_of(&format!("{side}auto-tls"))).is_some_and(|it| !is_off(it));
             let is_first = |pair: &[String]| {
-                pair[0] == format!("{side}cert-file") && pair[1].starts_with(PLACEHOLDER)
+                pair[0] == format!("{side}cert-file") && pair[1].starts_with(placeholder)
             };
             if let Some(first) = command.windows(2).position(is_first).filter(|_| is_auto) {
                 let last = format!("{side}client-cert-auth");
@@ -134,7 +121,7 @@ impl Variables {
     }
 
     /// The variables that a flag of this command overrides with another value.
-    pub(super) fn overridden(&self, command: &[String]) -> Vec<(String, String)> {
+    pub fn overridden(&self, command: &[String]) -> Vec<(String, String)> {
         let differs = |(name, value): &(String, String)| {
             !DECIDED.contains(&name.as_str()) && self.get(name).is_some_and(|own| own != value)
         };
@@ -142,7 +129,7 @@ impl Variables {
     }
 
     /// The lines of an environment file.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+    pub fn lines(&self) -> impl Iterator<Item = String> {
         let is_plain = |letter: char| letter.is_alphanumeric() || "/:.,=_-[]".contains(letter);
         self.0.iter().map(move |(name, value)| match value.chars().all(is_plain) {
             true => format!("{name}={value}"),
@@ -156,25 +143,29 @@ impl Variables {
     }
 
     /// The server's configuration from a command and these variables.
-    pub(super) fn config(&self, flags: &[String]) -> anyhow::Result<Box<Config>> {
-        match config::read(flags, &self.0).mode? {
+    pub fn config(&self, flags: &[String]) -> Result<Box<Config>, ConfigError> {
+        match super::read(flags, &self.0).mode? {
             Mode::Member(config) => Ok(config),
-            _ => bail!("the flags after -- do not start a server; see `holdfast server --help`"),
+            _ => Err(ConfigError::CommandLine(
+                "the flags after -- do not start a server; see `holdfast server --help`".to_owned(),
+            )),
         }
     }
 }
 
 /// The configuration with which the unit would start the server; `None` if it has no settings.
-pub(super) fn of_unit(path: &Path) -> anyhow::Result<Option<Box<Config>>> {
-    let read = || {
+pub fn of_unit(path: &Path) -> Result<Option<Box<Config>>, ConfigError> {
+    let read = || -> Result<_, Box<dyn Error>> {
         let mut variables = Variables::parse(&read_text(&std::fs::read(path)?)?);
         // Of equal names the server takes the first, and systemd the last.
         variables.0.reverse();
         variables.0.push(("ETCD_DATA_DIR".to_owned(), UNIT_DATA_DIR.to_owned()));
-        variables.config(&[])
+        Ok(variables.config(&[])?)
     };
     let config = path.exists().then(read).transpose();
-    config.with_context(|| format!("cannot use the settings in {}", path.display()))
+    config.map_err(|error| {
+        ConfigError::Invalid(format!("cannot use the settings in {}: {error}", path.display()))
+    })
 }
 
 #[cfg(test)]
@@ -238,7 +229,7 @@ mod tests {
         let client = "server --cert-file /PATH/TO/a --client-cert-auth";
         let mut command =
             words(&format!("{client} --peer-cert-file /PATH/TO/b --peer-client-cert-auth"));
-        variables.allow_auto_tls(&mut command);
+        variables.allow_auto_tls(&mut command, "/PATH/TO/");
         let printed = variables.completed(&command).join(" ");
         assert_eq!(printed, format!("{client} --wal-dir=/w --peer-auto-tls=true"));
     }
