@@ -3,7 +3,8 @@
 //! [`keys`] finds what opens them, [`state`] reads those of one moment, [`deletions`] finds those
 //! that were deleted, with `breaks` where there is no log, and [`moment`] chooses the state from
 //! which they come back. [`emptied`] adds to it what went just before, and [`later`] what was
-//! written just after. [`losses`] tells what an object that exists has lost.
+//! written just after. [`losses`] tells what an object that exists has lost. [`search`] uses all of
+//! these to find what an undelete means.
 
 mod breaks;
 pub mod deletions;
@@ -12,6 +13,7 @@ pub mod keys;
 pub mod later;
 pub mod losses;
 pub mod moment;
+pub mod search;
 pub mod state;
 
 use holdfast_kube::state::Reader;

@@ -14,7 +14,7 @@ use super::{describe, given_flags, runtime};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use holdfast_kube::keyring::Reason;
-use holdfast_kube::layout::{DEFINITIONS, Layout, Place};
+use holdfast_kube::layout::{Layout, Place};
 use holdfast_kube::print::title;
 use holdfast_kube::resources::Resources;
 use holdfast_kube::selection::{Selection, Target};
@@ -22,9 +22,8 @@ use holdfast_kube::selector::Selector;
 use holdfast_kube::state::Reader;
 use holdfast_kube::{Object, ReadError, State};
 use holdfast_policies::moment::MomentError;
-use holdfast_restore::objects::keys;
 use holdfast_restore::objects::state::{self, Draft};
-use holdfast_restore::point;
+use holdfast_restore::objects::{keys, search};
 use holdfast_restore::select::Selected;
 use holdfast_vault::Vault;
 use std::collections::BTreeSet;
@@ -137,15 +136,8 @@ impl Source {
 
     /// What a selection means with the newest definitions.
     async fn targets(&self, selection: &Selection) -> anyhow::Result<Vec<Target>> {
-        if selection.is_built_in() || !selection.has_types() {
-            return Ok(selection.targets(Resources::built_in())?);
-        }
-        let (chain, _progress) = (self.vault.chain(), self.progress());
-        let selected = point::select(chain, None).await?;
-        let draft =
-            Draft::read(chain, &selected, &self.reader, Box::new(|it| it[0] == DEFINITIONS));
-        let state = draft.await?.finish(chain, &selected, &self.reader)?;
-        Ok(selection.targets(&state.resources)?)
+        let _progress = self.progress();
+        Ok(search::targets(self.vault.chain(), &self.reader, selection).await?)
     }
 
     /// Fails if a state has no namespace, so that "nothing" is not said of another kind of data.

@@ -1,23 +1,26 @@
 //! `holdfast kube undelete`: creates deleted objects again in the running cluster.
 
-mod search;
-
 use super::super::now_ms;
-use super::super::point::PointArguments;
+use super::super::point::{PointArguments, print_warnings, warn_of_earlier_history};
+use super::super::progress::Progress;
 use super::super::recover::confirm;
 use super::super::store::Output;
 use super::{ScopeArguments, SourceArguments};
 use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
+use futures::future::LocalBoxFuture;
 use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Identity, Options, Plan};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
+use holdfast_restore::objects::search::{Caller, Choice, Search, SearchError};
 use holdfast_restore::point::Points;
-use search::{Choice, Search};
+use holdfast_restore::select::Selected;
+use holdfast_vault::chain::Chain;
 use serde_json::json;
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -108,6 +111,27 @@ impl UndeleteArguments {
         Ok(Client::new(Kubeconfig::load(&files, self.context.as_deref())?)?)
     }
 
+    fn search<'a>(&'a self, selection: &'a Selection, past: Past<'a>) -> Search<'a> {
+        let (helm_release, has_moment) = (self.helm_release.clone(), !self.which.is_default());
+        Search { caller: self, selection, helm_release, deletion: self.deletion, has_moment, past }
+    }
+
+    /// Standard output belongs to the JSON document, if there is one.
+    fn say(&self, text: impl std::fmt::Display) {
+        match self.output {
+            Output::Json => eprintln!("{text}"),
+            Output::Table => println!("{text}"),
+        }
+    }
+}
+
+impl Caller for UndeleteArguments {
+    fn select<'a>(&'a self, chain: &'a Chain) -> LocalBoxFuture<'a, Result<Selected, SearchError>> {
+        Box::pin(async {
+            self.which.select(chain).await.map_err(|error| SearchError::Given(error.into()))
+        })
+    }
+
     fn options(&self, selection: &Selection) -> Options {
         Options {
             has_names: selection.has_names(),
@@ -123,12 +147,17 @@ impl UndeleteArguments {
         }
     }
 
-    /// Standard output belongs to the JSON document, if there is one.
-    fn say(&self, text: impl std::fmt::Display) {
-        match self.output {
-            Output::Json => eprintln!("{text}"),
-            Output::Table => println!("{text}"),
-        }
+    fn progress(&self, chain: &Chain) -> Box<dyn Any> {
+        Box::new(Progress::reading("Reading", chain.access().store(), 0))
+    }
+
+    fn announce(&self, chain: &Chain, selected: &Selected) {
+        print_warnings(selected);
+        warn_of_earlier_history(chain, selected);
+    }
+
+    fn warn(&self, text: &str) {
+        eprintln!("WARNING: {text}");
     }
 }
 
@@ -145,7 +174,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let chain = source.vault.chain();
     let points = Points::find(chain).await?;
     let past = Past::new(chain, &points, &source.reader);
-    let search = Search { arguments, source: &source, selection: &selection, past };
+    let search = arguments.search(&selection, past);
     let tell = |_: &_| search.past.damage().iter().for_each(|it| eprintln!("WARNING: {it}"));
     let mut choice = search.choose().await.inspect_err(tell)?;
     let destination = destination(arguments, &client, &choice).await?;
