@@ -13,6 +13,7 @@ use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Certificate, Identity, Proxy, Url};
 use zeroize::Zeroizing;
 
+use super::Connection;
 use super::credentials::Credentials;
 
 /// A kubeconfig cannot be used. The message shows none of its secrets.
@@ -137,11 +138,8 @@ impl Kubeconfig {
         self.cluster.text("server").unwrap_or_default()
     }
 
-    /// A client, and the URL that it must call.
-    pub(super) fn client(
-        &self,
-        credentials: &Credentials,
-    ) -> Result<(reqwest::Client, String), KubeconfigError> {
+    /// A connection with these credentials.
+    pub(super) fn client(&self, credentials: &Credentials) -> Result<Connection, KubeconfigError> {
         let (cluster, user) = (&self.cluster, &self.user);
         let mut url =
             Url::parse(self.server()).map_err(|error| cluster.wrong(format!("server: {error}")))?;
@@ -149,6 +147,7 @@ impl Kubeconfig {
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(Duration::from_secs(10))
+            .timeout(Duration::from_secs(65))
             .default_headers(self.headers(credentials, url.scheme() == "https")?);
         if let Some(pem) = cluster.content("certificate-authority")? {
             let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|it| !it.is_empty());
@@ -186,7 +185,8 @@ impl Kubeconfig {
         }
         let client =
             client.build().map_err(|error| cluster.wrong(super::ApiError::local(&error)))?;
-        Ok((client, url.as_str().trim_end_matches('/').to_owned()))
+        let url = url.as_str().trim_end_matches('/').to_owned();
+        Ok(Connection { http: client, url, server: self.server().to_owned() })
     }
 
     fn headers(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_kube::client::{ApiError, Connection};
 use reqwest::{Certificate, Client, Identity, Method};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -12,12 +13,9 @@ use super::services::wait_for;
 use super::{RecoverError, failed};
 use crate::node::control_plane::certificate::Kubeconfig;
 
-/// The server decrypts each object, but sends only its name.
-const NAMES_ONLY: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 /// The most pages of 500 Secrets that are read.
-const MOST_PAGES: usize = 20;
-/// The largest answer that is read.
-const MOST_BYTES: usize = 256 << 20;
+const MAX_PAGES: usize = 20;
+const ONE_POD: &str = "/api/v1/pods?limit=1";
 const ROLE: &str = "node-role.kubernetes.io/control-plane";
 
 /// The lease that a node's kubelet renews.
@@ -27,16 +25,16 @@ pub(super) fn kubelet_lease(node: &str) -> String {
 
 /// A client with an administrator's rights.
 pub(crate) struct ApiServer {
-    client: Client,
-    own: String,
+    own: Connection,
     /// Where the other nodes call it.
-    pub(super) endpoint: String,
+    pub(super) endpoint: Connection,
 }
 
 impl ApiServer {
     /// The one at `url`, for which `client` has the credentials.
     pub(crate) fn at(url: &str, client: Client) -> ApiServer {
-        ApiServer { client, own: url.to_owned(), endpoint: url.to_owned() }
+        let own = Connection::new(url, client);
+        ApiServer { endpoint: own.clone(), own }
     }
 
     /// `None`: the node runs no API server.
@@ -58,54 +56,31 @@ impl ApiServer {
             Some(address) => format!("https://{address}:{port}"),
             None => admin.server.clone(),
         };
-        Ok(Some(ApiServer { client: client.build().map_err(failed)?, own, endpoint: admin.server }))
-    }
-
-    async fn call(&self, url: &str, accept: &str, patch: Option<Value>) -> Result<Value, String> {
-        let describe = |error: reqwest::Error| {
-            let causes =
-                std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
-            format!("{url}: {}", causes.last().map(ToString::to_string).unwrap_or_default())
-        };
-        let method = if patch.is_some() { Method::PATCH } else { Method::GET };
-        let mut request = self.client.request(method, url).header("accept", accept);
-        if let Some(patch) = patch {
-            request = request.header("content-type", "application/merge-patch+json");
-            request = request.body(patch.to_string());
-        }
-        let (mut answer, mut body) = (request.send().await.map_err(describe)?, Vec::new());
-        while let Some(part) = answer.chunk().await.map_err(describe)?
-            && body.len() < MOST_BYTES
-        {
-            body.extend(part);
-        }
-        let value: Value = serde_json::from_slice(&body).unwrap_or_default();
-        match answer.status().is_success() {
-            true => Ok(value),
-            false => Err(format!("{url}: {} {}", answer.status(), value["message"])),
-        }
+        let client = client.build().map_err(failed)?;
+        let endpoint = Connection::new(&admin.server, client.clone());
+        Ok(Some(ApiServer { own: Connection::new(&own, client), endpoint }))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, String> {
-        self.call(&format!("{}{path}", self.own), "application/json", None).await
+        self.own.call(Method::GET, path, None).await.map_err(at(path))
     }
 
     pub(super) async fn lists_pods(&self) -> Result<(), String> {
-        self.call(&format!("{}/api/v1/pods?limit=1", self.own), NAMES_ONLY, None).await.map(drop)
+        self.own.list_metadata(ONE_POD).await.map(drop).map_err(at(ONE_POD))
     }
 
     /// Returns how many it has read.
     pub(super) async fn reads_secrets(&self) -> Result<usize, String> {
-        self.count("secrets", MOST_PAGES).await
+        self.count("secrets", MAX_PAGES).await
     }
 
     /// Lists a resource of the core group, in pages of 500.
-    pub(crate) async fn count(&self, resource: &str, most_pages: usize) -> Result<usize, String> {
+    pub(crate) async fn count(&self, resource: &str, max_pages: usize) -> Result<usize, String> {
         let (mut count, mut next) = (0, String::new());
-        for _ in 0..most_pages {
+        for _ in 0..max_pages {
             let token = String::from_iter(url::form_urlencoded::byte_serialize(next.as_bytes()));
-            let url = format!("{}/api/v1/{resource}?limit=500&continue={token}", self.own);
-            let page = self.call(&url, NAMES_ONLY, None).await?;
+            let path = format!("/api/v1/{resource}?limit=500&continue={token}");
+            let page = self.own.list_metadata(&path).await.map_err(at(&path))?;
             count += page["items"].as_array().map_or(0, Vec::len);
             page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
             if next.is_empty() {
@@ -116,9 +91,7 @@ impl ApiServer {
     }
 
     pub(super) async fn answers_at_endpoint(&self) -> Result<(), String> {
-        self.call(&format!("{}/api/v1/pods?limit=1", self.endpoint), NAMES_ONLY, None)
-            .await
-            .map(drop)
+        self.endpoint.list_metadata(ONE_POD).await.map(drop).map_err(at(ONE_POD))
     }
 
     /// When a lease was last renewed.
@@ -164,7 +137,15 @@ impl ApiServer {
             "metadata": {"labels": labels, "resourceVersion": version},
             "spec": {"taints": taints},
         });
-        let url = format!("{}/api/v1/nodes/{name}", self.own);
-        self.call(&url, "application/json", Some(patch)).await.map(drop)
+        let path = format!("/api/v1/nodes/{name}");
+        self.own.call(Method::PATCH, &path, Some(&patch)).await.map(drop).map_err(at(&path))
+    }
+}
+
+/// Describes a failed request for a path.
+fn at(path: &str) -> impl Fn(ApiError) -> String {
+    move |error| match error.code {
+        0 => error.message,
+        code => format!("{path}: {code} {error}"),
     }
 }

@@ -381,7 +381,7 @@ impl Run<'_> {
         let (name, began_ms) = (self.node().name.clone(), self.recovery.survey.request.now_ms);
         let renewed =
             leases.iter().map(|(who, lease, known)| api.wait_renewed((who, lease), known));
-        let what = format!("an answer at the control-plane endpoint {}", api.endpoint);
+        let what = format!("an answer at the control-plane endpoint {}", api.endpoint.server());
         let (mut results, endpoint, marked) = futures::join!(
             futures::future::join_all(renewed),
             wait_for(&what, ENDPOINT, async || api.answers_at_endpoint().await),
