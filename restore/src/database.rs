@@ -1,8 +1,9 @@
 //! Turns a stream of records into a database: a member's ([`rebuild`]) or a plain snapshot file
-//! ([`export`]).
+//! ([`export`]). [`inspect`] checks such a file.
 
 pub(crate) mod compaction;
 pub mod export;
+pub(crate) mod inspect;
 mod leases;
 pub mod rebuild;
 pub(crate) mod sample;

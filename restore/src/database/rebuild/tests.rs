@@ -1,7 +1,7 @@
 //! Rebuilds databases from generated snapshots and compares them with the expected records.
 
 use super::*;
-use crate::member::check::{check_database, hashkv_of};
+use crate::database::inspect::{check_database, hashkv_of};
 use holdfast_bolt::Db;
 use holdfast_bolt::fault::{FaultDisk, MemoryDisk};
 use holdfast_core::database::{DatabaseRecords, read_small};
