@@ -1,7 +1,7 @@
 //! The API client with every version of upstream's etcd: calls, failover, login, TLS, and error
 //! messages.
 
-use holdfast_api::client::{Client, ClientConfig, ClientError, Pem, Tls};
+use holdfast_api::client::{Client, ClientConfig, ClientError, Mark, Pem, Tls};
 use holdfast_api::etcdserverpb::{
     AlarmRequest, AuthRoleAddRequest, AuthRoleDeleteRequest, HashKvRequest, MoveLeaderRequest,
     PutRequest, RangeRequest, SnapshotRequest, WatchCreateRequest, WatchRequest, watch_request,
@@ -159,9 +159,13 @@ async fn missing_rights_and_wrong_passwords_give_clear_errors() {
 }
 
 /// The error of a client that cannot connect.
-async fn refused(config: ClientConfig) -> String {
+async fn failure(config: ClientConfig) -> ClientError {
     let config = ClientConfig { request_timeout: Duration::from_secs(5), ..config };
-    Client::connect(config).await.unwrap_err().to_string()
+    Client::connect(config).await.unwrap_err()
+}
+
+async fn refused(config: ClientConfig) -> String {
+    failure(config).await.to_string()
 }
 
 #[tokio::test]
@@ -189,7 +193,11 @@ async fn tls_errors_name_the_cause_and_the_setting() {
             ),
         ];
         for (tls, cause, help) in cases {
-            let message = refused(etcd.client_config().with_tls(tls)).await;
+            let error = failure(etcd.client_config().with_tls(tls)).await;
+            let message = error.to_string();
+            assert!(error.needs_other_settings(), "{version}: {message}");
+            let is_stranger = cause == "does not know the CA";
+            assert_eq!(error.has(Mark::UnknownAuthority), is_stranger, "{version}: {message}");
             assert!(message.contains(cause) && message.contains(help), "{version}: {message}");
             assert!(
                 message.contains(&etcd.endpoint()) && !message.contains("transport"),

@@ -183,6 +183,9 @@ async fn revisions_since_the_compaction_can_be_chosen_but_no_time() {
     assert_eq!(report["revision"], files.revision - 1, "{report}");
     assert!(drilled.status.success(), "{report}");
     files.refuses(&["s.db", "--revision", "2"], "the file has the revisions");
+    files.refuses(&["s.db", "--snapshot", "9"], "there is no snapshot 9; the file has");
+    files.refuses(&["s.db", "--before-delete", "never"], "the file holds no deletion");
+    files.refuses(&["s.db", "--snapshot", "the vault"], "`the vault` is not a snapshot");
     files.refuses(&["s.db", "--time", "1 minute ago"], "a snapshot file has no times");
 }
 
