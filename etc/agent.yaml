@@ -85,7 +85,7 @@ retention:
   yearly: 0
   last: 24
   within: 12h
-  lineages: 30d                    # default; how long the last snapshot of an older history is kept
+  lineages: 30d                    # default; how long the last state of an older history is kept
 
 prune:
   enabled: true                    # default; false: the agent deletes nothing; run `holdfast vault prune` instead

@@ -59,6 +59,11 @@ enum LogError {
          `holdfast agent --once --take-over`"
     )]
     Rival(String),
+    #[error(
+        "this cluster was refused, and no round has found it to be the vault's since. To back it \
+         up all the same, run `holdfast agent --once --take-over`"
+    )]
+    Refused,
 }
 
 /// What the parts of the log share.

@@ -13,6 +13,7 @@
 //!   one.
 //! - Dropping the future at any moment leaves either a complete snapshot or none.
 
+mod admission;
 pub(crate) mod audit;
 mod changes;
 mod error;
@@ -24,7 +25,6 @@ pub mod import;
 mod plan;
 mod recognition;
 mod store;
-mod succession;
 mod take;
 mod whole;
 
@@ -159,12 +159,14 @@ impl<'a> Round<'a> {
         let incident = self.link.incident();
         let mut left_log = self.left_log(vault, incident.as_ref()).await;
         if left_log.is_none() {
-            left_log = self.check_rival(vault).await?;
+            left_log = self.check_twin(vault).await?;
         }
         // A cluster that was refused is not read again just to be refused again.
         if let (Some(reason), Some(_)) = (&left_log, &self.state.refused) {
             let status = self.choose().await?.choice.status;
-            self.succeed(vault, &status, reason).await?;
+            if admission::mark(vault, &status).is_cluster_of(self.state.refused.as_ref()) {
+                self.succeed(vault, &status, reason).await?;
+            }
         }
         let plan = self.plan(left_log.is_some(), incident.is_some());
         let audit = if plan.audits_log { self.audit(vault).await? } else { Audit::NoSnapshot };

@@ -31,6 +31,8 @@ pub mod survey;
 mod survivor;
 pub mod undo;
 
+pub use probe::versions;
+
 use std::path::{Path, PathBuf};
 
 /// Why a recovery stopped.

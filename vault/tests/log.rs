@@ -413,3 +413,32 @@ async fn the_status_shows_a_lost_newest_commit() {
     let mut vault = Vault::open(over(inner.clone()), options(3)).await.unwrap();
     assert_eq!(vault.check(&check_all()).await.unwrap().findings[0].object, commit);
 }
+
+#[tokio::test]
+async fn the_last_state_of_an_ended_history_is_kept_although_only_the_log_holds_it() {
+    let clock = ManualClock::new(1_800_000_000_000);
+    let inner: Inner = Arc::new(Clocked::new(memory(), clock.clone()));
+    let mut vault = Vault::init(over(inner), options_with(1, clock.clone())).await.unwrap();
+    let mut etcd = Etcd::filled(5, 40);
+    small_snapshot(&mut vault, &etcd).await;
+    let restored = etcd.clone();
+    etcd.put_keys(7, 40);
+    clock.forward(20 * 24 * HOUR_MS);
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    append(&vault, &mut writer, &etcd, 12).await.unwrap();
+    let mut anew = small();
+    anew.new_lineage = Some("restored".to_owned());
+    snapshot(&mut vault, &restored, &anew).await;
+    begin(&mut vault, 5).await.unwrap();
+    let mut prune = prune_all_but_newest(Duration::ZERO);
+    prune.policy.lineages = Duration::from_secs(30 * 86_400);
+    // By then the window has passed, and the snapshot is older than `lineages`.
+    for (days, snapshots, records) in [(29, 2, between(&etcd, 5, 12)), (2, 1, Vec::new())] {
+        clock.forward(days * 24 * HOUR_MS);
+        for _ in 0..3 {
+            vault.prune(&prune).await.unwrap();
+        }
+        assert_eq!(vault.snapshots().len(), snapshots);
+        assert_eq!(follow(&vault, Until::End).await.1, records);
+    }
+}

@@ -4,21 +4,17 @@
 //! numbers to other writes. So the vault's last records are looked up in etcd.
 
 use bytes::Bytes;
-use futures::future::try_join_all;
 use holdfast_api::client::{ClientError, Member};
 use holdfast_api::etcdserverpb::{RangeRequest, ResponseHeader};
 use holdfast_core::record::KeyValue;
+use holdfast_policies::history::{self, MARKS, Relation, Sample};
+use holdfast_restore::recover::{contents::version, versions};
 use holdfast_vault::Vault;
 use holdfast_vault::format::Record;
 use holdfast_vault::log::{Log, LogSummary, record_digest};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
-use prost::Message;
-use std::collections::VecDeque;
 use std::sync::Arc;
-
-/// How many records are compared.
-pub(crate) const RECORDS: u16 = 16;
 
 /// The end of a history.
 #[derive(Debug, Clone, Default)]
@@ -26,18 +22,13 @@ pub(crate) struct HistoryEnd {
     pub(crate) revision: i64,
     /// 0: unknown.
     pub(crate) cluster_id: u64,
-    /// The last records, oldest first, one for each key.
-    records: VecDeque<KnownRecord>,
-}
-
-#[derive(Debug, Clone)]
-struct KnownRecord {
-    key: Vec<u8>,
-    revision: i64,
-    is_deletion: bool,
-    /// It deletes a key that an earlier revision had.
-    ends_older_key: bool,
-    digest: Bytes,
+    /// The digest of the last record of its revision; empty: unknown.
+    pub(crate) digest: Bytes,
+    last_records: Sample,
+    /// The keys of its revision so far.
+    written: Vec<Vec<u8>>,
+    /// The last keys that were deleted, each with a revision at which it existed.
+    deleted: Vec<(Vec<u8>, i64)>,
 }
 
 /// What a member says about a history.
@@ -56,132 +47,84 @@ impl HistoryEnd {
         log: &Log,
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let (mut end, records, last) = match log.end(&latest.lineage_id, RECORDS.into()).await? {
-            Some(end) => {
-                let (revision, cluster_id) = (end.last.through(), end.last.message.etcd_cluster_id);
-                (
-                    HistoryEnd { revision, cluster_id, ..HistoryEnd::default() },
-                    end.records,
-                    Some(end.last),
-                )
-            }
-            None => {
-                let cluster_id = vault.newest_facts().await?.etcd_cluster_id;
-                (
-                    HistoryEnd { revision: latest.revision, cluster_id, ..HistoryEnd::default() },
-                    Vec::new(),
-                    None,
-                )
-            }
+        let logged = log.end(&latest.lineage_id, MARKS.into()).await?;
+        let (last, mut records) =
+            logged.map(|end| (Some(end.last), end.records)).unwrap_or_default();
+        let (revision, cluster_id) = match &last {
+            Some(last) => (last.through(), last.message.etcd_cluster_id),
+            None => (latest.revision, vault.newest_facts().await?.etcd_cluster_id),
         };
         // A contested snapshot has records that etcd is known not to have.
-        let records =
-            match records.is_empty() && end.revision == latest.revision && !latest.contested {
-                true => last_records(vault, latest.number).await?,
-                false => records,
-            };
+        if records.is_empty() && revision == latest.revision && !latest.contested {
+            let view = SnapshotView::open(vault.chain(), latest.number).await;
+            match async { view?.last_records(vault.access(), MARKS).await }.await {
+                // The log must go on without a damaged snapshot.
+                Err(error) if error.is_loss() => {}
+                read => records = read?,
+            }
+        }
+        let mut end = HistoryEnd { cluster_id, ..HistoryEnd::default() };
         records.iter().for_each(|record| end.add(&record.as_record()));
+        end.advance(revision);
         Ok((end, last))
     }
 
-    /// Adds the next record.
-    pub(crate) fn add(&mut self, record: &Record<'_>) {
-        self.revision = self.revision.max(record.main);
-        // The record that raises a restored cluster's revision has no key.
-        let Some(content) = KeyValue::decode(record.value).ok().filter(|one| !one.key.is_empty())
-        else {
-            return;
-        };
-        let is_of_same_revision = self
-            .records
-            .iter()
-            .any(|known| known.key == content.key && known.revision == record.main);
-        self.records.retain(|known| known.key != content.key);
-        if self.records.len() == usize::from(RECORDS) {
-            self.records.pop_front();
+    fn advance(&mut self, revision: i64) {
+        if revision > self.revision {
+            (self.revision, self.digest, self.written) = (revision, Bytes::new(), Vec::new());
         }
-        self.records.push_back(KnownRecord {
-            key: content.key.to_vec(),
-            revision: record.main,
-            is_deletion: record.tombstone,
-            ends_older_key: record.tombstone && !is_of_same_revision,
-            digest: record_digest(record.value),
-        });
+    }
+
+    /// Adds the next record; of one revision at most the last [`MARKS`].
+    pub(crate) fn add(&mut self, record: &Record<'_>) {
+        self.advance(record.main);
+        let content = KeyValue::decode(record.value).unwrap_or_default();
+        // The record that raises a restored cluster's revision has no key.
+        if content.key.is_empty() {
+            return;
+        }
+        if record.tombstone && self.written.iter().all(|key| key != content.key) {
+            self.deleted.insert(0, (content.key.to_vec(), record.main - 1));
+        }
+        self.deleted.truncate(MARKS.into());
+        self.written.push(content.key.to_vec());
+        self.last_records.add_newest(content.key, version(record.main, &content));
+        self.digest = record_digest(record.value);
     }
 
     /// Goes on at `revision`, after records that are not known.
     pub(crate) fn skip_to(&mut self, revision: i64) {
-        self.revision = revision;
-        self.records.clear();
+        *self = HistoryEnd { revision, cluster_id: self.cluster_id, ..HistoryEnd::default() };
     }
 
-    /// The digest of the last record of its revision; empty: unknown.
-    pub(crate) fn digest(&self) -> Bytes {
-        let last = self.records.back().filter(|last| last.revision == self.revision);
-        last.map(|last| last.digest.clone()).unwrap_or_default()
-    }
-
-    /// Asks a member, which needs a quorum for that.
+    /// Asks a member, which needs a quorum for that. An unknown relation does not stop the log.
     pub(crate) async fn ask(&self, member: &Member) -> Result<Continuity, ClientError> {
-        let (header, ours) = (member.linearizable_header().await?, self.cluster_id);
-        if ours != 0 && ours != header.cluster_id {
-            let found = header.cluster_id;
-            return Ok(Continuity::Differs(format!(
-                "its cluster id is {found:x} and was {ours:x}"
-            )));
-        }
-        if header.revision < self.revision {
-            let reason =
-                format!("it is at revision {} and was at {}", header.revision, self.revision);
-            return Ok(Continuity::Differs(reason));
-        }
+        let header = member.linearizable_header().await?;
         let compact_revision = compact_revision(member, -1, header.revision).await?;
-        let asked =
-            self.records.iter().map(|known| self.contradiction(member, known, compact_revision));
-        Ok(match try_join_all(asked).await?.into_iter().flatten().min() {
-            Some(revision) => {
-                Continuity::Differs(format!("its revision {revision} has other records"))
+        let at = self.revision.min(header.revision).max(compact_revision);
+        let found = versions(member, &self.last_records, at).await?;
+        let (mut evidence, _) = self.last_records.evidence(self.revision, at, &found);
+        (evidence.base.cluster_id, evidence.source.cluster_id) =
+            (self.cluster_id, header.cluster_id);
+        evidence.source.linearizable = true;
+        // Another history lacks a deleted key too, if it never had the key.
+        let readable = compact_revision.max(1)..=at;
+        for (key, revision) in self.deleted.iter().filter(|(_, then)| readable.contains(then)) {
+            if member.check("Range", member.kv().range(read(key, *revision)).await)?.count == 0 {
+                evidence.difference = Some(format!("its revision {} differs", revision + 1));
             }
-            None => Continuity::Continues { header, compact_revision },
+        }
+        Ok(match history::compare(&evidence) {
+            (Relation::Same | Relation::Unknown, _) => {
+                Continuity::Continues { header, compact_revision }
+            }
+            (_, reason) => Continuity::Differs(reason),
         })
-    }
-
-    /// The record's revision, if the member's versions of its key rule it out.
-    async fn contradiction(
-        &self,
-        member: &Member,
-        known: &KnownRecord,
-        compact_revision: i64,
-    ) -> Result<Option<i64>, ClientError> {
-        let version_at = async |revision| {
-            let key = known.key.clone();
-            let request =
-                RangeRequest { key, revision, serializable: true, ..RangeRequest::default() };
-            Ok::<_, ClientError>(member.check("Range", member.kv().range(request).await)?.kvs.pop())
-        };
-        let at = self.revision.max(compact_revision);
-        let fits = match version_at(at).await? {
-            Some(found) if found.mod_revision > self.revision => true,
-            Some(found) => record_digest(&found.encode_to_vec()) == known.digest,
-            // Another history lacks the key too, if it never had it.
-            None if known.ends_older_key && known.revision > compact_revision.max(1) => {
-                version_at(known.revision - 1).await?.is_some()
-            }
-            None => known.is_deletion || at > self.revision,
-        };
-        Ok((!fits).then_some(known.revision))
     }
 }
 
-/// None if the snapshot is damaged: the log must go on without it.
-async fn last_records(
-    vault: &Vault,
-    number: u64,
-) -> Result<Vec<holdfast_vault::format::OwnedRecord>, SnapshotError> {
-    let read = async {
-        SnapshotView::open(vault.chain(), number).await?.last_records(vault.access(), RECORDS).await
-    };
-    read.await.or_else(|error| if error.is_loss() { Ok(Vec::new()) } else { Err(error) })
+fn read(key: &[u8], revision: i64) -> RangeRequest {
+    RangeRequest { key: key.to_vec(), revision, serializable: true, ..RangeRequest::default() }
 }
 
 /// The member's compaction revision; -1: none. It is at least `known`, and the member has reached
@@ -192,13 +135,9 @@ pub(crate) async fn compact_revision(
     known: i64,
     revision: i64,
 ) -> Result<i64, ClientError> {
-    let is_compacted = async |revision| {
-        let request =
-            RangeRequest { key: vec![0], revision, serializable: true, ..RangeRequest::default() };
-        match member.kv().range(request).await {
-            Err(status) if status.message().ends_with("has been compacted") => Ok(true),
-            answer => member.check("Range", answer).map(|_| false),
-        }
+    let is_compacted = async |revision| match member.kv().range(read(&[0], revision)).await {
+        Err(status) if status.message().ends_with("has been compacted") => Ok(true),
+        answer => member.check("Range", answer).map(|_| false),
     };
     let (mut low, mut high) = (known.min(revision).max(1), revision);
     if !is_compacted(low).await? {

@@ -2,11 +2,12 @@
 
 use super::events::{Revision, stored};
 use super::{Incident, Log, Sealed};
-use crate::etcd::continuity::{HistoryEnd, RECORDS};
+use crate::etcd::continuity::HistoryEnd;
 use crate::etcd::leases::KnownLeases;
 use crate::report::metrics::gauge;
 use holdfast_kube::deletions::Watch;
 use holdfast_kube::key_ids::is_sensitive;
+use holdfast_policies::history::MARKS;
 
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::{LogRecords, Record};
@@ -50,7 +51,7 @@ pub(super) struct Recorder<'a> {
 fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
     LogObject {
         after_revision: end.revision,
-        after_record_digest: end.digest(),
+        after_record_digest: end.digest.clone(),
         complete_ms: before.complete_ms,
         served_revision: before.served_revision,
         unbroken_after: before.unbroken_after,
@@ -128,7 +129,7 @@ impl<'a> Recorder<'a> {
                 drop(self.log.context.shared.deletions.0.send(text));
             }
             left -= 1;
-            if left < usize::from(RECORDS) {
+            if left < usize::from(MARKS) {
                 self.end.add(&record);
             }
             if content.lease != 0 {
@@ -198,7 +199,7 @@ impl<'a> Recorder<'a> {
         let message = LogObject {
             used_leases,
             lease_list,
-            last_record_digest: self.end.digest(),
+            last_record_digest: self.end.digest.clone(),
             etcd_cluster_id: self.end.cluster_id,
             ..self.object.clone()
         };

@@ -1,15 +1,22 @@
-//! Whether an agent of another cluster still writes the log. The lease cannot tell, since each
+//! Whether another cluster still writes the vault's history. The lease cannot tell, since each
 //! cluster has its own.
+//!
+//! Only that tells a restored cluster from a rehearsal or an old node. A cluster without a log
+//! cannot show that it lives, so a newcomer may get in; one that has run all the time then wins the
+//! vault back. A refusal is kept in the agent's state, and no silence of the writer ends it.
 
 use super::election::{ASK_EVERY, Lease, Renewals};
 use crate::config::{Config, RevisionLogConfig};
-use crate::report::state::AgentState;
+use crate::context::Context;
+use crate::report::health::keeps_schedule;
+use crate::report::state::{AgentState, ClusterMark};
 use holdfast_api::client::{Client, ClientError};
 use holdfast_restore::text;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::format::hex;
 use holdfast_vault::log::Log;
-use holdfast_vault::proto::LogEpoch;
+use holdfast_vault::proto::{Lineage, LogEpoch};
 use holdfast_vault::{Vault, status};
 use std::time::{Duration, Instant};
 
@@ -19,6 +26,50 @@ const DELAY: Duration = Duration::from_secs(2);
 const LONGEST_LEASE: Duration = Duration::from_secs(10);
 /// How far the writer's clock may be behind.
 const SKEW_MS: i64 = 10_000;
+
+/// The evidence against a cluster that was refused before.
+pub(crate) const EARLIER: &str = "it did when this one was refused, and may only pause";
+
+/// Whether a cluster with another history may begin a lineage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// Yes: this agent itself has written the end of the vault's history.
+    Begin,
+    /// Yes, and the cluster that it displaces must not win the vault back.
+    Confirm,
+    /// Unless the log is seen to go on.
+    UnlessAdvancing,
+    /// Nor if that history has no log, but a recent snapshot: this cluster has lost against it.
+    UnlessRecent,
+    /// No: it was refused beside a living writer.
+    Refuse,
+}
+
+/// `own`: the cluster, and the vault's lineage `head`, whose newest epoch is `epoch`.
+/// `has_log`: this agent's configuration has one, so a living successor would write one too.
+pub(crate) fn rule(
+    state: &AgentState,
+    own: &ClusterMark,
+    head: &Lineage,
+    epoch: u64,
+    has_log: bool,
+) -> Rule {
+    match &state.followed {
+        _ if own.is_cluster_of(state.refused.as_ref()) => Rule::Refuse,
+        Some(mark) if mark.lineage == own.lineage && mark.epoch == epoch => Rule::Begin,
+        Some(mark) if mark.lineage != own.lineage && mark.cluster_id == own.cluster_id => {
+            // With the same leader as before, it was never lost.
+            let has_run_on = mark.raft_term != 0 && mark.raft_term == own.raft_term;
+            let was_displaced = !head.is_confirmed && hex(&head.parent_id) == mark.lineage;
+            match () {
+                () if has_run_on && was_displaced => Rule::Confirm,
+                () if has_log && !head.is_confirmed => Rule::UnlessAdvancing,
+                () => Rule::UnlessRecent,
+            }
+        }
+        _ => Rule::UnlessAdvancing,
+    }
+}
 
 /// The newest epoch, if it belongs to the vault's lineage.
 fn current_epoch(vault: &Vault) -> Option<&LogEpoch> {
@@ -52,14 +103,26 @@ pub(crate) async fn is_lease_renewed(client: &Client, vault: &Vault) -> Result<b
     Ok(false)
 }
 
-/// Like [`evidence`], for a cluster with another history. Its agents cannot begin an epoch in the
-/// vault's lineage, so a new one is a sign of life too.
+/// The sign of life that forbids a new lineage under this rule.
 pub(crate) async fn evidence_against_successor(
-    config: &Config,
+    context: &Context,
     vault: &mut Vault,
+    rule: Rule,
 ) -> Result<Option<String>, ChainError> {
-    let Some(watched) = current_epoch(vault).cloned() else { return Ok(None) };
-    let stored = evidence(config, vault).await?;
+    let watched = match (rule, current_epoch(vault).cloned()) {
+        (Rule::Refuse, _) => return Ok(Some(EARLIER.to_owned())),
+        (Rule::Begin | Rule::Confirm, _) | (Rule::UnlessAdvancing, None) => return Ok(None),
+        (Rule::UnlessRecent, None) => {
+            let taken_ms = vault.chain().catalogue().latest().map_or(0, |latest| latest.taken_ms);
+            let is_recent = keeps_schedule(taken_ms, &context.rounds(), jiff::Timestamp::now());
+            return Ok(
+                is_recent.then(|| format!("a snapshot was taken at {}", text::time(taken_ms)))
+            );
+        }
+        (_, Some(epoch)) => epoch,
+    };
+    let stored = evidence(&context.config, vault).await?;
+    // The successor's agents cannot begin an epoch in this lineage, so a new one counts too.
     vault.refresh().await?;
     let begun = current_epoch(vault)
         .filter(|now| now.lineage_id == watched.lineage_id && now.epoch > watched.epoch);
@@ -69,12 +132,20 @@ pub(crate) async fn evidence_against_successor(
     })))
 }
 
+/// The sign of life of a writer in another cluster, for a cluster with the same history so far: it
+/// may run on a copy of a member's disk. A writer in this cluster renews the lease.
+pub(crate) async fn evidence_against_twin(
+    context: &Context,
+    vault: &mut Vault,
+    client: &Client,
+) -> Result<Option<String>, ChainError> {
+    let Some(sign) = evidence(&context.config, vault).await? else { return Ok(None) };
+    Ok((!is_lease_renewed(client, vault).await.unwrap_or(false)).then_some(sign))
+}
+
 /// Watches the log until even an idle cluster would have added to it, unless it is long overdue or
 /// its writer has stopped. Gives the sign of life; objects that come late from a spool are none.
-pub(crate) async fn evidence(
-    config: &Config,
-    vault: &mut Vault,
-) -> Result<Option<String>, ChainError> {
+async fn evidence(config: &Config, vault: &mut Vault) -> Result<Option<String>, ChainError> {
     let log = config.revision_log.unwrap_or_default();
     let every = log.recovery_point;
     let time = |silence| log.heartbeat().saturating_sub(silence).max(every) + every + DELAY;
@@ -137,4 +208,37 @@ async fn watch(
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cluster_that_was_never_lost_wins_the_vault_back() {
+        let head =
+            Lineage { lineage_id: vec![2].into(), parent_id: vec![1].into(), ..Lineage::default() };
+        let own = ClusterMark::new(&[2], 0xa, 7);
+        let after = |followed, head: &Lineage| {
+            rule(&AgentState { followed, ..AgentState::default() }, &own, head, 5, false)
+        };
+        let seen = |lineage, cluster_id, raft_term| {
+            Some(ClusterMark::new(&[lineage], cluster_id, raft_term))
+        };
+        assert_eq!(after(None, &head), Rule::UnlessAdvancing, "a newcomer");
+        assert_eq!(after(seen(1, 0xb, 7), &head), Rule::UnlessAdvancing, "restored on an old node");
+        assert_eq!(after(seen(2, 0xa, 7), &head), Rule::UnlessAdvancing, "another agent writes");
+        let writer = Some(ClusterMark { epoch: 5, ..own.clone() });
+        assert_eq!(after(writer.clone(), &head), Rule::Begin);
+        assert_eq!(after(seen(1, 0xa, 7), &head), Rule::Confirm);
+        for lost in [seen(1, 0xa, 6), seen(1, 0xa, 0), seen(9, 0xa, 7)] {
+            assert_eq!(after(lost, &head), Rule::UnlessRecent);
+        }
+        let confirmed = Lineage { is_confirmed: true, ..head.clone() };
+        assert_eq!(after(seen(1, 0xa, 7), &confirmed), Rule::UnlessRecent);
+        let refused = AgentState { refused: Some(own.clone()), ..AgentState::default() };
+        assert_eq!(rule(&refused, &own, &head, 5, true), Rule::Refuse);
+        let restarted = AgentState { followed: seen(1, 0xa, 6), ..AgentState::default() };
+        assert_eq!(rule(&restarted, &own, &head, 5, true), Rule::UnlessAdvancing);
+    }
 }

@@ -102,12 +102,8 @@ impl Log<'_> {
                 self.link.round_wanted.notify_one();
             }
         }
-        let is_doubted = rival::is_possible(vault, &self.context.shared.lock().state)
-            && self.silent_epoch.take() != vault.head().epoch
-            && !self.renewals.borrow().is_recent();
-        self.link.has_rival.send_replace(is_doubted);
-        if is_doubted {
-            return self.watch_for_rival(vault, lease).await.map(|()| None);
+        if !self.is_unrivalled(vault, lease, &latest.lineage_id).await? {
+            return Ok(None);
         }
         vault.chain().check_head().await?;
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
@@ -135,16 +131,40 @@ impl Log<'_> {
         Ok(Some(Recorder::new(self, writer, &start, end)))
     }
 
-    /// Fails if another cluster writes the log. The lease is given up meanwhile, since the agents
-    /// on standby would take its renewals for those of the writer.
-    async fn watch_for_rival(&self, vault: &mut Vault, lease: &mut Lease) -> Result<(), LogError> {
-        lease.resign().await;
-        let epoch = vault.head().epoch;
-        if let Some(evidence) = rival::evidence(&self.context.config, vault).await? {
-            return Err(LogError::Rival(evidence));
+    /// Fails if this cluster is refused. `false`: the last writer had to be watched first.
+    async fn is_unrivalled(
+        &self,
+        vault: &mut Vault,
+        lease: &mut Lease,
+        lineage: &[u8],
+    ) -> Result<bool, LogError> {
+        let (state, epoch) = (self.context.shared.lock().state.clone(), vault.head().epoch);
+        let own = ClusterMark::new(lineage, self.link.source.borrow().0, 0);
+        let is_doubted = rival::is_possible(vault, &state)
+            && self.silent_epoch.take() != epoch
+            && !self.renewals.borrow().is_recent();
+        self.link.has_rival.send_replace(is_doubted || state.was_refused(&own));
+        if state.was_refused(&own) {
+            // Only a round ends a refusal. One that has failed is repeated anyway.
+            if state.failures == 0 && !*self.link.is_in_round.borrow() {
+                self.link.round_wanted.notify_one();
+            }
+            return Err(LogError::Refused);
         }
-        self.silent_epoch.set(epoch);
-        Ok(())
+        if is_doubted {
+            // The agents on standby would take the renewals for those of the writer.
+            lease.resign().await;
+            if let Some(sign) =
+                rival::evidence_against_twin(self.context, vault, &lease.client).await?
+            {
+                self.context.shared.lock().state.refused =
+                    Some(ClusterMark { is_twin: true, ..own });
+                self.link.round_wanted.notify_one();
+                return Err(LogError::Rival(sign));
+            }
+            self.silent_epoch.set(epoch);
+        }
+        Ok(!is_doubted)
     }
 
     /// Ends when the chain ends the epoch. While the store is away, nothing can.

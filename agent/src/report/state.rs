@@ -124,6 +124,9 @@ pub struct AgentState {
     /// The lineage that its cluster was last not allowed to displace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<ClusterMark>,
+    /// Its cluster, if that was found to continue no state of the vault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unrelated: Option<ClusterMark>,
     /// A random number that tells its problems from those of other agents; 0: none yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub agent_id: u64,
@@ -198,13 +201,20 @@ pub struct ClusterMark {
     pub raft_term: u64,
     /// The last epoch of the lineage's log that this agent wrote; 0: none.
     pub epoch: u64,
+    /// It was refused although it had that lineage's history, as a copy of a member's disk has.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub is_twin: bool,
 }
 
 impl ClusterMark {
     /// Without an epoch.
     pub fn new(lineage: &[u8], cluster_id: u64, raft_term: u64) -> ClusterMark {
         let (lineage, cluster_id) = (hex(lineage), format!("{cluster_id:x}"));
-        ClusterMark { lineage, cluster_id, raft_term, epoch: 0 }
+        ClusterMark { lineage, cluster_id, raft_term, epoch: 0, is_twin: false }
+    }
+
+    pub(crate) fn is_cluster_of(&self, other: Option<&ClusterMark>) -> bool {
+        other.is_some_and(|other| other.cluster_id == self.cluster_id)
     }
 }
 
@@ -374,6 +384,11 @@ impl AgentState {
         let before = self.followed.take().filter(|before| before.lineage == mark.lineage);
         mark.epoch = mark.epoch.max(before.map_or(0, |before| before.epoch));
         (self.followed, self.refused) = (Some(mark), None);
+    }
+
+    /// Whether this cluster was refused, for any reason, and has not been backed up since.
+    pub(crate) fn was_refused(&self, own: &ClusterMark) -> bool {
+        own.is_cluster_of(self.refused.as_ref()) || own.is_cluster_of(self.unrelated.as_ref())
     }
 
     /// Records that the cluster may have been given up for lost meanwhile.

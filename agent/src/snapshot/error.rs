@@ -268,7 +268,7 @@ fn begun_anew(keys: u64) -> String {
     match keys {
         0 => "etcd is empty".to_owned(),
         _ => format!(
-            "etcd has begun anew and has only {}",
+            "etcd has begun anew: it has {}, only its first records can be the vault's",
             holdfast_restore::text::count(keys, "key")
         ),
     }

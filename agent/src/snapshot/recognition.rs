@@ -1,47 +1,139 @@
-//! Recognises a cluster that was restored from an older state of the vault, and so shares no record
-//! with the newest snapshot: its oldest records are looked up in the vault's whole history.
+//! Compares a cluster with all that the vault holds, where the newest snapshot does not settle it.
 
-use super::RoundError;
 use super::take::{Content, blocking};
+use super::{MemberSnapshot, RoundError};
 use holdfast_core::record::KeyValue;
+use holdfast_policies::history::{self, Evidence, Relation};
 use holdfast_restore::browse::{KeyHistory, Keys};
+use holdfast_restore::fetch::FetchError;
+use holdfast_restore::recover::contents::Contents;
+use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::restorable::Restorable;
-use holdfast_vault::snapshot::{SourceError, SourceItem};
+use holdfast_vault::log::{LogTail, Until};
+use holdfast_vault::restorable::{Restorable, Span};
+use holdfast_vault::snapshot::{SnapshotError, SourceError, SourceItem};
 
-/// How many records are looked up.
+/// How many of the cluster's oldest records are looked up in the vault.
 const SAMPLE: usize = 8;
 
-/// How many of the oldest records were found in the vault; `None`: less than half.
-pub(super) async fn known_records(
+/// A cluster beside the vault's newest state, with the log.
+pub(super) struct Recognition {
+    pub(super) evidence: Evidence,
+    stored: Restorable,
+    /// The cluster has Kubernetes objects, whose UIDs nobody writes a second time.
+    is_installed: bool,
+}
+
+impl Recognition {
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn collect(
+        vault: &mut Vault,
+        taken: &MemberSnapshot,
+    ) -> Result<Recognition, RoundError> {
+        let stored = Restorable::find(vault.chain()).await?;
+        let contents = newest_contents(vault, &stored).await?;
+        let member = taken.client.member(&taken.choice.endpoint)?;
+        let is_current = taken.linearizable && member.linearizable_header().await.is_ok();
+        let (header, found) = contents.look_up(member).await?;
+        let mut evidence =
+            Evidence { is_copy: false, ..contents.evidence(header.revision, &found) };
+        evidence.source.linearizable = is_current;
+        let filled = vault.chain().catalogue().entries().filter(|entry| entry.record_count > 0);
+        evidence.first_snapshot = filled.map(|entry| entry.revision).min();
+        evidence.is_vault_empty = evidence.first_snapshot.is_none()
+            && stored.problem.is_none()
+            && stored.spans.iter().all(|span| span.route.through == span.base.revision);
+        Ok(Recognition { evidence, stored, is_installed: found.is_installed })
+    }
+
+    /// For a cluster that differs after `fork`: fails unless it continues a state of the vault.
+    /// Gives the reason for its lineage.
+    pub(super) async fn check(
+        self,
+        vault: &Vault,
+        taken: &MemberSnapshot,
+        (fork, reason): (i64, String),
+    ) -> Result<String, RoundError> {
+        let mut evidence =
+            Evidence { shared_through: fork, difference: Some(reason), ..self.evidence };
+        let (mut relation, mut reason) = history::compare(&evidence);
+        if relation != Relation::Forked {
+            if !taken.is_whole() {
+                return Err(SnapshotError::Unfit { detail: reason }.into());
+            }
+            if let Some(known) = known_through(vault, &self.stored, &taken.content).await? {
+                evidence.is_copy = taken.was_restored() || self.is_installed;
+                evidence.shared_through = evidence.shared_through.max(known);
+                relation = history::compare(&evidence).0;
+                reason = "it was restored from an earlier state of the vault".to_owned();
+            }
+        }
+        match relation {
+            Relation::Forked => Ok(reason),
+            Relation::Empty => {
+                let (newest, end) = (vault.newest_facts().await?, evidence.base.revision);
+                let log =
+                    (end > newest.revision).then(|| format!(" and a log up to revision {end}"));
+                let vault_keys = text::count(newest.key_count, "key") + &log.unwrap_or_default();
+                let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
+                Err(RoundError::Empty {
+                    keys: taken.content.source().facts().key_count,
+                    number,
+                    vault_keys,
+                })
+            }
+            _ => Err(RoundError::Unrelated { reason }),
+        }
+    }
+}
+
+/// The newest state that can be read, with the log; empty if there is none.
+async fn newest_contents(vault: &mut Vault, stored: &Restorable) -> Result<Contents, RoundError> {
+    for Span { base, .. } in stored.spans.iter().rev() {
+        let read = async {
+            let tail = LogTail::find(&stored.log, vault.chain(), base, Until::End).await?;
+            let (end, reader) = (tail.through, vault.reader(base.number).await?);
+            Contents::read(&reader.with_tail((end > base.revision).then_some(tail)), end).await
+        };
+        match read.await {
+            Err(FetchError::Snapshot(error)) if error.is_loss() => {}
+            Err(FetchError::Snapshot(error)) => return Err((*error).into()),
+            read => return read.map_err(|error| RoundError::Thread(error.to_string())),
+        }
+    }
+    Ok(Contents::default())
+}
+
+/// The revision up to which the vault has at least half of the cluster's oldest records.
+async fn known_through(
     vault: &Vault,
+    found: &Restorable,
     content: &Content,
-) -> Result<Option<u64>, RoundError> {
+) -> Result<Option<i64>, RoundError> {
     let content = content.clone();
     let mut records = blocking(move || Ok(oldest_records(&content)))
         .await?
         .map_err(|error| RoundError::Snapshot(error.into()))?;
-    let found = Restorable::find(vault.chain()).await?;
     let highest = found.intervals().iter().map(|interval| interval.last).max().unwrap_or(0);
     records.retain(|(revision, _)| *revision <= highest);
     let mut known = 0;
-    for (_, record) in &records {
+    for (revision, record) in &records {
         let Ok(record) = KeyValue::decode(record) else { continue };
-        let mut history = KeyHistory::new(vault.chain(), &found, Keys::Exact(record.key.to_vec()));
+        let mut history =
+            KeyHistory::new(vault.chain(), found, Keys::Exact(record.key.to_vec())).with_values();
         // What cannot be read proves nothing.
         while let Ok(Some(change)) = history.next().await {
             let entry = &change.entry;
             let is_equal = (entry.mod_revision, entry.create_revision, entry.version)
                 == (record.mod_revision, record.create_revision, record.version)
-                && entry.value_bytes == record.value.len() as u64
-                && record.value.starts_with(&entry.value);
+                && entry.value == record.value;
             if is_equal && !change.deleted {
                 known += 1;
                 break;
             }
         }
-        if known * 2 >= records.len() as u64 {
-            return Ok(Some(known));
+        if known * 2 >= records.len() {
+            return Ok(Some(*revision));
         }
     }
     Ok(None)

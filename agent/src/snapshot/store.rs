@@ -1,16 +1,17 @@
 //! The second half of a round: writes a snapshot into the vault, begins a lineage if the cluster
 //! has another history, and collects the alarms. Every kind of source passes through here.
 
+use super::admission::mark;
 use super::findings::{MOST_FINDINGS, committed_entry, lost_objects, raise_alarms};
+use super::recognition::Recognition;
 use super::take::Content;
-use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored, recognition, succession};
+use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::failures::FailedMember;
 use crate::etcd::hash;
 use crate::report::alarm::{Alarm, AlarmId};
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
-use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
 
 type Verdicts = Vec<((i64, i64), Verdict)>;
@@ -65,7 +66,8 @@ impl Round<'_> {
         let damaged = state.failed_members.iter().filter_map(FailedMember::alarm);
         alarms.extend(damaged.map(|text| Alarm::new(AlarmId::DamagedMember, text)));
         if taken.linearizable && vault.relief_of().is_none() {
-            state.follow(succession::mark(vault, &taken.choice.status));
+            state.follow(mark(vault, &taken.choice.status));
+            state.unrelated = None;
         }
         let report = RoundReport {
             entry,
@@ -90,36 +92,43 @@ impl Round<'_> {
         options: &SnapshotOptions,
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
-        let (fork, reason) = match vault.snapshot(taken.content.source(), options).await? {
+        let before = vault.head().lineage.clone();
+        let doubts = self.check_doubts(vault, taken).await?;
+        let differs = doubts.as_ref().and_then(|found| found.evidence.difference.clone());
+        let is_chosen =
+            self.takes_over && self.state.was_refused(&mark(vault, &taken.choice.status));
+        let differs = differs.or(is_chosen.then(|| "it was refused before".to_owned()));
+        let options =
+            &SnapshotOptions { left_log: options.left_log.clone().or(differs), ..options.clone() };
+        let (fork, mut reason) = match vault.snapshot(taken.content.source(), options).await? {
             Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason }
                 if matches!(taken.content, Content::Log(_)) =>
             {
                 return Err(SnapshotError::Unfit { detail: reason }.into());
             }
-            Outcome::Diverged { fork, reason } => {
-                self.check_not_wiped(vault, taken, Some(fork)).await?;
-                (fork, reason)
-            }
-            Outcome::Unrelated { reason } if self.takes_over => (0, reason),
-            outcome @ Outcome::Unrelated { .. } => {
-                let Some(known) = recognition::known_records(vault, &taken.content).await? else {
-                    return self.check_not_wiped(vault, taken, None).await.map(|()| outcome);
-                };
-                if known <= EQUAL_BY_CHANCE {
-                    self.check_not_wiped(vault, taken, Some(0)).await?;
-                }
-                (0, "it was restored from an earlier state of the vault".to_owned())
-            }
+            Outcome::Diverged { fork, reason } => (fork, reason),
+            Outcome::Unrelated { reason } => (0, reason),
             outcome => return Ok(outcome),
         };
+        self.check_majority(taken).await?;
+        if !self.takes_over {
+            let found = match doubts {
+                Some(found) => found,
+                None => Recognition::collect(vault, taken).await?,
+            };
+            let checked = found.check(vault, taken, (fork, reason)).await;
+            if let Err(RoundError::Empty { .. } | RoundError::Unrelated { .. }) = checked {
+                self.context.shared.lock().state.unrelated =
+                    Some(mark(vault, &taken.choice.status));
+            }
+            reason = checked?;
+        }
         if !taken.linearizable {
             let reason = format!(
                 "{reason}; there is no quorum to confirm this history, so it is not stored yet"
             );
             return Ok(Outcome::Late { reason });
         }
-        self.check_majority(taken).await?;
-        let before = vault.head().lineage.clone();
         let is_confirmed = self.succeed(vault, &taken.choice.status, &reason).await?;
         vault.refresh().await?;
         if vault.head().lineage != before {
@@ -138,33 +147,6 @@ impl Round<'_> {
         let options =
             SnapshotOptions { new_lineage: Some(reason), is_confirmed, ..options.clone() };
         Ok(vault.snapshot(taken.content.source(), &options).await?)
-    }
-
-    /// Fails if etcd has lost its data. An application that fills it again may write the same first
-    /// records, so that both histories agree up to a low `fork`.
-    async fn check_not_wiped(
-        &self,
-        vault: &Vault,
-        taken: &MemberSnapshot,
-        fork: Option<i64>,
-    ) -> Result<(), RoundError> {
-        let (now, before) = (taken.content.source().facts(), vault.newest_facts().await?);
-        let is_wiped = fork.map_or(now.key_count == 0, |fork| {
-            // A restore by Holdfast gives another cluster id.
-            now.etcd_cluster_id == before.etcd_cluster_id
-                && now.raft_index < before.raft_index
-                && fork * 10 < before.revision
-                && now.key_count * 2 < before.key_count
-        });
-        if !is_wiped || self.takes_over {
-            return Ok(());
-        }
-        let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
-        Err(RoundError::Empty {
-            keys: now.key_count,
-            number,
-            vault_keys: holdfast_restore::text::count(before.key_count, "key"),
-        })
     }
 
     /// Fails if the other history is only that of one corrupt member.

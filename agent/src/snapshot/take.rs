@@ -128,6 +128,11 @@ impl MemberSnapshot {
         matches!(self.content, Content::Whole(_))
     }
 
+    /// Whether the cluster was given its data: each revision of its own takes a raft entry.
+    pub(super) fn was_restored(&self) -> bool {
+        self.content.source().facts().raft_index < self.revision.unsigned_abs()
+    }
+
     /// A snapshot with this content.
     pub(super) fn of(
         target: Target,

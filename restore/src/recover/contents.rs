@@ -1,22 +1,20 @@
 //! What a recovery must know of the vault's state, from one pass over its records, and how the
 //! history of a member compares with it.
-//!
-//! Neither a cluster id nor a revision proves a history: a wiped member starts an empty cluster
-//! under the old id. So some of the oldest and of the newest live records are looked up.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_core::record::KeyValue;
+pub use holdfast_policies::history::Version;
+use holdfast_policies::history::{
+    self, EQUAL_BY_CHANCE, Evidence, MARKS, Relation, Sample, Versions,
+};
 use holdfast_vault::access::sha256;
-use holdfast_vault::snapshot::history::EQUAL_BY_CHANCE;
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use serde::Serialize;
 
 use crate::node::control_plane::encrypted::{Example, Examples};
 use crate::read::fetch::{FetchError, blocking};
 
-/// How many of the oldest, and of the newest, records are compared.
-const MARKS: usize = 16;
 /// The ConfigMaps in which kubeadm keeps its configuration and that of kubelet, and the one that
 /// tells pods the cluster's authority.
 pub(super) const CONFIG_MAPS: [&str; 3] = [
@@ -36,19 +34,9 @@ pub(super) fn shows_installation(key: &[u8]) -> bool {
     INSTALLED.iter().any(|it| key.starts_with(it.as_bytes()))
 }
 
-/// The version that a key has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Version {
-    pub(super) revision: i64,
-    /// The revision that created the key.
-    created: i64,
-    digest: [u8; 32],
-}
-
-impl Version {
-    pub(super) fn of(created: i64, revision: i64, value: &[u8]) -> Version {
-        Version { revision, created, digest: sha256(value) }
-    }
+/// The version that a record of this revision gives its key.
+pub fn version(revision: i64, record: &KeyValue<'_>) -> Version {
+    Version::of(record.create_revision, revision, (record.version, record.lease, record.value))
 }
 
 /// The selected state of the vault.
@@ -62,22 +50,21 @@ pub struct Contents {
     pub(super) is_installed: bool,
     /// The keys under which k3s and rke2 keep what their token opens.
     pub(super) bootstrap: BTreeSet<Vec<u8>>,
-    pub(super) oldest: BTreeMap<Vec<u8>, Version>,
-    pub(super) newest: VecDeque<(Vec<u8>, Version)>,
+    pub(super) sample: Sample,
     /// Values that show which of the API server's keys the live ones need.
     pub(super) examples: Vec<Example>,
     pub(super) config_maps: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// What a member has of the keys that [`Contents::keys`] names.
+/// What a member has of the sampled keys.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Found {
-    pub(super) versions: BTreeMap<Vec<u8>, Version>,
+pub struct Found {
+    pub(super) versions: Versions,
     /// Whether they were read at the vault's revision, and not at the member's later one.
     pub(super) is_of_then: bool,
     pub(super) has_keys: bool,
     /// Whether it has a key of [`INSTALLED`].
-    pub(super) is_installed: bool,
+    pub is_installed: bool,
 }
 
 /// A member's history beside the vault's.
@@ -96,10 +83,7 @@ pub enum History {
 
 impl Contents {
     /// Reads the state at `revision`.
-    pub(super) async fn read(
-        reader: &SnapshotReader,
-        revision: i64,
-    ) -> Result<Contents, FetchError> {
+    pub async fn read(reader: &SnapshotReader, revision: i64) -> Result<Contents, FetchError> {
         let (facts, mut stream) = (reader.facts(), reader.records(ReadOptions::default()));
         let mut contents = Contents {
             revision,
@@ -113,7 +97,8 @@ impl Contents {
                 let content = KeyValue::decode(record.value).unwrap_or_default();
                 if record.main <= revision && !content.key.is_empty() {
                     let value = (!record.tombstone).then_some(content.value);
-                    contents.add(content.create_revision, record.main, content.key, value);
+                    contents.sample.add(content.key, version(record.main, &content));
+                    contents.add(content.key, value);
                     examples.add(content.key, value.unwrap_or_default());
                     match value {
                         _ if !shows_installation(content.key) => false,
@@ -133,20 +118,11 @@ impl Contents {
     }
 
     /// Takes the next record; `value` is `None` for a deletion.
-    pub(super) fn add(&mut self, created: i64, revision: i64, key: &[u8], value: Option<&[u8]>) {
-        self.oldest.remove(key);
-        self.newest.retain(|(known, _)| known != key);
+    fn add(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.config_maps.remove(key);
         self.bootstrap.remove(key);
         let Some(value) = value else { return };
-
-        let version = Version::of(created, revision, value);
-        if self.oldest.len() < MARKS {
-            self.oldest.insert(key.to_vec(), version);
-        }
-        self.newest.push_front((key.to_vec(), version));
-        self.newest.truncate(MARKS);
-        if key.starts_with(BOOTSTRAP.as_bytes()) && self.bootstrap.len() < MARKS {
+        if key.starts_with(BOOTSTRAP.as_bytes()) && self.bootstrap.len() < MARKS.into() {
             self.bootstrap.insert(key.to_vec());
         }
         if CONFIG_MAPS.iter().any(|name| name.as_bytes() == key) {
@@ -154,49 +130,35 @@ impl Contents {
         }
     }
 
-    /// The keys to look up in a member.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.oldest.keys().chain(self.newest.iter().map(|(key, _)| key))
+    /// What the keys of a member that has reached `revision` show.
+    pub fn evidence(&self, revision: i64, found: &Found) -> Evidence {
+        let at = if found.is_of_then { revision.min(self.revision) } else { revision };
+        let (evidence, lead) = self.sample.evidence(self.revision, at, &found.versions);
+        let is_empty =
+            !found.has_keys || self.is_kubernetes && self.is_installed && !found.is_installed;
+        Evidence {
+            is_empty,
+            is_copy: lead > if is_empty { EQUAL_BY_CHANCE } else { 0 },
+            ..evidence
+        }
     }
 
     /// The history of a member of this cluster id that has reached `revision`.
     pub(super) fn compare(&self, cluster_id: u64, revision: i64, found: &Found) -> History {
-        let revision = if found.is_of_then { revision.min(self.revision) } else { revision };
-        let contradicts = |key: &Vec<u8>, known: &Version| {
-            known.revision <= revision
-                && found.versions.get(key).map_or(revision <= self.revision, |own| {
-                    own != known && own.revision <= self.revision
-                })
-        };
-        let is_equal =
-            |(key, known): &(&Vec<u8>, &Version)| found.versions.get(*key) == Some(known);
-        let equal = self.oldest.iter().filter(is_equal).count() as u64;
-        let against =
-            self.oldest.iter().filter(|(key, known)| contradicts(key, known)).count() as u64;
-        let is_empty =
-            !found.has_keys || self.is_kubernetes && self.is_installed && !found.is_installed;
-        // After a compaction beyond the vault nothing contradicts, so keys must have lived on.
-        let marks = BTreeMap::from_iter(
-            self.oldest.iter().chain(self.newest.iter().map(|(key, it)| (key, it))),
-        );
-        let has_lived_on = |(key, known): &(&&Vec<u8>, &&Version)| {
-            found.versions.get(**key).is_some_and(|own| own.created == known.created)
-        };
-        let (lived_on, all) =
-            (marks.iter().filter(has_lived_on).count() as u64, marks.len() as u64);
-        let is_unproven =
-            revision > self.revision && all > 0 && lived_on <= EQUAL_BY_CHANCE.min(all / 2);
-        let has_own_id =
-            cluster_id == self.cluster_id && (!is_empty || all == 0 && revision >= self.revision);
-        let by_chance = if is_empty { EQUAL_BY_CHANCE } else { 0 };
-        match (equal > against + by_chance || against == 0 && has_own_id, is_empty) {
-            (false, true) => History::Empty,
-            (false, false) => History::Foreign,
-            _ if self.newest.iter().any(|(key, known)| contradicts(key, known)) => {
-                History::Diverged
-            }
-            _ if is_unproven => History::Diverged,
-            _ => History::Same,
+        let (mut evidence, marks) =
+            (self.evidence(revision, found), self.sample.marks().len() as u64);
+        let has_lost_keys = evidence.is_empty && (marks > 0 || revision < self.revision);
+        if !evidence.is_copy && (cluster_id != self.cluster_id || has_lost_keys) {
+            evidence.difference = Some("its oldest records are not the vault's".to_owned());
+        }
+        let has_lived_on = self.sample.lived_on(&found.versions) > EQUAL_BY_CHANCE.min(marks / 2);
+        match history::compare(&evidence).0 {
+            Relation::Same | Relation::Behind => History::Same,
+            Relation::Unknown if has_lived_on || marks == 0 => History::Same,
+            Relation::Unknown | Relation::Forked => History::Diverged,
+            // A recovery replaces an empty cluster without asking, so that must have no data.
+            Relation::Empty if evidence.is_empty => History::Empty,
+            Relation::Empty | Relation::Foreign => History::Foreign,
         }
     }
 }
@@ -209,7 +171,7 @@ mod tests {
     fn state(writes: &[(String, &str)]) -> (Contents, Found) {
         let (mut contents, mut found) = (Contents::default(), Found::default());
         for (revision, (key, value)) in (2..).zip(writes) {
-            contents.add(revision, revision, key.as_bytes(), Some(value.as_bytes()));
+            contents.sample.add(key.as_bytes(), Version::of(revision, revision, value.as_bytes()));
             found
                 .versions
                 .insert(key.clone().into(), Version::of(revision, revision, value.as_bytes()));
@@ -237,11 +199,9 @@ mod tests {
         assert_eq!(of(&vault, 7, &writes(500, "other")), History::Foreign);
         // Compacted beyond the vault: every key has a later value, or is a new one.
         let later = |created: fn(i64) -> i64| {
-            let renewed = |(key, it): (Vec<u8>, Version)| {
-                (key, Version::of(created(it.created), 900, b"later"))
-            };
+            let renewed = |n| (format!("k{n}").into(), Version::of(created(n + 2), 900, b"later"));
             let (_, found) = state(&writes(100, "ours"));
-            let versions = found.versions.into_iter().map(renewed).collect();
+            let versions = (0..100).map(renewed).collect();
             vault.compare(7, 900, &Found { versions, ..found })
         };
         assert_eq!((later(|same| same), later(|_| 800)), (History::Same, History::Diverged));

@@ -18,7 +18,7 @@ use holdfast_core::disk::FileSystem;
 use holdfast_core::hashkv::{HashScope, RecordSource};
 use holdfast_core::meta::CompactionMarks;
 
-use super::contents::{Contents, Found, Version, shows_installation};
+use super::contents::{Contents, Found, shows_installation, version};
 use super::decide::{Data, Seen};
 use super::{RecoverError, cannot, failed};
 use crate::database::rebuild::{Rebuild, RebuildSpec, RecordSink, SourceRecord};
@@ -235,7 +235,7 @@ async fn read(dirs: &MemberDirs, contents: &Contents) -> Result<Data, RecoverErr
 fn read_database(path: &Path, contents: &Contents) -> Result<(DatabaseFacts, Found), RecoverError> {
     let db = open_database(path).map_err(failed)?;
     faults_line(&check_database(&db)).map_or(Ok(()), |faults| Err(RecoverError::Unfit(faults)))?;
-    let wanted = std::collections::BTreeSet::from_iter(contents.keys().map(Vec::as_slice));
+    let wanted = contents.sample.marks();
     let small = read_small(&db).map_err(failed)?;
     let is_of_then =
         CompactionMarks::read(&small).map_err(failed)?.effective() <= contents.revision;
@@ -250,9 +250,8 @@ fn read_database(path: &Path, contents: &Contents) -> Result<(DatabaseFacts, Fou
         }
         if record.at.tombstone {
             found.versions.remove(content.key);
-        } else if wanted.contains(content.key) {
-            let version = Version::of(content.create_revision, content.mod_revision, content.value);
-            found.versions.insert(content.key.to_vec(), version);
+        } else if wanted.contains_key(content.key) {
+            found.versions.insert(content.key.to_vec(), version(content.mod_revision, &content));
         }
         Ok(())
     });

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use holdfast_api::client::{Client, ClientConfig, ClientError, Mark};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest, RangeRequest};
+use holdfast_api::client::{self, Client, ClientConfig, ClientError, Mark};
+use holdfast_api::etcdserverpb::{Member, MemberListRequest, RangeRequest, ResponseHeader};
+use holdfast_policies::history::{Sample, Versions};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -118,40 +119,7 @@ impl Prober<'_> {
     async fn ask(&self, config: ClientConfig) -> Result<Seen, ClientError> {
         let client = Client::lazy(config)?;
         let member = &client.members()[0];
-        let read = async |key: &[u8], range_end: Vec<u8>, revision| {
-            let request = RangeRequest {
-                revision,
-                keys_only: !range_end.is_empty(),
-                key: key.to_vec(),
-                range_end,
-                limit: 1,
-                serializable: true,
-                ..RangeRequest::default()
-            };
-            member.check("Range", member.kv().range(request).await)
-        };
-        let any = read(&[0], vec![0], 0).await?;
-        // Read first: what is written meanwhile then counts as newer than the revision.
-        let header = any.header.unwrap_or_default();
-        let mut found = Found { has_keys: any.count > 0, ..Found::default() };
-        let marks =
-            |at| try_join_all(self.contents.keys().map(move |key| read(key, Vec::new(), at)));
-        // That revision may be compacted, or not reached.
-        let then = marks(self.contents.revision).await;
-        found.is_of_then = then.is_ok();
-        let marks = match then {
-            Ok(then) => then,
-            Err(_) => marks(0).await?,
-        };
-        for one in marks.into_iter().flat_map(|answer| answer.kvs) {
-            found.versions.insert(
-                one.key.to_vec(),
-                Version::of(one.create_revision, one.mod_revision, &one.value),
-            );
-        }
-        for prefix in INSTALLED.map(str::as_bytes) {
-            found.is_installed |= read(prefix, [prefix, &[0xff]].concat(), 0).await?.count > 0;
-        }
+        let (header, found) = self.contents.look_up(member).await?;
         let list = async |linearizable| {
             let listed = member.cluster().member_list(MemberListRequest { linearizable }).await;
             member.check("MemberList", listed).map(|list| list.members)
@@ -171,6 +139,53 @@ impl Prober<'_> {
         };
         Ok(if serves { Seen::Serving(data) } else { Seen::Holding(data) })
     }
+}
+
+impl Contents {
+    /// Asks a member for the sampled keys.
+    pub async fn look_up(
+        &self,
+        member: &client::Member,
+    ) -> Result<(ResponseHeader, Found), ClientError> {
+        let count = async |key: &[u8], range_end| {
+            let key = key.to_vec();
+            let request = RangeRequest { key, range_end, keys_only: true, limit: 1, ..read_at(0) };
+            member.check("Range", member.kv().range(request).await)
+        };
+        // Read first: what is written meanwhile then counts as newer than the revision.
+        let any = count(&[0], vec![0]).await?;
+        // That revision may be compacted, or not reached.
+        let (is_of_then, versions) = match versions(member, &self.sample, self.revision).await {
+            Ok(then) => (true, then),
+            Err(_) => (false, versions(member, &self.sample, 0).await?),
+        };
+        let mut found =
+            Found { versions, is_of_then, has_keys: any.count > 0, is_installed: false };
+        for prefix in INSTALLED.map(str::as_bytes) {
+            found.is_installed |= count(prefix, [prefix, &[0xff]].concat()).await?.count > 0;
+        }
+        Ok((any.header.unwrap_or_default(), found))
+    }
+}
+
+/// The versions that a member has of a sample's keys at a revision.
+pub async fn versions(
+    member: &client::Member,
+    sample: &Sample,
+    revision: i64,
+) -> Result<Versions, ClientError> {
+    let asked = sample.marks().into_keys().map(|key| async move {
+        member.check("Range", member.kv().range(RangeRequest { key, ..read_at(revision) }).await)
+    });
+    let found = try_join_all(asked).await?.into_iter().flat_map(|answer| answer.kvs);
+    Ok(Versions::from_iter(found.map(|own| {
+        let content = (own.version, own.lease, &own.value[..]);
+        (own.key.to_vec(), Version::of(own.create_revision, own.mod_revision, content))
+    })))
+}
+
+fn read_at(revision: i64) -> RangeRequest {
+    RangeRequest { revision, serializable: true, ..RangeRequest::default() }
 }
 
 /// The URL at which other machines ask a member.

@@ -25,6 +25,11 @@ pub(crate) fn recovery_point(store: &Site) -> String {
 /// Creates the vault with a first snapshot, and switches the log on.
 pub(crate) async fn prepare(site: &Site, etcd: &Etcd) {
     write(&etcd.client(), [put("first", "1", 0)]).await;
+    prepare_empty(site, etcd).await;
+}
+
+/// Like [`prepare`], without writing a key first.
+pub(crate) async fn prepare_empty(site: &Site, etcd: &Etcd) {
     site.configure_agent(etcd, Login::default());
     configure(site, &format!("{QUICK}revisionLog:\n  recoveryPoint: 1s\n"), "");
     site.init().await;

@@ -231,3 +231,109 @@ async fn a_new_epoch_of_an_idle_production_is_a_sign_of_life() {
     second.says(503, "another cluster still writes").await;
     assert_eq!(site.snapshots().await.len(), snapshots, "{}", second.tail());
 }
+
+/// Loses etcd's volume and the agent's, and starts etcd again with the same arguments.
+async fn wipe(etcd: &mut Etcd, site: &Site) {
+    etcd.kill().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    std::fs::remove_dir_all(site.path("state")).unwrap();
+    etcd.boot().await;
+}
+
+async fn put_routes(etcd: &Etcd) -> i64 {
+    write(&etcd.client(), (0..120).map(|route| put(&format!("route {route}"), "", 0))).await
+}
+
+async fn put_each(etcd: &Etcd, keys: &[&str]) -> i64 {
+    let (client, mut revision) = (etcd.client(), 0);
+    for key in keys {
+        revision = write(&client, [put(key, "1", 0)]).await;
+    }
+    revision
+}
+
+#[tokio::test]
+async fn an_emptied_cluster_stays_refused_however_long_it_runs() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    put_each(&etcd, &["a", "b", "c", "d"]).await;
+    put_routes(&etcd).await;
+    put_each(&etcd, &["alive"; 10]).await;
+    site.back_up().await;
+    wipe(&mut etcd, &site).await;
+    let is_refused = async || assert!(site.refuse(&once(&site, &[])).await.contains("begun anew"));
+    put_each(&etcd, &["first", "a", "b", "c", "d"]).await;
+    is_refused().await;
+    let revision = put_each(&etcd, &["alive"; 30]).await;
+    is_refused().await;
+    // Only the revision that created one key still differs, and the agent has forgotten all.
+    contents::compact(&etcd.client(), revision).await.unwrap();
+    std::fs::remove_dir_all(site.path("state")).unwrap();
+    is_refused().await;
+    // Nothing differs any more.
+    let revision = write(&etcd.client(), [delete("alive")]).await;
+    contents::compact(&etcd.client(), revision).await.unwrap();
+    assert!(site.refuse(&once(&site, &[])).await.contains("it was refused before"));
+    let mut agent = Agent::start(&site, &[]);
+    agent.logged("this cluster was refused").await;
+    assert_eq!(printed(&site, "ls route").await.lines().count(), 120);
+    site.succeed(&once(&site, &["--take-over"])).await;
+    agent.stored(put_each(&etcd, &["chosen"]).await).await;
+}
+
+#[tokio::test]
+async fn an_empty_vault_accepts_any_cluster_until_its_log_has_data() {
+    let (first, mut etcd, site) =
+        (Etcd::start(any_etcd()).await, Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare_empty(&site, &first).await;
+    reconfigure(&site, &first.endpoint(), &etcd.endpoint());
+    site.back_up().await;
+    active(&site).await.stored(put_routes(&etcd).await).await;
+    wipe(&mut etcd, &site).await;
+    Agent::start(&site, &[]).says(503, "etcd is empty").await;
+    put_each(&etcd, &["alive"; 3]).await;
+    assert!(site.refuse(&once(&site, &[])).await.contains("not the cluster in the vault"));
+    assert_eq!(printed(&site, "ls").await.lines().count(), 120);
+    let (_successor, other) = restored(&site, &etcd, &[]).await;
+    other.back_up().await;
+}
+
+#[tokio::test]
+async fn a_restore_of_the_first_state_is_no_emptied_cluster() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    put_routes(&etcd).await;
+    site.back_up().await;
+    let (_successor, other) = restored(&site, &etcd, &["--revision", "2"]).await;
+    other.back_up().await;
+    assert_eq!(printed(&site, "ls").await, "first\n");
+}
+
+#[tokio::test]
+async fn refused_copies_stay_refused_while_production_pauses() {
+    let (mut production, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &production).await;
+    production.stop().await;
+    let beside = site.neighbour();
+    let disk = beside.path("copy");
+    holdfast_tests::etcd::run(
+        std::process::Command::new("cp").arg("-a").args([production.data_dir(), &disk]),
+    );
+    production.boot().await;
+    let twin = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&disk)).await;
+    reconfigure(&beside, &production.endpoint(), &twin.endpoint());
+    let (_staging, other) = restored(&site, &production, &[]).await;
+    let refuse = async |copy: &Site| {
+        assert!(copy.refuse(&once(copy, &[])).await.contains("still writes"));
+    };
+    for copy in [&beside, &other] {
+        // A long watch, so that production shows itself on a slow machine too.
+        reconfigure(copy, "recoveryPoint: 1s", "recoveryPoint: 10s");
+    }
+    let agent = active(&site).await;
+    tokio::join!(refuse(&beside), refuse(&other));
+    drop(agent);
+    tokio::join!(refuse(&beside), refuse(&other));
+    active(&site).await.stored(put_each(&production, &["again"]).await).await;
+    assert_eq!(printed(&site, "ls").await, "again\nfirst\n");
+}

@@ -85,6 +85,8 @@ impl Worker {
             let current = self.context.shared.lock();
             !current.damaged.is_empty()
                 || !current.state.alarms.is_empty()
+                || current.state.refused.is_some()
+                || current.state.unrelated.is_some()
                 || *self.link.has_loss.borrow()
         };
         if has_problems || self.request.is_some() || self.link.role() != Role::Standby {

@@ -1,62 +1,7 @@
-//! Decides from the counts of a comparison whether a source belongs to the cluster that the vault
-//! holds.
-//!
-//! etcd's cluster id is not enough for that: it is a hash of peer URLs and token. The records
-//! decide. All records are compared before the decision, and nothing is committed before it. A
-//! source with a lower raft index or revision than the newest snapshot is never committed to the
-//! same lineage.
+//! What the comparison of all records with the newest snapshot means for a commit.
 
-/// The facts about the base snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BaseFacts {
-    /// Its logical revision.
-    pub revision: i64,
-    /// Its consistent index.
-    pub raft_index: u64,
-    /// Its raft term.
-    pub raft_term: u64,
-    /// etcd's cluster id of the snapshot's source; 0: unknown.
-    pub cluster_id: u64,
-}
-
-/// The facts about the source, and the counts from comparing it with the base.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SourceFacts {
-    /// Logical revision of the source.
-    pub revision: i64,
-    /// Compaction revision C of the source; -1: none.
-    pub compact_revision: i64,
-    /// Its consistent index.
-    pub raft_index: u64,
-    /// Its raft term.
-    pub raft_term: u64,
-    /// Records that are equal in both.
-    pub common: u64,
-    /// Revisions that exist in both with different records.
-    pub changed: u64,
-    /// The highest revision whose record is equal in both.
-    pub highest_common: i64,
-    /// The lowest revision whose record differs; `i64::MAX`: none.
-    pub lowest_changed: i64,
-    /// Records that are live in the base, above C, and missing in the source.
-    pub vanished: u64,
-    /// The lowest revision of these; `i64::MAX`: none.
-    pub lowest_vanished: i64,
-    /// Live records in the base.
-    pub base_live: u64,
-    /// Records of the source at or below the base's revision that are missing in the base.
-    pub appeared: u64,
-    /// Keys (up to 4,096) whose records in the base were compacted, counted while no record was
-    /// equal.
-    pub gone_keys: u64,
-    /// How many of these keys have records in the source.
-    pub shared_keys: u64,
-    /// etcd's cluster id; 0: unknown.
-    pub cluster_id: u64,
-    /// Whether a linearizable read showed, before the source was read, that its member is not
-    /// behind; and whether the base was known before that read.
-    pub linearizable: bool,
-}
+use holdfast_policies::history::{self, Evidence, MINORITY, Relation};
+pub use holdfast_policies::history::{BaseFacts, EQUAL_BY_CHANCE, SourceFacts};
 
 /// How the source's history relates to the base's.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,145 +27,19 @@ pub enum HistoryMatch {
     },
 }
 
-impl SourceFacts {
-    /// The highest revision that both histories certainly share. It is below the first record that
-    /// differs or is missing; records above that may be equal by chance.
-    pub fn fork(&self) -> i64 {
-        let differs = self.lowest_changed.min(self.lowest_vanished);
-        self.highest_common.min(differs.saturating_sub(1))
-    }
-}
-
-/// Up to this many differing records are taken for corruption; more may mean another history. If
-/// the base has fewer records than this, its keys are not enough to decide.
-const MINORITY: u64 = 10;
-
-/// Entries that change nothing, such as the first one of a new leader, may be missing in a member's
-/// file. So a member's raft index may be lower by this much although the member is not behind.
-const IDLE_ENTRIES: u64 = 16;
-
-/// An API server begins every empty etcd with the same few records.
-pub const EQUAL_BY_CHANCE: u64 = 3;
-
-/// Whether the source has begun anew, and shares only its very first records with a full base.
-fn has_begun_anew(base: &BaseFacts, source: &SourceFacts) -> bool {
-    let is_lower = source.revision < base.revision && (source.linearizable || source.changed > 0);
-    (1..=EQUAL_BY_CHANCE).contains(&source.common)
-        && source.highest_common.unsigned_abs() <= MINORITY
-        && source.base_live >= 10 * MINORITY
-        && (is_lower || source.changed > MINORITY)
-}
-
-/// Why a source that shares next to nothing with the base is another cluster; `None`: it may be the
-/// same.
-fn unrelated_reason(base: &BaseFacts, source: &SourceFacts) -> Option<String> {
-    if has_begun_anew(base, source) {
-        return Some(format!(
-            "only its first records, up to revision {}, are equal",
-            source.highest_common
-        ));
-    }
-    if source.common > 0 || source.base_live == 0 {
-        return None;
-    }
-    let differ = source.changed + source.vanished + source.appeared;
-    if differ > 0 {
-        return Some(format!("none of the {differ} records that could be compared is equal"));
-    }
-    // All records of the base were compacted. Then the source must have newer records of the same
-    // keys.
-    let (ours, theirs) = (base.cluster_id, source.cluster_id);
-    let known = ours != 0 && theirs != 0;
-    if known && ours != theirs {
-        return Some(format!(
-            "no record is equal, and its cluster id is {theirs:x} instead of {ours:x}"
-        ));
-    }
-    // Keys may be short-lived. So it is enough that the same cluster has come further.
-    let has_advanced = source.raft_index >= base.raft_index && source.revision >= base.revision;
-    let is_same = known && (has_advanced || source.base_live < MINORITY);
-    let (gone, shared) = (source.gone_keys, source.shared_keys);
-    (!is_same && shared * 2 < gone)
-        .then(|| format!("no record is equal, and it has only {shared} of {gone} keys"))
-}
-
-/// Why the records that differ are another history, and no corruption.
-fn rewritten_reason(source: &SourceFacts) -> Option<String> {
-    let SourceFacts { changed, common, lowest_changed, .. } = *source;
-    if changed > MINORITY && changed > common / 10 {
-        return Some(format!(
-            "{changed} records differ and {common} are equal; the first difference is at \
-             revision {lowest_changed}"
-        ));
-    }
-    // Corruption strikes here and there. After a rollback, all from some revision on differs.
-    (changed > 0 && lowest_changed > source.highest_common).then(|| {
-format!("all its records from revision {lowest_changed} on differ: it was rolled back and went on")
-})
-}
-
-/// Decides how the source's history relates to the base's.
+/// Decides how the source's history relates to the base's. An unknown relation stops no backup.
 pub fn compare(base: &BaseFacts, source: &SourceFacts) -> HistoryMatch {
-    if let Some(reason) = unrelated_reason(base, source) {
-        return HistoryMatch::Unrelated { reason };
+    // An index does not say when a key was created, so only the plainest case shows here.
+    let is_empty = source.common <= EQUAL_BY_CHANCE
+        && source.highest_common.unsigned_abs() <= MINORITY
+        && source.base_live >= 10 * MINORITY;
+    let both = Evidence { base: *base, source: *source, ..Evidence::default() };
+    match history::compare(&Evidence { is_empty, is_vault_empty: source.base_live == 0, ..both }) {
+        (Relation::Same | Relation::Unknown, _) => HistoryMatch::Same,
+        (Relation::Behind, reason) => HistoryMatch::Late { reason },
+        (Relation::Forked, reason) => HistoryMatch::Diverged { fork: source.fork(), reason },
+        (Relation::Empty | Relation::Foreign, reason) => HistoryMatch::Unrelated { reason },
     }
-    let behind = source.raft_index < base.raft_index;
-    let fork = source.fork();
-    let (ours, theirs) = (base.cluster_id, source.cluster_id);
-    if ours != 0 && theirs != 0 && ours != theirs {
-        let reason = format!(
-            "its cluster id is {theirs:x} and was {ours:x}: the cluster was restored from elsewhere"
-        );
-        return HistoryMatch::Diverged { fork, reason };
-    }
-    // In one history, index and revision grow together.
-    let (index, revision) = (source.raft_index, source.revision);
-    let jumped = behind && revision > base.revision;
-    let fell = !behind && revision < base.revision;
-    if jumped || fell {
-        let reason = format!(
-            "raft index {index} (term {}) at revision {revision} cannot follow raft index {} (term \
-             {}) at revision {}: the cluster was restored from elsewhere",
-            source.raft_term, base.raft_index, base.raft_term, base.revision
-        );
-        return HistoryMatch::Diverged { fork, reason };
-    }
-    if !behind && source.raft_term != 0 && source.raft_term < base.raft_term {
-        let reason = format!(
-            "raft index {index} has term {}, but the older index {} had term {} already: the \
-             cluster was restored from elsewhere",
-            source.raft_term, base.raft_index, base.raft_term
-        );
-        return HistoryMatch::Diverged { fork, reason };
-    }
-    let far_behind = base.raft_index.saturating_sub(source.raft_index) > IDLE_ENTRIES;
-    if far_behind && source.linearizable {
-        let reason = format!(
-            "raft index {} is below the last snapshot's {}, though the member is up to date: raft \
-             was started anew",
-            source.raft_index, base.raft_index
-        );
-        return HistoryMatch::Diverged { fork, reason };
-    }
-    if let Some(reason) = rewritten_reason(source) {
-        return HistoryMatch::Diverged { fork, reason };
-    }
-    if behind {
-        let reason = format!(
-            "revision {} and raft index {} are below the last snapshot's {} and {}",
-            source.revision, source.raft_index, base.revision, base.raft_index
-        );
-        return HistoryMatch::Late { reason };
-    }
-    let many_gone = source.vanished > MINORITY && source.vanished > source.common / 10;
-    if many_gone || source.appeared > MINORITY {
-        let reason = format!(
-            "{} records above the compaction revision are missing, and {} old ones appeared",
-            source.vanished, source.appeared
-        );
-        return HistoryMatch::Diverged { fork, reason };
-    }
-    HistoryMatch::Same
 }
 
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! The *anchor* is the newest snapshot from before the window. It stays, with all later snapshots
 //! and the log after it. What the anchor covers expires in one prune and is deleted by the next, so
 //! that a running restore can finish.
+//!
+//! The log after the last snapshot of an ended lineage holds that history's last state. It stays
+//! for `retention.lineages`, and keeps that snapshot.
 
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{LONGEST_EPOCH, Log, LogSummary, Place};
@@ -56,6 +59,38 @@ pub(crate) fn first_needed(chain: &Chain, options: &PruneOptions, now_ms: i64) -
     Some(anchor.into_iter().chain(before_log).map(|entry| entry.number).max().unwrap_or(0))
 }
 
+/// The snapshot from which the log leads to the last state of a lineage that has ended.
+pub(crate) fn last_base<'c>(
+    chain: &'c Chain,
+    lineage: &[u8],
+    options: &PruneOptions,
+) -> Option<&'c CatalogueEntry> {
+    chain.catalogue().latest().filter(|latest| latest.lineage_id != lineage)?;
+    let mut sound =
+        chain.catalogue().entries().filter(|entry| !options.broken.contains(&entry.number));
+    sound.rfind(|entry| entry.lineage_id == lineage)
+}
+
+/// For each ended lineage whose last state is still kept, the revision of its last snapshot.
+async fn kept_ends<'c>(
+    chain: &'c Chain,
+    log: &Log,
+    options: &PruneOptions,
+    now_ms: i64,
+) -> Result<BTreeMap<&'c [u8], i64>, ChainError> {
+    let earlier = options.precautions.earlier.iter().map(|earlier| earlier.retention.lineages);
+    let start_ms = now_ms.saturating_sub(millis(earlier.fold(options.policy.lineages, Ord::max)));
+    let mut kept = BTreeMap::new();
+    for run in log.runs() {
+        let Some(base) = last_base(chain, &run.listed.lineage_id, options) else { continue };
+        let last = log.last_readable(run, run.numbers.clone()).await?;
+        if last.map_or(run.listed.begun_ms, |last| last.message.sealed_ms) > start_ms {
+            kept.insert(&base.lineage_id[..], base.revision);
+        }
+    }
+    Ok(kept)
+}
+
 impl Expiry {
     /// Looks up where the anchor lies in each epoch.
     pub(crate) async fn find(
@@ -68,12 +103,13 @@ impl Expiry {
         let Some(start_ms) = window_start_ms(chain, options, now_ms) else { return Ok(expiry) };
         let Some(anchor) = anchor(chain, start_ms, &options.broken) else { return Ok(expiry) };
         expiry.anchor = anchor.number;
+        let mut bases = kept_ends(chain, log, options, now_ms).await?;
+        bases.insert(&anchor.lineage_id, anchor.revision);
         let successors = log.runs().iter().skip(1).map(Some).chain([None]);
         let runs = log.runs().iter().zip(successors);
         for (run, next) in runs.filter(|(run, _)| run.listed.since_number < anchor.number) {
             let epoch = &run.listed;
-            let covered =
-                if epoch.lineage_id == anchor.lineage_id { anchor.revision } else { i64::MAX };
+            let covered = bases.get(&epoch.lineage_id[..]).copied().unwrap_or(i64::MAX);
             let is_kept =
                 |log: &LogSummary| log.through() > covered || log.message.sealed_ms > start_ms;
             let last = log.last_readable(run, run.numbers.clone()).await?;

@@ -5,7 +5,7 @@
 //! drops them.
 
 use super::PruneOptions;
-use super::expiry::first_needed;
+use super::expiry::{first_needed, last_base};
 use crate::chain::Chain;
 use crate::proto::{self, CatalogueEntry, ObjectKind, ObjectRef};
 use holdfast_policies::clocks::Clocks;
@@ -121,6 +121,9 @@ fn decide<'e>(
 ) -> Vec<RetentionDecision> {
     let head = chain.head();
     let first_needed = first_needed(chain, options, clocks.now_ms());
+    let ends =
+        head.log_epochs().iter().filter_map(|epoch| last_base(chain, &epoch.lineage_id, options));
+    let ends = Vec::from_iter(ends.map(|base| base.number));
     let facts: Vec<SnapshotFact> = entries
         .map(|entry| {
             let number = entry.number;
@@ -142,6 +145,10 @@ fn decide<'e>(
                 reason: "the revision log's window needs it".to_owned(),
                 expires_ms: None,
             });
+            let before_end = ends.contains(&number).then(|| Pin {
+                reason: "the log after it holds the last state of an older lineage".to_owned(),
+                expires_ms: None,
+            });
             let level = entry.proven_level.checked_sub(1);
             SnapshotFact {
                 number,
@@ -150,7 +157,7 @@ fn decide<'e>(
                 proven_level: level.and_then(|level| u8::try_from(level).ok()),
                 lineage: entry.lineage_id.to_vec(),
                 restorable: !options.broken.contains(&number),
-                pin: if forever { pinned } else { in_window.or(longest) },
+                pin: if forever { pinned } else { in_window.or(before_end).or(longest) },
             }
         })
         .collect();
