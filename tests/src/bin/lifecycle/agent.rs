@@ -30,10 +30,10 @@ impl Agent {
         format!("{}.yaml", self.name)
     }
 
-    pub(crate) fn configure(&self, site: &Site, endpoint: &str) {
+    pub(crate) fn configure(&self, site: &Site, endpoint: &str, node: usize) {
         let (vault, replicas) = (&site.stores[0], site.stores[1..].join(", "));
         let Agent { name, port, .. } = self;
-        let text = format!(
+        let mut text = format!(
             "etcd: {{endpoints: ['{endpoint}']}}\n\
              vault: {{url: {vault}, encryptionConfig: keys.yaml, replicas: [{replicas}]}}\n\
              revisionLog: {{recoveryPoint: 1s, window: {}}}\n\
@@ -41,6 +41,9 @@ impl Agent {
              stateDirectory: {name}\nlisten: 127.0.0.1:{port}\n",
             site.window
         );
+        if site.has_files {
+            text += &format!("controlPlane: {{root: {}{node}, node: cp{node}}}\n", site.path("cp"));
+        }
         site.write(&self.config(), &text);
     }
 

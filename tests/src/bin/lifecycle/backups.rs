@@ -179,7 +179,7 @@ impl Life {
         self.site.note(&format!("  the remedy for {cause:?}"));
         let mut flags: &[&str] = &[];
         match cause {
-            Cause::Rival if self.rehearsal.is_none() || !self.is_contested => return,
+            Cause::Rival if !self.is_contested => return,
             Cause::Rival | Cause::Emptied => flags = &["--take-over"],
             Cause::Clock => self.set_clock(0),
             Cause::Promotion => {
@@ -200,7 +200,7 @@ impl Life {
                 }
                 self.holdfast(&["vault", "check"]).await;
             }
-            Cause::Gap | Cause::NewHistory | Cause::Outage => {}
+            Cause::Gap | Cause::NewHistory | Cause::Wiped | Cause::LostFile | Cause::Outage => {}
         }
         let first = self.production.agents.iter().take(usize::from(!self.production.has_agent()));
         for agent in first.chain(self.production.running()) {

@@ -4,7 +4,7 @@
 pub(crate) enum Cause {
     /// Another cluster writes to the same vault.
     Rival,
-    /// After a restore no record is left that the vault knows, as in a cluster that lost its data.
+    /// After a restore too little is left that the vault knows, as in a cluster that lost its data.
     Emptied,
     /// The agents' clock was set.
     Clock,
@@ -18,13 +18,19 @@ pub(crate) enum Cause {
     Gap,
     /// The cluster was restored or rolled back.
     NewHistory,
+    /// etcd ran without its data for a while.
+    Wiped,
+    /// A node lacked a file for a while.
+    LostFile,
     /// etcd was down for a while.
     Outage,
 }
 
 /// From the tables in docs/MESSAGES.md.
-const WORDS: [(Cause, &[&str]); 10] = [
+const WORDS: [(Cause, &[&str]); 12] = [
     (Cause::Emptied, &["this is not the cluster in the vault"]),
+    (Cause::Wiped, &["this is not the cluster in the vault"]),
+    (Cause::LostFile, &["the vault lacks files of this node"]),
     (Cause::Rival, &["--take-over"]),
     (Cause::Clock, &["clock", "in the future"]),
     (Cause::Promotion, &["rolled back or lost writes", "the chain was replaced"]),

@@ -55,7 +55,9 @@ impl Cluster {
     }
 
     pub(crate) fn configure(&self, site: &Site) {
-        self.agents.iter().for_each(|agent| agent.configure(site, &self.etcd.endpoint()));
+        for (node, agent) in self.agents.iter().enumerate() {
+            agent.configure(site, &self.etcd.endpoint(), node);
+        }
     }
 
     pub(crate) fn data_dir(&self) -> String {
@@ -96,8 +98,23 @@ impl Cluster {
 
     /// Puts these keys in one revision. No two revisions of a sequence have the same value.
     async fn put(&mut self, model: &mut Model, keys: &[String], bytes: usize) {
+        self.put_number(model, keys, model.states.len(), bytes).await;
+    }
+
+    /// Repeats the first write of the sequence, as an application does in every empty etcd.
+    pub(crate) async fn repeat_first_write(&mut self, model: &mut Model) {
+        self.put_number(model, &["/registry/pods/default/p1".to_owned()], 1, 1).await;
+    }
+
+    async fn put_number(
+        &mut self,
+        model: &mut Model,
+        keys: &[String],
+        number: usize,
+        bytes: usize,
+    ) {
         let (mut next, from_ms) = (model.states[self.state()].contents.clone(), now_ms());
-        let word = format!("{:08}", model.states.len());
+        let word = format!("{number:08}");
         let value = bytes::Bytes::from(word.repeat(bytes.div_ceil(word.len())));
         next.revision += 1;
         for key in keys {

@@ -71,7 +71,11 @@ pub(crate) async fn run(seed: u64, steps: &[Step], deadline: Duration) -> Report
 impl Life {
     async fn new(seed: u64, steps: &[Step], deadline: Duration) -> Life {
         let has = |action| steps.iter().any(|step| step.action == action);
-        let site = Site::new(if has(Action::PruneLog) { "1m" } else { "1d" }, has(Action::Clock));
+        let mut site =
+            Site::new(if has(Action::PruneLog) { "1m" } else { "1d" }, has(Action::Clock));
+        if has(Action::EditFile) || has(Action::LoseFile) {
+            site.install_nodes();
+        }
         let version = if seed.is_multiple_of(2) { BUNDLED } else { "3.6" };
         site.note(&format!("seed {seed}, etcd {version}"));
         let mut model = Model::default();
@@ -122,7 +126,12 @@ impl Life {
         let Some(first) = self.model.states.get(self.history_began) else { return };
         let now = &self.model.states[self.production.state()].contents.records;
         let is_kept = |(key, record)| now.get(key) == Some(record);
-        if !self.is_known && !first.contents.records.iter().any(is_kept) {
+        // Without a raised revision, an early state looks like the first writes into an empty etcd.
+        let most_keys = self.model.states.iter().map(|state| state.contents.records.len()).max();
+        let is_early = first.contents.revision <= self.model.states.len() as i64
+            && Some(first.contents.records.len() * 2) < most_keys;
+        let is_unproven = is_early || self.has(Cause::Loss);
+        if !self.is_known && (is_unproven || !first.contents.records.iter().any(is_kept)) {
             self.causes.extend(self.has(Cause::NewHistory).then_some(Cause::Emptied));
         }
     }

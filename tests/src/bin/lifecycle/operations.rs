@@ -66,7 +66,11 @@ impl Life {
             Action::LoseInReplica => self.lose(1, number).await?,
             Action::Promote => self.promote().await?,
             Action::Clock => self.set_clock(number),
-            Action::Drill => self.drill(number).await?,
+            Action::Drill => self.drill(number, false).await?,
+            Action::DrillOutside => self.drill(number, true).await?,
+            Action::Wipe => self.wipe(number).await?,
+            Action::EditFile => self.edit_file(node).await?,
+            Action::LoseFile => self.lose_file(node).await?,
         }
         Ok(())
     }
@@ -77,14 +81,14 @@ impl Life {
         }
     }
 
-    async fn kill_etcd(&mut self) {
+    pub(crate) async fn kill_etcd(&mut self) {
         self.production.etcd.kill().await;
         self.causes.insert(Cause::Outage);
         self.is_logging = false;
     }
 
     /// Production's data may no longer continue what the vault holds.
-    fn note_new_history(&mut self) {
+    pub(crate) fn note_new_history(&mut self) {
         self.causes.insert(Cause::NewHistory);
         (self.is_known, self.is_contested) = (false, true);
         self.history_began = self.model.states.len();
@@ -93,7 +97,7 @@ impl Life {
     }
 
     /// Restores in place of production. Its agents keep running.
-    async fn replace(&mut self, kind: Kind, number: usize) -> Checked {
+    pub(crate) async fn replace(&mut self, kind: Kind, number: usize) -> Checked {
         // This also shows that the member will accept a write.
         let trial = async |_: &Status| self.try_out(&self.choose(0, kind, number).await).await;
         if self.while_unchanged(trial).await?.is_empty() {
@@ -113,7 +117,7 @@ impl Life {
     }
 
     /// Starts production's etcd, which must serve a state that it had before.
-    async fn boot(&mut self) -> Checked {
+    pub(crate) async fn boot(&mut self) -> Checked {
         let found = self.production.boot(&mut self.model).await;
         self.site.note(&format!("  etcd serves revision {}", found.revision));
 

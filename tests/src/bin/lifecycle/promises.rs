@@ -1,6 +1,7 @@
 //! The second check: what `status`, `vault check` and a drill call ok is true.
 
 use crate::causes::Cause;
+use crate::cluster::Cluster;
 use crate::failure::{Checked, fail};
 use crate::life::Life;
 use crate::restores::{Choice, Kind, NEVER_HAD, NO_WRITE};
@@ -81,16 +82,24 @@ impl Life {
     }
 
     /// A drill passes on what is promised, and then the same restore gives the drilled revision.
-    pub(crate) async fn drill(&mut self, number: usize) -> Checked {
+    pub(crate) async fn drill(&mut self, number: usize, is_outside: bool) -> Checked {
         let store = (number % 2).min(self.site.stores.len() - 1);
         let drill = async |_: &Status| {
             let choice = self.choose(store, Kind::any(number / 2), number).await;
             let flags = choice.flags(self);
             let mut args = vec!["drill", "-o", "json"];
             args.extend(flags.iter().map(String::as_str));
-            let output = self.holdfast(&args).await;
+            let output = match is_outside {
+                true => self.site.run_outside(&args).await,
+                false => self.holdfast(&args).await,
+            };
             self.site.note(&format!("  {}: passed: {}", args.join(" "), output.succeeded));
             if !output.succeeded {
+                // A daemon may have repaired the damage already.
+                let is_lasting = flags.is_empty() && !self.clusters().any(Cluster::has_agent);
+                if is_lasting && self.status().await.is_ok {
+                    return fail("status is ok after a failed drill", output.text);
+                }
                 // It also fails if a restore works but gives less than the vault should hold.
                 let has_cause =
                     !choice.is_promised || self.has(Cause::Loss) || self.has(Cause::Gap);

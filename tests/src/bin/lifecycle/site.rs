@@ -21,6 +21,8 @@ pub(crate) struct Site {
     pub(crate) window: &'static str,
     /// Whether the agents read their clock from a file.
     pub(crate) fakes_clock: bool,
+    /// Whether the agents store the files of their nodes.
+    pub(crate) has_files: bool,
     began: Instant,
     journal: RefCell<Vec<String>>,
 }
@@ -37,7 +39,15 @@ impl Site {
     pub(crate) fn new(window: &'static str, fakes_clock: bool) -> Site {
         let folder = TempDir::new().expect("a folder for a sequence");
         let (began, journal) = (Instant::now(), RefCell::default());
-        let mut site = Site { folder, stores: Vec::new(), window, fakes_clock, began, journal };
+        let mut site = Site {
+            folder,
+            stores: Vec::new(),
+            window,
+            fakes_clock,
+            has_files: false,
+            began,
+            journal,
+        };
         site.stores = vec![site.path("vault"), site.path("replica")];
         site.write_keys(&[0]);
         site.write("clock", "+0");
@@ -67,6 +77,16 @@ impl Site {
         command.env("HOLDFAST_CONFIG", self.path(config)).env("TMPDIR", self.folder.path());
         command.env("COLUMNS", "1000");
         command
+    }
+
+    /// Runs the binary without a configuration, on the vault unless `args` name a store.
+    pub(crate) async fn run_outside(&self, args: &[&str]) -> Output {
+        let mut command = self.command("", args);
+        command.env_remove("HOLDFAST_CONFIG").args(["--keys", &self.path("keys.yaml")]);
+        if !args.iter().any(|word| word.starts_with("--from")) {
+            command.args(["--from", &self.stores[0]]);
+        }
+        run(command).await
     }
 
     /// Adds a line to what a failure prints.

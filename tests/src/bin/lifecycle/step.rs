@@ -69,6 +69,15 @@ pub(crate) enum Action {
     Clock,
     /// Drills some state of the vault or, with an odd `N`, of the replica.
     Drill,
+    /// The same from a machine that has only the store's address and the keys.
+    DrillOutside,
+    /// etcd loses its data and runs on; with an odd `N` the agents lose their state too. Then the
+    /// operator restores, puts the disk back, or keeps the new cluster.
+    Wipe,
+    /// Changes a manifest of node `N`.
+    EditFile,
+    /// Removes the key of the certificate authority from node `N`, and puts it back.
+    LoseFile,
 }
 
 /// An action with its number: `write:3`.
@@ -137,12 +146,12 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
             Write | ForceCopy => 1 + below(&mut random, 12),
             Start if situation.running[0] => 1,
             Kill if !situation.running[0] => 1,
-            Once | Rotate => below(&mut random, 2),
+            Once | Rotate | EditFile | LoseFile => below(&mut random, 2),
             Compact | Clock => below(&mut random, 3),
             RestoreNewest | RestoreRevision | RestoreTime | RestoreSnapshot => {
                 below(&mut random, 100)
             }
-            RestoreBeforeDelete | Rehearse | Lose | LoseInReplica | Drill => {
+            RestoreBeforeDelete | Rehearse | Lose | LoseInReplica | Drill | DrillOutside | Wipe => {
                 below(&mut random, 100)
             }
             _ => 0,
@@ -177,7 +186,8 @@ impl Situation {
             PruneLog => 1,
             RestoreNewest | RestoreRevision | RestoreTime | RestoreSnapshot | Force => 6,
             Churn | Delete | Compact | Rotate | Prune | Lose | LoseInReplica => 10,
-            Promote | Clock | Drill => 8,
+            Promote | Clock | Drill | DrillOutside | Wipe => 8,
+            EditFile | LoseFile => 5,
         }
     }
 
@@ -199,7 +209,7 @@ impl Situation {
                 self.has_copy = false;
                 self.running = self.running.map(|runs| runs && number.is_multiple_of(2));
             }
-            Rehearse | EndRehearsal | Promote => self.rehearses = action == Rehearse,
+            Rehearse | EndRehearsal | Promote | Wipe => self.rehearses = action == Rehearse,
             TakeOver => {
                 *self = Situation { running: [true, false], rehearses: true, ..Default::default() };
             }
