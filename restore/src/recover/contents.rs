@@ -199,7 +199,8 @@ mod tests {
         assert_eq!(of(&vault, 7, &writes(500, "other")), History::Foreign);
         // Compacted beyond the vault: every key has a later value, or is a new one.
         let later = |created: fn(i64) -> i64| {
-            let renewed = |n| (format!("k{n}").into(), Version::of(created(n + 2), 900, b"later"));
+            let renewed =
+                |n: i64| (format!("k{n}").into(), Version::of(created(n + 2), 900, b"later"));
             let (_, found) = state(&writes(100, "ours"));
             let versions = (0..100).map(renewed).collect();
             vault.compare(7, 900, &Found { versions, ..found })
