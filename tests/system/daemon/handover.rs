@@ -9,7 +9,7 @@ use holdfast_tests::workload::eventually;
 
 #[tokio::test]
 async fn another_agent_takes_over_from_a_paused_stopped_or_killed_one() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
     prepare(&site, &etcd).await;
     let (other, client) = (site.neighbour(), etcd.client());
     let (mut first, mut second) = (active(&site).await, Agent::start(&other, &[]));

@@ -178,7 +178,7 @@ async fn a_running_agent_stops_using_a_seed_whose_wraps_are_lost() {
 
 #[tokio::test]
 async fn the_log_is_recorded_again_if_the_wraps_of_its_seed_are_lost() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
     prepare(&site, &etcd).await;
     let before = files(&site.path("vault"), "/keys");
     let mut agent = active(&site).await;
@@ -226,7 +226,7 @@ async fn a_lost_newest_commit_is_a_warning_and_no_command_takes_its_number() {
 #[tokio::test]
 async fn an_agent_without_its_store_hands_the_log_over() {
     let etcd = Etcd::start(any_etcd()).await;
-    let site = Site::on_disk();
+    let site = Site::on_disk().with_short_timings();
     prepare(&site, &etcd).await;
     let cut_off = site.neighbour();
     std::os::unix::fs::symlink(site.path("vault"), cut_off.path("mount")).unwrap();

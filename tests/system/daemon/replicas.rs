@@ -177,7 +177,7 @@ async fn lose_log_objects(count: usize) {
 async fn the_alarm_about_a_replica_that_was_away_follows_its_cause() {
     let (etcd, google, replica) =
         (Etcd::start(any_etcd()).await, Google::start(1).await, Site::on_disk());
-    let site = Site::in_store("gs://backups/prod", google.environment());
+    let site = Site::in_store("gs://backups/prod", google.environment()).with_short_timings();
     prepare(&site, &etcd).await;
     configure(&site, "", &format!("  replicas: {}\n", replica.url()));
     site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
