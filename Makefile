@@ -4,7 +4,7 @@
 #   make test    every test that needs only Rust and a C compiler; T=WORD: those with that word in their name
 #   make test-upstream   the same, and then the tests that need upstream's programs, stores or root
 #   make check   what CI runs; installs system packages. STAGES="…": only these stages of tests/check.sh
-#   make check-all   the same with all slow stages
+#   make check-all   the same with all slow stages, and every test on both servers
 #   make lint    rustfmt, clippy, and cargo-deny on licences, bans and sources
 #   make deb     the Debian package, in target/packages; runs on glibc 2.28 and later
 #   make image   the container image, in target/packages/holdfast.tar; as root, with Debian's buildah
@@ -69,7 +69,7 @@ lint:
 	tests/peers/build.sh cargo-deny
 	"$(HOLDFAST_PEERS)/cargo-deny" --workspace --locked check licenses bans sources
 
-kills check-kube differ soak: export HOLDFAST_UPSTREAM = 1
+kills differ soak: export HOLDFAST_UPSTREAM = 1
 kills differ soak: export HOLDFAST_SEED = $(or $(SEED),1)
 
 kills:
@@ -78,7 +78,7 @@ kills:
 
 check-kube:
 	tests/peers/build.sh etcd-3.6 kube-apiserver kube-controller-manager kubectl helm
-	$(SYSTEM_TEST) kube:: objects::
+	tests/run.sh kube
 
 races:
 	HOLDFAST_RACES=100000 $(CARGO) test --release --locked -p holdfast-vault --test suite -- --nocapture races::

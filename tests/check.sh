@@ -1,48 +1,59 @@
 #!/usr/bin/env bash
-# The stages of `make check`, a table of their results and times, and the last lines of those that failed.
-# A stage that fails does not end the run.
+# The stages of `make check`, a table of their results and times, the slowest tests, and the last lines of the stages that
+# failed. A stage that fails does not end the run.
 #
-#   tests/check.sh             the regular stages, and the slow ones that are due
-#   tests/check.sh --all       all stages
+#   tests/check.sh             the regular stages and one slow stage; tests for which any etcd will do run on one server
+#   tests/check.sh --all       all stages, and those tests on both servers
 #   tests/check.sh STAGE...    `tools`, `build` and these
 #
-# A slow stage is due unless it has passed on this machine with the same inputs. SEED chooses one that runs anyway, and
-# the inputs of the property tests; its default comes from the commit.
+# SEED chooses the slow stage, the server and the inputs of the property tests; its default comes from the commit.
 # A stage exits with 77 if this machine cannot run all of it. With CI set, that is a failure, except for `recovery`.
 # shellcheck disable=SC2317,SC2329  # the stages are called by their names
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
-regular=(lint test upstream lifecycle monitoring packages)
+regular=(test lint upstream lifecycle monitoring packages)
 # `install` replaces the binary, so it is the last.
-slow=(runbooks recovery common faults e2e install)
-declare -A inputs=(
-  [runbooks]='docs/runbooks tests/runbooks* etc/*.yaml systemd src restore/src ctl/src'
-  [recovery]='tests/recovery* restore/src/recover* restore/src/node/control_plane* src/cli/recover.rs src/cli/setup*'
-  [common]='server/src server/*/src/* server/api/proto tests/conformance tests/peers/build.sh'
-  [faults]='server/src/engine* server/src/peer* server/*/src/* tests/src/bin/faults tests/src/history.rs tests/src/workload.rs'
-  [e2e]='server/src/config* server/src/run* tests/conformance tests/peers/build.sh'
-  [install]='Cargo.lock *Cargo.toml *build.rs tests/installing.sh'
+slow=(runbooks recovery kube common faults e2e install)
+# What each stage needs of tests/peers/build.sh. `upstream` also needs all that it builds by default.
+declare -A tools=(
+  [lint]=cargo-deny [upstream]=kube-apiserver [lifecycle]=etcd-3.6 [monitoring]=etcd-3.6 [packages]=helm
+  [runbooks]='etcd-3.6 versitygw' [recovery]='etcd-3.6 versitygw helm'
+  [kube]='etcd-3.6 kube-apiserver kube-controller-manager kubectl helm'
+  [common]='etcd-3.6 etcd-3.5 etcd-suites' [e2e]='etcd-3.6 etcd-3.5 etcd-suites'
 )
 
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 export HOLDFAST_BIN=$programs/holdfast
-stamps=${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/passed
 seed=${SEED:-$((16#$(git rev-parse --short=7 HEAD 2>/dev/null || echo 1)))}
 [[ $seed =~ ^(0|[1-9][0-9]{0,17})$ ]] ||
   { echo "check: SEED is $seed; it must be a decimal number of at most 18 digits without leading zeros" >&2; exit 2; }
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed}
 
-stage_tools() { tests/packages.sh && tests/peers/build.sh && tests/peers/build.sh helm etcd-suites cargo-deny kube-apiserver; }
+stage_tools() {
+  local stage names
+  tests/packages.sh || return
+  ! is_chosen upstream || tests/peers/build.sh || return
+  for stage in "${chosen[@]}"; do
+    read -ra names <<<"${tools[$stage]:-}"
+    ((${#names[@]} == 0)) || tests/peers/build.sh "${names[@]}" || return
+  done
+}
 stage_build() { "${CARGO:-cargo}" test --workspace --locked --no-run && make development-binary; }
-stage_lint() { make lint && tests/conformance/test_run.py; }
 stage_test() { make test T=; }
+stage_lint() {
+  # Clippy locks Cargo's folder, which would keep the tests from starting.
+  while is_chosen test && [ ! -e "$logs/test.result" ] && ! grep -qs '^running [0-9]' "$logs/test"; do sleep 1; done
+  nice -n 19 make lint && nice -n 19 tests/conformance/test_run.py
+}
 stage_upstream() { tests/run.sh upstream; }
-stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --seconds 120; }
+# Its own servers have time limits too, so it gives way less than `lint`.
+stage_lifecycle() { nice -n 5 "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --sequences 28 --parallel 3; }
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
-stage_recovery() { tests/recovery.py --turn "$((seed / 6))"; }
+stage_recovery() { tests/recovery.py --turn "$((seed / ${#slow[@]}))"; }
+stage_kube() { tests/run.sh kube; }
 stage_install() { tests/installing.sh cargo; }
 
 suite() { tests/conformance/run.py --ours "$HOLDFAST_BIN" --ours-only --seed "$seed" --suites "$@"; }
@@ -54,67 +65,67 @@ stage_faults() {
   "$programs/faults" --holdfast "$HOLDFAST_BIN" --only "${pairs[seed % 4]}" --members 3 --calls 10000 --rounds 2 --seed "$seed"
 }
 
-# A hash of the names and contents of a stage's inputs. Fails outside a repository.
-digest() {
-  local paths
-  read -ra paths <<<"${inputs[$1]}"
-  git ls-files -z --cached --others --exclude-standard -- "${paths[@]}" | grep -z . | sort -z | xargs -0 sha256sum | sha256sum
-}
+is_chosen() { [[ " ${chosen[*]} " = *" $1 "* ]]; }
+result() { cat "$logs/$1.result" 2>/dev/null || echo '        not run'; }
 
-declare -A digests results
-due=()
-for stage in "${slow[@]}"; do
-  digests[$stage]=$(digest "$stage" 2>/dev/null) || digests[$stage]=
-  [ -n "${digests[$stage]}" ] && [ "${digests[$stage]}" = "$(cat "$stamps/$stage" 2>/dev/null)" ] || due+=("$stage")
-done
-case "$*" in
-  --all) set -- "${regular[@]}" "${slow[@]}" ;;
-  '') set -- "${regular[@]}" "${due[@]}" "${slow[seed % ${#slow[@]}]}" ;;
-esac
-for stage in "$@"; do
-  declare -F "stage_$stage" >/dev/null || { echo "check: no stage $stage; there are: ${regular[*]} ${slow[*]}" >&2; exit 2; }
-done
-# It takes its list of tests from that stage.
-[[ " $* " != *" upstream "* ]] || set -- test "$@"
-
-status=0
-logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
 run() { # stage
+  is_chosen "$1" || return 0
   local began=$SECONDS result
   echo "check: $1"
-  # A stage that fails in its turn stays due.
-  rm -f "$stamps/$1"
   # The rig needs cgroup v1, which CI cannot install.
   [ "$1" != recovery ] || local CI=
   "stage_$1" > >(tee "$logs/$1") 2>&1
   case $?${CI:+ in CI} in
     0*) result=passed ;;
     77) result='skipped, at least in part' ;;
-    '77 in CI') result='FAILED: CI must skip nothing' status=1 ;;
-    *) result=FAILED status=1 ;;
+    '77 in CI') result='FAILED: CI must skip nothing' ;;
+    *) result=FAILED ;;
   esac
-  printf -v "results[$1]" '%3d:%02d  %s' $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$result"
-  [ "$result" = passed ] || return 1
-  [ -z "${digests[$1]:-}" ] || { mkdir -p "$stamps" && echo "${digests[$1]}" >"$stamps/$1"; }
+  printf '%3d:%02d  %s\n' $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$result" >"$logs/$1.result"
 }
 
+# Runs two stages at once, and prints the output of the second one afterwards. A pipeline does that; a background job
+# would ignore Ctrl-C.
+side_by_side() { # stage stage
+  is_chosen "$1" || { run "$2"; return; }
+  { run "$1" >&3 3>&- | run "$2" >"$logs/beside" </dev/null 3>&-; } 3>&1
+  cat "$logs/beside"
+}
+
+servers=(bundled upstream)
+unset HOLDFAST_ONE_SERVER
+case "$*" in
+  --all) set -- "${regular[@]}" "${slow[@]}" ;;
+  '')
+    set -- "${regular[@]}" "${slow[seed % ${#slow[@]}]}"
+    export HOLDFAST_ONE_SERVER=${servers[seed % 2]}
+    ;;
+esac
+for stage in "$@"; do
+  declare -F "stage_$stage" >/dev/null || { echo "check: no stage $stage; there are: ${regular[*]} ${slow[*]}" >&2; exit 2; }
+done
+chosen=(tools build "$@")
+# `upstream` takes its list of tests from `test`.
+! is_chosen upstream || chosen+=(test)
+
+logs=$(mktemp -d)
+trap 'rm -rf "$logs"' EXIT
 trap 'exit 130' INT
-if run tools && run build; then
-  for stage in "${regular[@]}" "${slow[@]}"; do
-    [[ " $* " != *" $stage "* ]] || run "$stage"
-  done
-else
-  status=1
+side_by_side build tools
+if [[ $(result build) = *passed && $(result tools) = *passed ]]; then
+  side_by_side test lint
+  side_by_side upstream lifecycle
+  for stage in monitoring packages "${slow[@]}"; do run "$stage"; done
 fi
-printf '\ncheck: %d:%02d minutes, SEED=%s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed"
-for stage in tools build "${regular[@]}" "${slow[@]}"; do
-  printf '  %-11s %s\n' "$stage" "${results[$stage]:-        not run}"
+
+printf '\ncheck: %d:%02d minutes, SEED=%s, server: %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed" "${HOLDFAST_ONE_SERVER:-both}"
+for stage in build tools "${regular[@]}" "${slow[@]}"; do printf '  %-11s %s\n' "$stage" "$(result "$stage")"; done
+for stage in test upstream kube; do
+  sed -n "s/^test \([^ ]*\) .* <\([0-9]*\)\.[0-9]*s>$/\2 $stage \1/p" "$logs/$stage" 2>/dev/null
+done | sort -rn | awk 'NR == 1 { print "check: the slowest tests" } NR <= 10 { printf "  %4d s  %-9s %s\n", $1, $2, $3 }'
+for stage in build tools "${regular[@]}" "${slow[@]}"; do
+  [[ $(result "$stage") != *FAILED* ]] || { echo "check: $stage ended with"; tail -n 30 "$logs/$stage"; }
 done
-for stage in "${!results[@]}"; do
-  [[ ${results[$stage]} != *FAILED* ]] || { echo "check: $stage ended with"; tail -n 30 "$logs/$stage"; }
-done
-# After some errors Bash leaves a loop and goes on with the script.
-(($# > 0)) || status=1
-for stage in "$@"; do [ -n "${results[$stage]:-}" ] || status=1; done
-exit "$status"
+# After some errors Bash leaves a loop and goes on with the script, so a stage without a result has failed.
+(($# > 0)) || exit 1
+for stage in "${chosen[@]}"; do [[ $(result "$stage") =~ passed|skipped ]] || exit 1; done

@@ -5,6 +5,10 @@
 #                                    have one of them in their name
 #   tests/run.sh upstream            the rest of that run: the tests that it skipped, and those in which our binary stood
 #                                    in for upstream's programs. Exits with 77 if this machine cannot run them all.
+#   tests/run.sh kube                make check-kube: the tests that need kube-apiserver, which `upstream` leaves out
+#
+# With HOLDFAST_ONE_SERVER=bundled or =upstream, the first run uses that server, and the second repeats with the other
+# server only the tests that depend on it (tests/peers/src/upstream.rs).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -15,6 +19,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((threads > 16 ? 16 : threads))}
 export CARGO_TERM_QUIET=false
 unset HOLDFAST_UPSTREAM HOLDFAST_UPSTREAM_LIST
 targets=()
+first_server=${HOLDFAST_ONE_SERVER:-bundled}
 
 fail() { echo "tests: $*" >&2; exit 1; }
 cargo_test() { "${CARGO:-cargo}" test --workspace --locked --no-fail-fast "$@"; }
@@ -28,13 +33,16 @@ total() { # word log
 # Prints whole lines, so that two runs can share the terminal.
 show() { tee "$1" | sed -u ''; }
 
-# All test programs but `system`. Cargo cannot leave one out, so a runner does.
-others() { # arguments_of_the_tests...
-  local host runner
+# Runs the test programs but one, and has them print each test's time. Cargo can do neither, so a runner does. Only a
+# program that sees RUSTC_BOOTSTRAP takes --report-time; if Cargo saw that variable, it would compile again.
+all_but() { # program arguments_of_cargo...
+  local host script
   host=$("${CARGO:-cargo}" -vV | sed -n 's/^host: //p')
-  runner="['sh', '-c', 'case \$0 in */deps/system-*) ;; *) exec \"\$0\" \"\$@\" ;; esac']"
+  # shellcheck disable=SC2016  # the runner's shell expands them
+  printf -v script '%s ;; ' "*/deps/$1-*)" \
+    '*/deps/*) export RUSTC_BOOTSTRAP=1; exec "$0" -Zunstable-options --report-time "$@"' '*) exec "$0" "$@"'
   # Rustdoc warns about the runner. A separate run with --doc would avoid that, but compiles most of our crates again.
-  cargo_test --config "target.$host.runner = $runner" "${targets[@]}" -- "$@"
+  cargo_test --config "target.$host.runner = ['sh', '-c', 'case \$0 in $script esac']" "${@:2}"
 }
 
 # Runs tests and prints the totals. A test without a result has failed: its program ended early, perhaps with 0.
@@ -45,13 +53,14 @@ run() { # log already_skipped arguments_of_the_tests...
   # `system` mostly waits for servers and the others mostly compute, so they run side by side. A pipeline does that; in a
   # background job the tests would ignore Ctrl-C.
   {
-    cargo_test --test system -- "${@:3}" 3>&- | show "$log.system" >&3 | others "${@:3}" 3>&- | show "$log"
+    all_but none --test system -- "${@:3}" 3>&- | show "$log.system" >&3 |
+      all_but system "${targets[@]}" -- "${@:3}" 3>&- | show "$log"
   } 3>&1 || status=$?
   cat "$log.system" >>"$log"
   rm "$log.system"
   passed=$(total passed "$log") ignored=$(total ignored "$log")
   grep -a -A 6 "^thread '.* panicked at " "$log" | cut -c 1-300 | tail -n 21 || true
-  grep -a ' \.\.\. FAILED$' "$log" | sort -u || true
+  grep -a ' \.\.\. FAILED' "$log" | sort -u || true
   echo "$passed passed, $((listed - passed - ignored)) failed, $(($2 + ignored)) skipped"
   ((status == 0 && passed + ignored == listed)) || fail "failed; the output is in $log"
 }
@@ -65,8 +74,13 @@ bundled() {
   [ -n "$(list "$@")" ] || fail "no test has this in its name: $*"
   list --ignored "$@" >"$records/skipped"
   : >"$records/again"
-  # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
-  HOLDFAST_PEERS=$records/no-peers HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
+  case $first_server in
+    # Upstream's programs are hidden even if they are built, so that the result is the same on every machine.
+    bundled) export HOLDFAST_PEERS=$records/no-peers ;;
+    upstream) export HOLDFAST_UPSTREAM=1 ;;
+    *) fail "HOLDFAST_ONE_SERVER is $first_server; it must be bundled or upstream" ;;
+  esac
+  HOLDFAST_UPSTREAM_LIST=$records/again run "$records/bundled.log" 0 "$@"
   [ "$(total passed "$records/bundled.log")" != 0 ] ||
     echo "tests: all were skipped; \`make test-upstream\` runs them, or \`make check-kube\`" >&2
 }
@@ -81,8 +95,8 @@ has() {
 
 upstream() {
   [ -s "$records/bundled.log" ] || fail "run \`make test\` first"
-  local names ignored name need unknown skipped=0 status=0
-  mapfile -t names < <(sort -u "$records/again")
+  local names=() again ignored name need unknown skipped=0 status=0
+  mapfile -t again < <(sort -u "$records/again")
   mapfile -t ignored <"$records/skipped"
   # Only a run prints the reasons. The empty name keeps an empty list from selecting everything.
   cargo_test --tests -- --exact '' "${ignored[@]}" >"$records/reasons" 2>&1
@@ -103,11 +117,21 @@ upstream() {
   [ -z "$unknown" ] || fail "a test chose its etcd on another thread than its own: $unknown"
   # Doc tests need no other etcd.
   targets=(--tests)
+  [ "$first_server" = upstream ] || names+=("${again[@]}")
   HOLDFAST_UPSTREAM=1 run "$records/upstream.log" "$skipped" --include-ignored --exact '' "${names[@]}"
+  [ "$first_server" = bundled ] || HOLDFAST_PEERS=$records/no-peers run "$records/again.log" 0 --exact '' "${again[@]}"
   exit "$status"
 }
 
+kube() {
+  mkdir -p "$records"
+  cargo_test --no-run
+  targets=(--tests)
+  # Each test keeps a processor busy with its API server and controllers.
+  RUST_TEST_THREADS=$(nproc) HOLDFAST_UPSTREAM=1 run "$records/kube.log" 0 --ignored kube:: objects::
+}
+
 case ${1:-} in
-  bundled | upstream) "$@" ;;
-  *) fail "usage: tests/run.sh bundled [WORD...] | upstream" ;;
+  bundled | upstream | kube) "$@" ;;
+  *) fail "usage: tests/run.sh bundled [WORD...] | upstream | kube" ;;
 esac

@@ -47,7 +47,8 @@ order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-
 
 # Ignore the caller's Go workspace, use no C compiler, and download no other toolchain.
 export GOWORK=off CGO_ENABLED=0 GOTOOLCHAIN=local
-unset GOFLAGS
+# Go builds faster without information for debuggers, and if its compiler collects less garbage.
+export GOFLAGS='-gcflags=all=-dwarf=false -ldflags=-w' GOGC=400
 
 say() { printf 'peers: %s\n' "$*" >&2; }
 
@@ -70,7 +71,7 @@ in_a_module() { # function arguments...
   work=$(mktemp -d)
   (
     cd "$work"
-    export GOFLAGS=-mod=mod
+    GOFLAGS+=' -mod=mod'
     go mod init holdfast.invalid/peer 2>/dev/null
     "$@"
   )
@@ -121,7 +122,7 @@ build_own() { # folder name
   local work
   work=$(mktemp -d)
   cp "$here/$1/"* "$work/"
-  (cd "$work" && GOFLAGS=-mod=mod retry go build -buildvcs=false -o "$work/$2" .)
+  (cd "$work" && GOFLAGS="$GOFLAGS -mod=mod" retry go build -buildvcs=false -o "$work/$2" .)
   mv -f "$work/$2" "$peers/"
   rm -rf "$work"
 }

@@ -2,8 +2,7 @@
 //! backup and a restore, another kube-apiserver must find all objects unchanged. On three members
 //! they must outlast the death of the leader and the replacement of its machine.
 //!
-//! Run it with `make check-kube`; it is not part of CI. It takes minutes, and the first build of
-//! upstream's programs takes longer.
+//! Run it with `make check-kube`. It takes minutes, so it is one of the slow stages of CI.
 
 use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options, free_ports};
 use holdfast_tests::kubernetes::ApiServer;
