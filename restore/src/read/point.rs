@@ -371,9 +371,13 @@ impl<'a> Points<'a> {
         let LogTail { after, through, .. } = tail;
         if let Some(obstacle) = &tail.obstacle {
             let text = format!("the revision log leads only to revision {through}: {obstacle}");
+            let is_older = self.chain.catalogue().latest() != Some(base);
             match obstacle {
                 Obstacle::OtherHistory(_) => selected.notes.push(Note::warning(&text)),
-                Obstacle::Lost(_) | Obstacle::Gap(_) => selected.warn_of_loss(text),
+                Obstacle::BeginsAfter(_) if is_older => selected.notes.push(Note::warning(&text)),
+                Obstacle::Lost(_) | Obstacle::Gap(_) | Obstacle::BeginsAfter(_) => {
+                    selected.warn_of_loss(text);
+                }
             }
         }
         if through == after {

@@ -84,3 +84,40 @@ async fn a_key_that_only_the_log_needs_is_shown_with_its_bytes() {
     site.write_keys(&keys(&[first]));
     State::of(&log.etcd).await.assert_restored(site, &[]).await;
 }
+
+#[tokio::test]
+async fn a_log_that_has_expired_as_planned_is_not_missing() {
+    for is_whole_epoch in [false, true] {
+        let mut log = Recorded::with_window(Duration::ZERO).await;
+        let time = moment(between_ms().await);
+        for value in ["3", "4", "5"] {
+            log.write([put("key", value, 0)]).await;
+        }
+        log.recorder.compact().await;
+        reconfigure(&log.site, "revisionLog:\n  recoveryPoint: 1s\n", "prune:\n  enabled: false\n");
+        log.site.back_up().await;
+        if is_whole_epoch {
+            let (vault, keys) = (log.site.path("vault"), log.site.keys());
+            log.recorder = Recorder::begin(&vault, &keys, log.client.clone(), Duration::ZERO).await;
+        }
+        let (_, kept) = log.write([put("key", "6", 0)]).await;
+        log.write([put("key", "7", 0)]).await;
+        let site = &log.site;
+        assert!(on_vault(site, "vault prune --keep-last 9 --grace 0s").await.succeeded);
+
+        for command in ["status", "snapshots", "vault check"] {
+            let output = on_vault(site, command).await;
+            assert!(output.succeeded && !output.out.contains("missing"), "{}", output.out);
+        }
+        let oldest = &json(site, "status").await["stores"][0]["restorable"][0];
+        assert!(oldest["last_revision"] == 2 && oldest["obstacle"].is_null(), "{oldest}");
+        for point in [format!("--time {time}"), "--revision 3".to_owned()] {
+            let said = messages(&on_vault(site, &plan(site, &point)).await);
+            assert!(said.contains("the log is kept only after revision 5"), "{point}: {said}");
+        }
+
+        let _lost = Damage::Lost.to(&kept);
+        let status = on_vault(site, "status").await;
+        assert!(!status.succeeded && status.out.contains("missing"), "{}", status.out);
+    }
+}

@@ -72,7 +72,7 @@ pub struct Interval {
     pub last_ms: i64,
     /// Whether the log covers some of it. Otherwise only the snapshots' own times can be chosen.
     pub has_log: bool,
-    /// Why the log does not lead on.
+    /// Why the log does not lead on; `None` also if the interval lies before the kept log.
     pub obstacle: Option<Obstacle>,
 }
 
@@ -220,7 +220,10 @@ impl Restorable {
                 first_ms: base.moment_ms(),
                 last_ms: span.end().time_ms,
                 has_log: route.through > base.revision || route.complete_ms > base.moment_ms(),
-                obstacle: route.obstacle.clone(),
+                obstacle: route
+                    .obstacle
+                    .clone()
+                    .filter(|obstacle| !matches!(obstacle, Obstacle::BeginsAfter(_))),
             };
             match intervals.last_mut() {
                 Some(last) if last.lineage == next.lineage && next.first <= last.last + 1 => {

@@ -55,12 +55,18 @@ pub enum Obstacle {
     Gap(String),
     /// The log has other records for this revision.
     OtherHistory(i64),
+    /// The log is kept only after this revision: earlier objects have expired as planned, or the
+    /// log was switched on there.
+    BeginsAfter(i64),
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Obstacle::Lost(text) | Obstacle::Gap(text) => f.write_str(text),
+            Obstacle::BeginsAfter(revision) => {
+                write!(f, "the log is kept only after revision {revision}")
+            }
             Obstacle::OtherHistory(revision) => write!(
                 f,
                 "the log after it belongs to another history, with other records in revision \
@@ -196,8 +202,14 @@ impl Log {
         let (epoch, reached) = (run.epoch(), at.revision);
         let missing =
             |last: i64| format!("revisions {} to {last} are missing in the log", reached + 1);
-        if run.listed.after_revision > reached {
-            return Ok(Step::Blocked(Obstacle::Lost(missing(run.listed.after_revision))));
+        let after = run.listed.after_revision;
+        if after > reached {
+            if self.runs_of(&at.lineage).any(|other| other.epoch() < epoch) {
+                return Ok(Step::Blocked(Obstacle::Lost(missing(after))));
+            }
+            let first = self.summary((epoch, run.numbers.start)).await?;
+            let after = first.map_or(after, |first| first.message.after_revision);
+            return Ok(Step::Blocked(Obstacle::BeginsAfter(after)));
         }
         if end.is_none_or(|end| end.through() <= reached) {
             return Ok(Step::Behind);
@@ -212,6 +224,9 @@ impl Log {
             return Ok(Step::Blocked(match &first.message.gap {
                 Some(gap) if gap.after_revision <= reached => {
                     Obstacle::Gap(format!("{text}: {}", gap.reason))
+                }
+                _ if before.is_none() && run.listed.first_number > 1 => {
+                    Obstacle::BeginsAfter(first.message.after_revision)
                 }
                 _ => match before.and_then(|before| self.fault((epoch, before))) {
                     Some(fault) => Obstacle::Lost(format!("{text}: {fault}")),
