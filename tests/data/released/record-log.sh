@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Has a released binary write vaults with a revision log beside upstream's etcd, for tests/system/released/logs.rs:
 #
-#   record-log.sh BINARY NAME FOLDER
+#   record-log.sh BINARY NAME FOLDER SCENE...     the scenes are quota, epochs and files
 #
 # FOLDER/NAME-SCENE is the vault. NAME-SCENE.tar.zst has etcd's data directory, the agent's state directory, and what
 # etcdctl read at some revisions. The agent's clock is set back by libfaketime, so that no machine finds the vaults to
@@ -63,11 +63,11 @@ E
   round; follow
 }
 
-finish() {
+finish() { # MORE_FILES...
   stop "$SERVER"; AGENT=; SERVER=
   cp -r vault "$OUT/$SCENE"
   rm -f data/member/wal/*.tmp
-  tar -c --sparse --exclude '*.sock' keys.yaml data state stored spooled | zstd -q -19 -o "$OUT/$SCENE.tar.zst"
+  tar -c --sparse --exclude '*.sock' keys.yaml data state stored spooled "$@" | zstd -q -19 -o "$OUT/$SCENE.tar.zst"
 }
 
 # 12 MB are written under a quota of 4 MiB. After each period, the one before it is compacted.
@@ -114,5 +114,31 @@ epochs() {
   finish
 }
 
-quota > /dev/null
-epochs > /dev/null
+# Two versions of a node's files, a log, a drill's report, and the status of an agent that has stopped.
+files() {
+  begin files
+  stop "$AGENT"
+  local pki=node/etc/kubernetes/pki
+  mkdir -p $pki node/etc/kubernetes/manifests node/etc/more node/var/lib/kubelet "node$PWD" drills
+  for name in ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key; do printf %s $name > $pki/$name; done
+  "${FAKE[@]}" openssl req -x509 -newkey ed25519 -nodes -keyout unused.key -subj /CN=kubernetes -days 60000 -out $pki/ca.crt
+  echo '{kind: Pod, spec: {containers: [{image: "kube-apiserver:v1.34.3", command: [kube-apiserver]}]}}' \
+    > node/etc/kubernetes/manifests/kube-apiserver.yaml
+  : > node/var/lib/kubelet/config.yaml
+  printf first > node/etc/more/haproxy.cfg
+  echo 'controlPlane: {root: node, node: cp1, paths: /etc/more}' >> agent.yaml
+  cp agent.yaml keys.yaml "node$PWD"
+  ctl del /registry/configmaps/shop/first
+  ctl put /registry/namespaces/default '{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"default"}}'
+  round
+  printf second > node/etc/more/haproxy.cfg
+  ctl put /shop/a 1; round
+  follow; ctl put /shop/a 2; logged; remember stored
+  ctl del /shop/a; ctl put /shop/b 1; logged; remember stored
+  "${FAKE[@]}" "$H" drill --config agent.yaml
+  stop "$AGENT"
+  "${FAKE[@]}" "$H" status --config agent.yaml -o json > status.json || true
+  finish node status.json
+}
+
+for scene in "${@:4}"; do "$scene" > /dev/null; done

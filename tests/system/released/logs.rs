@@ -1,4 +1,5 @@
-//! Golden vaults with a revision log that the release f914213 wrote beside upstream's etcd.
+//! Golden vaults with a revision log that the releases f914213 and d1d8821 wrote beside upstream's
+//! etcd.
 //!
 //! `tests/data/released/record-log.sh` made them. Their times are years in the past, so each lies
 //! beyond the log's window on every day on which the tests run. The agent's state has an alarm
@@ -13,6 +14,7 @@ use holdfast_api::mvccpb::KeyValue;
 use holdfast_tests::contents::Contents;
 use holdfast_tests::etcd::{Etcd, run};
 use holdfast_tests::site::{Login, Site};
+use holdfast_tests::workload::eventually;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -149,4 +151,68 @@ async fn objects_of_an_old_backup_are_read_with_a_warning() {
         let said = on_vault(&site, line).await.err;
         assert_eq!(said.contains(warning), is_warned, "{line}: {said}");
     }
+}
+
+/// Extracts the node's files, and checks that they equal those of the node itself.
+async fn assert_files_are_stored(site: &Site) {
+    let to = site.path("extracted");
+    site.succeed(&site.on_vault(&["files", "extract", to.to_str().unwrap()])).await;
+    let own = files(&site.path("node/etc"), "");
+    assert_eq!(own.len(), 8);
+    for file in own.keys() {
+        let stored = to.join("cp1").join(file.strip_prefix(site.path("node")).unwrap());
+        assert_eq!(std::fs::read(stored).unwrap(), std::fs::read(file).unwrap(), "{file:?}");
+    }
+    std::fs::remove_dir_all(to).unwrap();
+}
+
+#[tokio::test]
+async fn a_vault_with_node_files_and_a_drill_restores() {
+    restores_within_its_quota("d1d8821-files").await;
+}
+
+#[tokio::test]
+async fn node_files_a_drill_and_a_status_are_read_and_continued() {
+    let site = unpack("d1d8821-files");
+    assert_files_are_stored(&site).await;
+    let then = std::fs::read(site.path("status.json")).unwrap();
+    let (then, now) =
+        (serde_json::from_slice::<Value>(&then).unwrap(), json(&site, "status").await);
+    assert!(now["problems"].to_string().contains("set the clock"), "the old alarm: {now:#}");
+    for field in [
+        "/agent/written_ms",
+        "/control_plane/nodes",
+        "/control_plane/recoverable",
+        "/last_proven_restore/level",
+        "/last_proven_restore/recovery_ms",
+        "/stores/0/revision",
+    ] {
+        assert_eq!(now.pointer(field), Some(then.pointer(field).expect(field)), "{field}");
+    }
+
+    let etcd = Etcd::start_with(with_quota().with_data_dir(&site.path("data"))).await;
+    site.configure_agent(&etcd, Login::default());
+    let more = "prune: {enabled: false}\nrevisionLog: {recoveryPoint: 1s}\n\
+                controlPlane: {root: node, node: cp1, paths: /etc/more}\n";
+    configure(&site, &format!("{QUICK}{more}"), "");
+    std::fs::write(site.path("node/etc/more/haproxy.cfg"), "third").unwrap();
+    // As on a real node, the agent's own files are among the node's.
+    let own_files = [site.path("agent.yaml"), site.keys()];
+    run(Command::new("cp").arg("--parents").args(own_files).arg(site.path("node")));
+    site.back_up().await;
+    assert_files_are_stored(&site).await;
+    let mut agent = active(&site).await;
+    let revision = write(&etcd.client(), [put("today", "1", 0)]).await;
+    agent.stored(revision).await;
+    agent.says(200, "ok").await;
+    eventually(async || {
+        let status = json(&site, "status").await;
+        let is_good = status["ok"] == true && status["control_plane"]["recoverable"] == true;
+        is_good.then_some(()).ok_or(status)
+    })
+    .await;
+    drop(agent);
+    states(&site, "stored")[0].assert_restored_by_revision(&site).await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+    assert_sound(&site, revision).await;
 }
