@@ -28,6 +28,7 @@ etcd:
   stallTimeout: 1m                 # default; longest time without a new byte
   hashTimeout: 10m                 # default; time limit for HashKV, which reads the member's whole database
   wholeReading: 1d                 # default; how often all of the database is read although the changes are known; 0s: always
+  ignoreV2Keys: false              # default; true: no warning about keys of the v2 API, which no backup contains
 
 vault:
   url: s3://example-backups/production        # or az://, gs://, file:///srv/vault; credentials come from variables

@@ -9,3 +9,4 @@ pub mod member;
 pub mod progress;
 pub mod stream;
 pub mod survey;
+pub(crate) mod v2;

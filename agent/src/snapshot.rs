@@ -131,6 +131,7 @@ impl<'a> Round<'a> {
             whole_every: self.config.etcd.whole_reading,
             takes_over: self.takes_over,
             last_round_failed: !self.state.last_error.is_empty(),
+            has_damaged_member: self.state.failed_members.iter().any(|member| member.damaged),
             log: match self.link.role() {
                 _ if has_left_log => LogState::Left,
                 _ if has_incident => LogState::Interrupted,

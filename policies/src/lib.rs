@@ -8,6 +8,7 @@
 pub mod clocks;
 pub mod document;
 pub mod duration;
+pub mod gaps;
 pub mod history;
 pub mod merge;
 pub mod moment;

@@ -21,6 +21,7 @@ mod lifetimes;
 mod logs;
 mod matrix;
 mod objects;
+mod omissions;
 mod operator;
 mod reading;
 mod released;

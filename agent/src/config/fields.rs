@@ -83,6 +83,7 @@ const ETCD: &[Field] = &[
     value("stallTimeout", time, "1m"),
     value("wholeReading", time, "1d"),
     value("hashTimeout", time, "10m"),
+    value("ignoreV2Keys", switch, "false"),
 ];
 
 const VAULT: &[Field] = &[

@@ -52,6 +52,9 @@ pub struct EtcdConfig {
     /// The time limit for HashKV, which reads the member's whole database.
     #[serde(default = "defaults::hash", with = "holdfast_policies::duration")]
     pub hash_timeout: Duration,
+    /// Keys of the v2 API, which no backup contains, are no reason for a warning.
+    #[serde(default, deserialize_with = "super::values::switch")]
+    pub ignore_v2_keys: bool,
 }
 
 /// The section `vault:`.

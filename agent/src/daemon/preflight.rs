@@ -6,6 +6,7 @@
 
 use crate::config::{Config, HooksConfig, Sealing};
 use crate::etcd::survey;
+use crate::etcd::v2::{self, V2Keys};
 use crate::vaults::{self, ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
@@ -254,6 +255,9 @@ fn program(check: &str, path: &Path, advice: &str) -> Finding {
 /// Checks etcd, the key services and the store.
 pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Finding> {
     let mut findings = members(config).await;
+    if findings.iter().any(|finding| finding.verdict != Verdict::Fail) {
+        findings.extend(v2_keys(config).await);
+    }
     if let Some(Ok(keys)) = config.vault.encryption_config.as_deref().map(read_keys) {
         let services = keys.providers.iter().filter_map(|provider| match provider {
             ProviderConfig::Kms(service) => Some(service),
@@ -306,6 +310,21 @@ pub(super) async fn members(config: &Config) -> Vec<Finding> {
         Finding::pass(check, detail)
     };
     client.members().iter().zip(statuses).map(finding).collect()
+}
+
+async fn v2_keys(config: &Config) -> Option<Finding> {
+    let client = survey::connect(&config.etcd).ok()?;
+    let statuses = client.members().iter().map(|member| Box::pin(member.status()));
+    let (status, _) = futures::future::select_ok(statuses).await.ok()?;
+    match v2::find(&config.etcd, &client, &status.version).await {
+        V2Keys::None => None,
+        V2Keys::Present => Some(Finding::warn("etcd", v2::LEFT_OUT, v2::ADVICE)),
+        V2Keys::Unknown(endpoint) => Some(Finding::warn(
+            format!("etcd {endpoint}"),
+            "it is not known whether it serves keys of the v2 API, which no backup contains",
+            "if no member runs with --enable-v2, set etcd.ignoreV2Keys",
+        )),
+    }
 }
 
 fn existing(path: &Path) -> &Path {

@@ -13,6 +13,8 @@ pub(super) struct Situation {
     /// `etcd.wholeReading`.
     pub(super) whole_every: Duration,
     pub(super) last_round_failed: bool,
+    /// Only a whole reading shows whether the damage is still there.
+    pub(super) has_damaged_member: bool,
     pub(super) takes_over: bool,
     pub(super) log: LogState,
 }
@@ -54,6 +56,7 @@ pub(super) fn plan(situation: &Situation) -> Plan {
         (LogState::Left, _) => (Reading::Whole, "etcd does not continue the revision log"),
         (LogState::Interrupted, _) => (Reading::Whole, "the revision log was interrupted"),
         _ if situation.last_round_failed => (Reading::Whole, "the last round failed"),
+        _ if situation.has_damaged_member => (Reading::Whole, "a member's database is damaged"),
         (_, None) => (Reading::Whole, "no whole reading is known"),
         (_, Some(since)) if since >= situation.whole_every => {
             (Reading::Whole, "etcd.wholeReading has passed")
@@ -80,6 +83,7 @@ mod tests {
         for doubt in [
             Situation { log: LogState::Interrupted, ..calm },
             Situation { last_round_failed: true, ..calm },
+            Situation { has_damaged_member: true, ..calm },
             Situation { takes_over: true, ..calm },
             Situation { since_whole: None, ..calm },
             Situation { since_whole: Some(whole_every), ..calm },

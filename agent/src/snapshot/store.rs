@@ -8,7 +8,7 @@ use super::take::Content;
 use super::{MemberSnapshot, Round, RoundError, RoundReport, Stored};
 use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::failures::FailedMember;
-use crate::etcd::hash;
+use crate::etcd::{hash, v2};
 use crate::report::alarm::{Alarm, AlarmId};
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
@@ -62,6 +62,8 @@ impl Round<'_> {
             );
             alarms.push(Alarm::new(AlarmId::ClockSkew, text));
         }
+        let left_out =
+            v2::warning(&self.config.etcd, &taken.client, &taken.choice.status.version).await;
         let state = &mut self.context.shared.lock().state;
         let damaged = state.failed_members.iter().filter_map(FailedMember::alarm);
         alarms.extend(damaged.map(|text| Alarm::new(AlarmId::DamagedMember, text)));
@@ -77,7 +79,7 @@ impl Round<'_> {
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
             alarms,
-            warnings: Vec::new(),
+            warnings: Vec::from_iter(left_out),
             verdicts,
             lost: lost.unwrap_or_default(),
         };

@@ -193,6 +193,17 @@ impl Round<'_> {
             let error = match take(target.clone()).await {
                 Ok(taken) => {
                     self.remember_failures(&[], Some(taken.choice.status.member_id));
+                    // The snapshot is kept, because it may be the last one.
+                    if let Content::Whole(spooled) = &taken.content
+                        && let Some(missing) = spooled.scan.missing
+                    {
+                        let reason = format!(
+                            "{missing} (if it is the only member, restore an earlier state, or \
+                             accept the loss with `holdfast ctl compact {}`)",
+                            missing.last
+                        );
+                        self.member_failed(&taken.choice, &reason, true);
+                    }
                     return Ok(taken);
                 }
                 Err(error) => error,

@@ -24,6 +24,7 @@ use holdfast_core::database::{DatabaseError, DatabaseFacts, KeyFacts, read_small
 use holdfast_core::meta::CompactionMarks;
 use holdfast_core::record::Record;
 use holdfast_core::revision::{BucketKey, Revision};
+use holdfast_policies::gaps::{GapFinder, MissingRevisions};
 use holdfast_vault::proto::{Facts, HashKv};
 use holdfast_vault::snapshot::walk::{SourceRecord, WalkResult};
 use holdfast_vault::snapshot::{Source, SourceBucket, SourceError};
@@ -76,6 +77,8 @@ pub struct Scan {
     pub small: SmallBuckets,
     /// Their sequence numbers.
     pub sequences: BTreeMap<Vec<u8>, u64>,
+    /// The revisions that the database has lost.
+    pub missing: Option<MissingRevisions>,
 }
 
 impl Scan {
@@ -88,12 +91,14 @@ impl Scan {
         let marks = CompactionMarks::read(&small).map_err(DatabaseError::from)?;
         let mut builder = LivenessBuilder::new(marks.effective(), TombstoneRule::KeepAtCompaction);
         let mut key = KeyFacts::default();
+        let mut gaps = GapFinder::new(marks.effective());
         each_record(db, stop, |record| {
+            gaps.observe((record.at.revision.main, record.at.revision.sub), record.raw_value);
             key.add(record);
             Ok(builder.observe(record)?)
         })?;
         let facts = DatabaseFacts::of(&small, key)?;
-        Ok(Scan { liveness: builder.finish(), facts, small, sequences })
+        Ok(Scan { liveness: builder.finish(), facts, small, sequences, missing: gaps.missing() })
     }
 
     /// C: the compaction revision for which the live records were found; -1: none.

@@ -17,6 +17,7 @@ use holdfast_core::rebuilt::{self, Bump, Change, ChangeKind, RebuildPlan};
 use holdfast_core::record::{KeyValue, Record, RecordError};
 use holdfast_core::revision::{BucketKey, Revision};
 use holdfast_core::versions::EtcdVersion;
+use holdfast_policies::gaps::{GapFinder, MissingRevisions};
 
 use crate::database::leases::MissingLeases;
 use crate::database::sample::{Sampled, Sampler};
@@ -96,6 +97,7 @@ pub struct Rebuild<D: Disk> {
     counts: Counts,
     leases: MissingLeases,
     sampler: Sampler,
+    gaps: GapFinder,
 }
 
 /// Counts of one rebuild or export.
@@ -131,6 +133,8 @@ pub struct Rebuilt {
     pub served_revision: i64,
     /// Leases that were created because they were missing.
     pub created_leases: Vec<Lease>,
+    /// The revisions that the source's database had lost.
+    pub missing: Option<MissingRevisions>,
     /// All changes in the small buckets.
     pub changes: Vec<Change>,
     /// The sampled records.
@@ -205,8 +209,8 @@ impl<D: Disk> Rebuild<D> {
         builder.begin_bucket(buckets::KEY)?;
         let leases = MissingLeases::of(&source);
         let sampler = Sampler::new(spec.sample, spec.sample_seed, compacted);
-        let counts = Counts::default();
-        Ok(Rebuild { builder, spec, source, marks, counts, leases, sampler })
+        let (counts, gaps) = (Counts::default(), GapFinder::new(compacted));
+        Ok(Rebuild { builder, spec, source, marks, counts, leases, sampler, gaps })
     }
 
     /// Writes the remaining buckets and makes the file durable. The caller must sync the directory.
@@ -250,6 +254,7 @@ impl<D: Disk> Rebuild<D> {
             compact_revision: self.marks.effective(),
             served_revision,
             created_leases,
+            missing: self.gaps.missing(),
             changes: rebuilt.changes,
             sample: self.sampler.finish(),
             summary,
@@ -274,6 +279,7 @@ impl<D: Disk> RecordSink for Rebuild<D> {
         self.builder.push(&raw_key, record.value)?;
         self.counts.note(record, &content);
         self.leases.observe(record.tombstone, &content);
+        self.gaps.observe((record.main, record.sub), record.value);
         self.sampler.observe(record, &content);
         Ok(())
     }

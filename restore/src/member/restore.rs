@@ -49,6 +49,8 @@ pub struct RestoreReport {
     /// Leases that were created for live keys because they were missing.
     #[serde(rename = "made_up_leases")]
     pub created_leases: usize,
+    /// Says which revisions the source's database had lost.
+    pub missing_revisions: Option<String>,
     /// What was dropped, rewritten or added, and unknown data that was copied.
     pub changes: Vec<String>,
     /// The HashKV that was compared, if requested and known from the source.
@@ -187,6 +189,7 @@ pub async fn restore(
         revision: rebuilt.revision,
         served_revision: rebuilt.served_revision,
         created_leases: rebuilt.created_leases.len(),
+        missing_revisions: rebuilt.missing.map(|missing| missing.to_string()),
         changes: rebuilt.changes.iter().map(change_line).collect(),
         hash,
         digest_compared: verified.digest_compared,
@@ -328,6 +331,9 @@ impl fmt::Display for RestoreReport {
                 self.revision, self.served_revision
             )?;
         }
+        if let Some(missing) = &self.missing_revisions {
+            writeln!(f, "  WARNING: {missing}; keys may be missing or out of date")?;
+        }
         if self.created_leases > 0 {
             let leases = text::count(self.created_leases, "missing lease");
             writeln!(f, "  created {leases} for live keys")?;
@@ -385,6 +391,7 @@ mod tests {
             revision: 1,
             served_revision: 1,
             created_leases: 0,
+            missing_revisions: None,
             changes: Vec::new(),
             hash: None,
             digest_compared: true,

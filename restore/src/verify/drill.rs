@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | open | L0 | every object that the restore needs exists and has the right size |
 //! | rebuild | L1, L2 | frames have the right digests, decrypt and decompress; data is correct |
-//! | check | L3 | bolt structure, etcd's schema, WAL and .snap |
+//! | check | L3 | bolt structure, etcd's schema, WAL and .snap; no revision is missing |
 //! | log | L4 | the revision log gave every revision after the snapshot that it should |
 //! | hash | L5 | HashKV of the restored database equals the source's |
 //! | boot | L6 | a server starts on it and answers a linearizable read |

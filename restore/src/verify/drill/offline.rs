@@ -69,7 +69,7 @@ impl DrillRun<'_> {
         Ok(built)
     }
 
-    /// L3: structure, schema, WAL and .snap.
+    /// L3: structure, schema, WAL and .snap; no revision is missing.
     pub(super) async fn check(&mut self, state: &StateReader, built: &BuiltMember) -> LevelResult {
         self.began = Instant::now();
         let data_dir = self.sandbox.data_dir();
@@ -77,6 +77,10 @@ impl DrillRun<'_> {
         let findings = findings.map_err(|error| fail(Level::L3, error))?;
         if let Some(faults) = faults_line(&findings) {
             return Err(fail(Level::L3, faults));
+        }
+        if let Some(missing) = built.rebuilt.missing {
+            let advice = "its member is damaged, so use an earlier backup or one of another member";
+            return Err(fail(Level::L3, format!("{missing}; {advice}")));
         }
         let facts = &built.copied.verified.facts;
         let mut small = (facts.lease_count, facts.user_count, facts.role_count);
