@@ -72,6 +72,11 @@ impl Recorder {
         Recorder { folder, vault, epoch, writer, client, responses, events, next }
     }
 
+    /// The epoch that it writes.
+    pub fn epoch(&self) -> u64 {
+        self.vault.head().epoch
+    }
+
     /// Goes on in a new epoch, as an agent that takes over.
     pub async fn take_over(&mut self) {
         self.vault.refresh().await.expect("the chain");

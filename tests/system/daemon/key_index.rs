@@ -30,7 +30,7 @@ impl Model {
         let (mut random, mut live) = (Random::new(seed), BTreeSet::new());
         for at in 0..EPOCHS.iter().sum() {
             if at == EPOCHS[0] {
-                log.recorder.take_over().await;
+                log.take_over().await;
             }
             let mut keys = vec!["hot".to_owned(), format!("rare/{}", random.below(30))];
             keys.extend(EDGES.contains(&at).then(|| "edge".to_owned()));

@@ -38,7 +38,24 @@ impl Recorded {
         let client = etcd.client();
         let recorder =
             Recorder::begin(&site.path("vault"), &site.keys(), client.clone(), window).await;
-        Recorded { etcd, site, client, recorder }
+        let log = Recorded { etcd, site, client, recorder };
+        log.claim_epoch();
+        log
+    }
+
+    /// Tells the site's agent that the recorder's epoch is its own. Otherwise each round would
+    /// first watch for up to a minute whether another cluster writes it.
+    fn claim_epoch(&self) {
+        let path = self.site.path("state/agent.json");
+        let mut state: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        state["followed"]["epoch"] = self.recorder.epoch().into();
+        std::fs::write(path, state.to_string()).unwrap();
+    }
+
+    /// Goes on in a new epoch.
+    pub(crate) async fn take_over(&mut self) {
+        self.recorder.take_over().await;
+        self.claim_epoch();
     }
 
     /// One transaction in one log object; gives its revision and the object's file.
@@ -58,6 +75,7 @@ impl Recorded {
         self.site.back_up().await;
         let (vault, keys) = (self.site.path("vault"), self.site.keys());
         self.recorder = Recorder::begin(&vault, &keys, self.client.clone(), DAY).await;
+        self.claim_epoch();
         lacking
     }
 }

@@ -13,7 +13,7 @@ async fn two_epochs() -> (Recorded, Vec<(i64, PathBuf)>) {
     let (mut log, mut objects) = (Recorded::start().await, Vec::new());
     for number in 0..6 {
         if number == 3 {
-            log.recorder.take_over().await;
+            log.take_over().await;
         }
         objects.push(log.write([put("key", &number.to_string(), 0)]).await);
     }
