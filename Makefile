@@ -19,7 +19,7 @@
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
-#   make upgrade     a rolling upgrade under load from the release FROM (f914213), which is built from git
+#   make upgrade     members and agents beside those of the release FROM (d1d8821), which is built from git
 #   make monitoring  the alert rules and the dashboard against a real Prometheus
 #   make runbooks    the commands of docs/runbooks on three nodes, in the emergency of each page
 #   make recovery    `holdfast recover` on real kubeadm, in every scenario or in those of T; needs root, cgroup v1, micromamba
@@ -87,12 +87,12 @@ differ:
 	tests/peers/build.sh etcd-3.6
 	HOLDFAST_SEQUENCES=$(or $(SEQUENCES),1000) $(SYSTEM_TEST) random_calls random_files metrics_that_move
 
-upgrade: RELEASE = $(TARGET)/release-$(or $(FROM),f914213)
+upgrade: RELEASE = $(TARGET)/release-$(or $(FROM),d1d8821)
 upgrade:
 	mkdir -p $(RELEASE)
-	git archive $(or $(FROM),f914213) | tar -x -C $(RELEASE)
+	git archive $(or $(FROM),d1d8821) | tar -x -C $(RELEASE)
 	cd $(RELEASE) && $(CARGO) build --locked --bin holdfast --target-dir target
-	HOLDFAST_RELEASED=$(RELEASE)/target/debug/holdfast $(SYSTEM_TEST) rolling_upgrade_with
+	HOLDFAST_RELEASED=$(RELEASE)/target/debug/holdfast $(SYSTEM_TEST) rolling_upgrade_with agents_of_two_versions
 
 deb:
 	etc/packages/release.sh $(TARGET)/packages

@@ -4,11 +4,12 @@ use crate::config::Config;
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::Problem;
 use crate::report::hooks::HookStatus;
-use crate::report::metrics::{Metrics, gauge};
+use crate::report::metrics::Metrics;
 use crate::report::outage::{self, Outage, Part};
 use crate::report::shared::Shared;
 use crate::report::state::{RunHistory, StateError};
 use crate::vaults::{self, ConnectKms, KeyFileDigest, OpenError};
+use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::Witness;
@@ -78,17 +79,40 @@ impl Context {
         let alarms = &mut self.shared.lock().state.alarms;
         let log = |alarm: &Alarm| tracing::error!(alarm = alarm.text, "Raised an alarm.");
         alarms.replace(was_examined, found.into_iter().inspect(log));
-        self.metrics.alarms.set(gauge(alarms.len() as u64));
+        self.shared.changed.notify_one();
+    }
+
+    /// Records the results of its own checks.
+    pub(crate) fn observe(&self, found: impl IntoIterator<Item = Observation>) {
+        self.shared.lock().state.observe(found);
+    }
+
+    /// Records a check of a store or a node, and returns its `problem`.
+    pub(crate) fn checked(
+        &self,
+        check: Check,
+        name: &str,
+        problem: Option<String>,
+    ) -> Option<String> {
+        let (subject, at) =
+            (Subject::Named(name.to_owned()), Stamp::time(Timestamp::now().as_millisecond()));
+        self.observe([match &problem {
+            Some(text) => {
+                Observation { at, ..Observation::failed(check, subject, format!("alarm: {text}")) }
+            }
+            None => Observation::passed(check, subject, at),
+        }]);
+        problem
     }
 
     /// `part` says what does not work.
     pub(crate) fn outage(&self, part: impl Into<String>) -> Outage<'_> {
-        Outage::new(&self.shared, &self.metrics, part, self.config.timings.outage_after)
+        Outage::new(&self.shared, part, self.config.timings.outage_after)
     }
 
     /// Records that a part works.
     pub(crate) fn works(&self, part: Part) {
-        outage::works(&self.shared, &self.metrics, part);
+        outage::works(&self.shared, part);
     }
 
     /// Whether an outage of the last run waits for this part to work.

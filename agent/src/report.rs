@@ -1,7 +1,6 @@
 //! What the agent knows about itself, and how operators learn it.
 
 pub mod alarm;
-mod carried;
 pub mod health;
 pub mod hooks;
 pub mod http;

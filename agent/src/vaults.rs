@@ -5,10 +5,12 @@
 //! file, so it never writes to a store that is behind it.
 
 pub mod damage;
-pub mod drills;
+pub mod findings;
 pub mod keys;
 pub mod manual_prune;
 pub mod verify;
+
+pub use findings as drills;
 
 use crate::config::credentials::Credentials;
 use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};

@@ -9,6 +9,7 @@ pub mod clocks;
 pub mod document;
 pub mod duration;
 pub mod gaps;
+pub mod health;
 pub mod history;
 pub mod merge;
 pub mod moment;

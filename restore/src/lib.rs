@@ -30,4 +30,4 @@ pub use node::{control_plane, server, start};
 pub use read::{browse, fetch, point, select, state};
 pub use support::origin::Origin;
 pub use support::{note, spool, text};
-pub use verify::{drill, readiness};
+pub use verify::{drill, evidence, readiness};

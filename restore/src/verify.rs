@@ -2,4 +2,5 @@
 //! what the vault records.
 
 pub mod drill;
+pub mod evidence;
 pub mod readiness;

@@ -6,12 +6,13 @@ use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
 use super::store::Output;
-use super::vault::check::tell_agent;
+use super::vault::check::{record, tell_agent};
 use anyhow::{Context, ensure};
 use clap::Args;
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
+use holdfast_policies::health::{Check, Observation, Subject};
 use holdfast_restore::drill::{
     DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page, page_of_error,
 };
@@ -161,8 +162,11 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         arguments.which.select(vault.chain()),
         VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
     );
+    let is_recorded = !arguments.no_record && !is_replica && is_present && !is_hiding;
     if selected.is_err() {
-        report_damage(&mut vault, None, agent.as_deref()).await;
+        let newest = vault.chain().catalogue().latest().map(|newest| newest.number);
+        let suspect = newest.filter(|_| arguments.which.is_default());
+        report_damage(&mut vault, suspect, agent.as_deref(), is_recorded).await;
     }
     let selected = selected?;
     let is_newest = arguments.which.is_default()
@@ -173,7 +177,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         selected,
         sample: arguments.sample,
         boot_deadline: Duration::from_secs(arguments.boot_deadline),
-        record: !arguments.no_record && !is_replica && is_present && !is_hiding,
+        record: is_recorded,
         is_of_older_state: !is_newest,
         kubernetes: arguments.kubernetes(config),
         ..DrillRequest::new(number, server, &parent)
@@ -188,7 +192,8 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     report.notes.extend((!has_checksum).then(|| Note::new(NoteKind::NoChecksum, NO_CHECKSUM)));
     drop(progress);
     if !report.passed() {
-        report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref()).await;
+        report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref(), is_recorded)
+            .await;
     }
     if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
         // Without this, the agent notices the report a little later.
@@ -204,20 +209,32 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     Ok(if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Tells this node's agent of damage in `snapshot` and in the log of the newest state. The drill's
+/// Tells the agents of damage in `snapshot` and in the log of the newest state. The drill's
 /// own failure is the result, whatever happens here.
-async fn report_damage(vault: &mut Vault, snapshot: Option<u64>, state: Option<&Path>) {
-    if state.is_none() {
+async fn report_damage(
+    vault: &mut Vault,
+    snapshot: Option<u64>,
+    state: Option<&Path>,
+    is_recorded: bool,
+) {
+    if state.is_none() && !is_recorded {
         return;
     }
     let mut damaged = Vec::new();
     if let Some(number) = snapshot {
         damaged.extend(damage::search(vault, number).await.unwrap_or_default());
     }
+    // From here on the damage belongs to these objects.
+    let searched = snapshot.zip(damaged.first()).map(|(number, one)| {
+        Observation::passed(Check::Integrity, Subject::Snapshot(number), one.found)
+    });
     if let Ok(points) = Points::find(vault.chain()).await {
         // Selecting it reads its log.
         drop(points.newest().await);
         damaged.extend(damage::of_log(vault.chain(), &points.restorable.log));
+    }
+    if is_recorded {
+        record(vault, &damaged, Vec::from_iter(searched)).await;
     }
     if let Err(error) = tell_agent(state, &damaged).await {
         eprintln!("Warning: {error:#}");

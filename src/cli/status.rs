@@ -7,13 +7,14 @@ use super::{intervals, now_ms, replicas, runtime};
 use clap::Args;
 use futures::future::join_all;
 use holdfast_restore::control_plane::coverage::Coverage;
-use holdfast_restore::readiness::{Findings, Holdings, Readiness, StorePoint};
+use holdfast_restore::readiness::{Findings, Holdings, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::locks::WeakestLock;
 
 use holdfast_agent::config::VaultConfig;
 use holdfast_policies::duration::millis;
+use holdfast_policies::health::{Check, Outcome, Verdict};
 use holdfast_vault::locks::lock_margin_ms;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -65,12 +66,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
             .map(lock_margins_ms)
             .unwrap_or_default();
         drop(progress);
-        let readiness = findings.evaluate(now, arguments.max_age);
+        let verdict = findings.verdict(now, arguments.max_age);
         match arguments.output {
-            Output::Json => println!("{:#}", as_json(&vault, &findings, &readiness, now)),
-            Output::Table => print!("{}", screen(&vault, &findings, &readiness, now)),
+            Output::Json => println!("{:#}", as_json(&vault, &findings, &verdict, now)),
+            Output::Table => print!("{}", screen(&vault, &findings, &verdict, now)),
         }
-        Ok(if readiness.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if verdict.outcome() == Outcome::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     })
 }
 
@@ -79,15 +80,24 @@ fn lock_margins_ms(vault: &VaultConfig) -> BTreeMap<String, i64> {
     vault.locked_stores().iter().map(|(_, address)| (address.to_string(), margin_ms)).collect()
 }
 
-fn as_json(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -> Value {
+fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> Value {
     let witness = vault.witness();
     let status = findings.status.as_ref();
     let moment = |ms: i64| (ms > 0).then_some(ms);
     json!({
-        "recoverable": readiness.recoverable,
-        "ok": readiness.is_ok(),
-        "problems": readiness.problems.iter().map(|problem| json!({
-            "text": problem.text,
+        "verdict": match verdict.outcome() {
+            Outcome::Passed => "good",
+            Outcome::Failed => "bad",
+            Outcome::Unknown => "unknown",
+        },
+        "notes": notes(verdict),
+        "broken_snapshots": verdict.broken,
+        "recoverable": verdict.recoverable != Outcome::Failed,
+        "ok": verdict.outcome() != Outcome::Failed,
+        "problems": verdict.failures().map(|problem| json!({
+            "check": problem.check,
+            "subject": problem.subject.to_string(),
+            "text": problem.to_string(),
             "since_ms": moment(problem.since_ms),
         })).collect::<Vec<_>>(),
         "last_backup": findings.newest.as_ref().map(|newest| json!({
@@ -161,10 +171,10 @@ fn locks(findings: &Findings, now: i64) -> Vec<String> {
 }
 
 /// The whole report, at most as wide as the terminal.
-fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -> String {
+fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> String {
     let mut out = Screen::new();
     let at = |ms: i64| format!("{} ({} ago)", text::time(ms), text::span(now - ms));
-    summary(&mut out, readiness, &text::span(findings.age_ms(now)));
+    summary(&mut out, verdict, &text::span(findings.age_ms(now)));
     out.text.push('\n');
     out.field(
         "Last backup",
@@ -188,15 +198,12 @@ fn screen(vault: &Vault, findings: &Findings, readiness: &Readiness, now: i64) -
     );
     out.field("Next backup", &next_backup(findings, now));
     out.field("Proven restore", &proven(findings, at));
-    let alarms = findings.status.as_ref().map(|status| status.problems.len());
-    out.field(
-        "Alarms",
-        &match alarms {
-            Some(0) => "none".to_owned(),
-            Some(count) => format!("{count}, see above"),
-            None => "unknown".to_owned(),
-        },
-    );
+    let alarms = match verdict.failures().filter(|found| found.check > Check::Stores).count() {
+        0 if findings.status.is_none() => "unknown".to_owned(),
+        0 => "none".to_owned(),
+        count => format!("{count}, see above"),
+    };
+    out.field("Alarms", &alarms);
     let (count, space) = (findings.snapshots, text::bytes(findings.space_bytes));
     let log = own.map(|own| own.log_bytes).filter(|bytes| *bytes > 0);
     let log =
@@ -232,33 +239,46 @@ fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
     format!("{}, snapshot {snapshot} up to level L{level}{took}", at(report.finished_ms))
 }
 
-/// The first line, and the problems.
-fn summary(out: &mut Screen, readiness: &Readiness, age: &str) {
-    out.paragraph(
-        0,
-        &match (readiness.recoverable, readiness.problems.as_slice()) {
-            (true, []) => {
-                format!("RECOVERABLE: the newest snapshot is {age} old, nothing needs attention.")
-            }
-            (true, [_]) => {
-                format!("RECOVERABLE to a snapshot {age} old, BUT one thing needs attention:")
-            }
-            (true, many) => {
-                format!(
-                    "RECOVERABLE to a snapshot {age} old, BUT {} things need attention:",
-                    many.len()
-                )
-            }
-            (false, _) => "NOT RECOVERABLE:".to_owned(),
-        },
-    );
-    for problem in &readiness.problems {
+/// What changes no exit code.
+fn notes(verdict: &Verdict) -> Vec<String> {
+    let broken = verdict.broken.last().map(|newest| {
+        let count = text::count(verdict.broken.len(), "snapshot");
+        format!("{count} cannot be restored, the newest being {newest}; see `holdfast vault check`")
+    });
+    broken.into_iter().chain(verdict.notes.iter().map(ToString::to_string)).collect()
+}
+
+/// The first line, the problems and the notes.
+fn summary(out: &mut Screen, verdict: &Verdict, age: &str) {
+    let (count, notes) = (verdict.failures().count(), notes(verdict));
+    let things = if count == 1 { "one thing needs".into() } else { format!("{count} things need") };
+    let is_data_only = verdict.problems.iter().any(|found| {
+        matches!(
+            found.check,
+            Check::ControlPlane | Check::Decryption | Check::KeyFile | Check::ApiServer
+        )
+    });
+    let end = if notes.is_empty() { "." } else { ", BUT:" };
+    let headline = match verdict.recoverable {
+        Outcome::Failed => "NOT RECOVERABLE:".to_owned(),
+        Outcome::Unknown => format!("NOT KNOWN whether a restore works, and {things} attention:"),
+        _ if count == 0 => {
+            format!("RECOVERABLE: the newest snapshot is {age} old, nothing needs attention{end}")
+        }
+        _ if is_data_only => format!(
+            "ONLY THE DATA can be recovered, to a snapshot {age} old, and {things} attention:"
+        ),
+        _ => format!("RECOVERABLE to a snapshot {age} old, BUT {things} attention:"),
+    };
+    out.paragraph(0, &headline);
+    for problem in verdict.failures() {
         let since = match problem.since_ms {
             0 => String::new(),
             since => format!(" (since {})", text::time(since)),
         };
-        out.paragraph(2, &format!("- {}{since}", problem.text));
+        out.paragraph(2, &format!("- {problem}{since}"));
     }
+    notes.iter().for_each(|note| out.paragraph(2, &format!("- note: {note}")));
 }
 
 fn recovery_points(out: &mut Screen, findings: &Findings, now: i64) {

@@ -6,7 +6,12 @@ use std::process::{Command, Output};
 
 /// Prepares a run of the binary. The caller can add arguments and environment variables.
 pub fn command(args: &[&str]) -> Command {
-    let mut command = Command::new(holdfast());
+    command_of(&holdfast(), args)
+}
+
+/// The same with the binary of another version.
+pub fn command_of(program: &std::path::Path, args: &[&str]) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if ["AWS_", "AZURE_", "GOOGLE_", "REPLICA", "ETCD", "HOLDFAST_"]

@@ -233,8 +233,13 @@ impl Site {
 
     /// The binary, with the store's credentials in its environment and the log level `trace`.
     pub fn command(&self, args: &[impl AsRef<str>]) -> std::process::Command {
+        self.command_of(&holdfast_peers::holdfast(), args)
+    }
+
+    /// The same with the binary of another version.
+    pub fn command_of(&self, program: &Path, args: &[impl AsRef<str>]) -> std::process::Command {
         let args: Vec<&str> = args.iter().map(AsRef::as_ref).collect();
-        let mut command = holdfast::command(&args);
+        let mut command = holdfast::command_of(program, &args);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.env("HOLDFAST_LOG", "trace");
         command

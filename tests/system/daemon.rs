@@ -10,6 +10,7 @@ mod deletions;
 mod drills;
 mod faults;
 mod handover;
+mod health;
 mod key_index;
 mod keyless;
 mod kubernetes_drills;

@@ -2,6 +2,7 @@
 //! agent's status. [`restorable`] says which states they add up to.
 
 pub(crate) mod agent_policy;
+pub mod agents;
 pub mod files;
 pub mod log;
 pub mod restorable;

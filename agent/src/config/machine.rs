@@ -19,6 +19,14 @@ pub fn name() -> String {
     of(Path::new(ID_FILE), &host())
 }
 
+/// The id of the agent with this state directory, which stays the same if the directory is emptied.
+/// It is never 0, and JSON keeps it exact.
+pub(crate) fn id(state_directory: &Path) -> u64 {
+    let name = format!("{}\n{}", name(), state_directory.display());
+    let digest = holdfast_vault::access::sha256(name.as_bytes());
+    digest[..6].iter().fold(1, |id, byte| id << 8 | u64::from(*byte))
+}
+
 /// The host name.
 pub fn host() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()

@@ -2,9 +2,9 @@
 
 use crate::context::Context;
 use crate::log::{self, LogLink};
-use crate::report::outage::{Part, set_outage};
+use crate::report::outage::set_outage;
 use crate::stop::Shutdown;
-use crate::stores::{files, locks, monitor, replica};
+use crate::stores::{files, findings, locks, monitor, replica};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -25,7 +25,6 @@ impl Background {
     pub(crate) fn start(context: &Context, link: &Arc<LogLink>) -> Background {
         let background =
             Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
-        context.metrics.log.outages.set(context.is_unproven(Part::Vault).into());
         if let Some(config) = context.config.revision_log {
             let link = link.clone();
             background.spawn("revision log", context, async move |context, shutdown| {
@@ -34,7 +33,8 @@ impl Background {
         }
         let link = link.clone();
         background.spawn("stores", context, async move |context, shutdown| {
-            let all = futures::future::join4(
+            let all = futures::future::join5(
+                findings::watch(context, &link),
                 monitor::watch_vault(context, &link),
                 replica::keep(context, &link),
                 locks::keep(context, &link),
@@ -61,16 +61,11 @@ impl Background {
             });
             if std::panic::catch_unwind(run).is_err() {
                 let text = "it panicked; restart the agent, and please report this with the log";
-                set_outage(&own.shared, &own.metrics, name, Some(text.to_owned()));
+                set_outage(&own.shared, name, Some(text.to_owned()));
             }
         });
         if let Err(error) = started {
-            set_outage(
-                &context.shared,
-                &context.metrics,
-                name,
-                Some(format!("cannot start its thread: {error}")),
-            );
+            set_outage(&context.shared, name, Some(format!("cannot start its thread: {error}")));
         }
     }
 

@@ -5,9 +5,9 @@
 //! steady state. It is opened again after opening it failed. The witness only ever moves forward. A
 //! failed job is counted with its kind, not only logged.
 
+mod catalogue;
 mod drill;
 mod keyless;
-mod proofs;
 mod prune;
 mod reliefs;
 mod round;
@@ -19,12 +19,13 @@ use crate::context::Context;
 use crate::log::LogLink;
 use crate::report::notes;
 use crate::snapshot::audit::Checksums;
-use crate::stores::replica;
+use crate::stores::{findings, replica};
+use holdfast_policies::health::{Check, Observation, Subject};
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::daemon::cycle::{Ending, Job};
-use crate::report::metrics::{JobLabel, gauge};
+use crate::report::metrics::JobLabel;
 use crate::report::state::StateError;
 use crate::snapshot::{RoundError, RoundReport};
 use crate::vaults::KeyFileDigest;
@@ -114,7 +115,7 @@ impl Worker {
             Job::Prune => self.prune().await,
             Job::Drill => self.drill().await,
             Job::Rewrap => self.add_missing_wraps().await,
-            Job::DrillCheck => self.check_drills().await,
+            Job::DrillCheck => self.check_drills(),
         };
         match job {
             Job::DrillCheck => {}
@@ -123,15 +124,12 @@ impl Worker {
         if job == Job::Prune {
             self.record_prune(&done);
         }
-        self.update_damage();
         self.read_catalogue();
-        if job != Job::DrillCheck {
-            self.supersede_failed_drill().await;
-        }
         if let Some(vault) = &self.vault {
             self.link.saw_commit(vault.head().number);
             let witness = vault.witness();
             let mut current = self.context.shared.lock();
+            current.update_damage(vault.chain());
             current.access = Some(vault.access().clone());
             let known = current.state.witness.as_ref();
             if known.is_none_or(|known| (known.era, known.number) <= (witness.era, witness.number))
@@ -230,6 +228,11 @@ impl Worker {
                     snapshot, damaged = ?found,
                     "Checked every object of the snapshot for damage."
                 );
+                // From here on the damage belongs to these objects.
+                let searched = |one: &DamagedObject| {
+                    Observation::passed(Check::Integrity, Subject::Snapshot(snapshot), one.found)
+                };
+                self.context.observe(found.first().map(searched));
                 self.add_damage(found);
             }
             Err(error) => tracing::warn!(
@@ -239,17 +242,18 @@ impl Worker {
         }
     }
 
-    /// Updates which damaged objects the newest snapshot still needs. Health is not "ok" while
-    /// there is one.
-    fn update_damage(&self) {
-        let Some(vault) = &self.vault else { return };
-        let (chain, mut current) = (vault.chain(), self.context.shared.lock());
-        damage::update(&mut current.state.damaged, chain);
-        let unrepaired = damage::unrepaired_messages(&current.state.damaged);
-        let broken = damage::broken(&current.state.damaged, chain);
-        self.context.metrics.damaged.set(gauge(unrepaired.len() as u64));
-        self.context.metrics.broken.set(gauge(broken.len() as u64));
-        current.damaged = unrepaired;
+    /// Whether the failed drill still counts, or has passed elsewhere since.
+    fn check_drills(&self) -> JobResult {
+        let stands = self.context.shared.lock().state.drill_failure.is_some();
+        let ending = if stands { Ending::Failed } else { Ending::Done };
+        JobResult { job: Job::DrillCheck, ending, report: None, error: None }
+    }
+
+    /// For a process that ends after its round.
+    pub(crate) async fn read_findings(&mut self) {
+        if self.vault.is_some() {
+            findings::look(&self.context, &mut self.vault).await;
+        }
     }
 }
 

@@ -41,7 +41,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// `/livez` fails when the loop has not run for this long.
 const STUCK_MS: i64 = 60_000;
 /// Hooks are notified beside a running job only when it has run for longer than this.
-const LONG_JOB: SignedDuration = SignedDuration::from_mins(1);
+const LONG_JOB: SignedDuration = SignedDuration::from_secs(15);
 
 /// How often the status in the vault names a newer log object.
 const LOG_END_EVERY: Duration = Duration::from_secs(300);
@@ -118,7 +118,7 @@ impl Daemon {
         cycle: Cycle,
         lock: StateGuard,
     ) -> Daemon {
-        outage::inherit(&context.shared, &context.metrics, &context.config);
+        outage::inherit(&context.shared, &context.config);
         let hooks = HookNotifier::start(&context.config, &context.shared);
         let last_run_ms = Arc::new(AtomicI64::new(Timestamp::now().as_millisecond()));
         let daemon = Daemon {
@@ -272,6 +272,7 @@ impl Daemon {
             Some(done) = self.examined.join_next() => Wakeup::Examined(done.ok().flatten().into()),
             Some(request) = requests.recv() => Wakeup::Request(request),
             () = self.link.round_wanted.notified() => return Event::RoundRequested,
+            () = self.context.shared.changed.notified() => Wakeup::Timer,
             () = tokio::time::sleep(pause) => Wakeup::Timer,
         };
         match woken {
@@ -408,19 +409,6 @@ impl Daemon {
         self.context.metrics.next_run.set(next);
     }
 
-    /// The status of the log's writer is the one that counts. An agent that cannot find out who
-    /// that is writes its problems. One on standby only adds its findings.
-    fn writes_status(&self, now: Timestamp) -> bool {
-        match self.link.role() {
-            Role::Undecided if self.context.config.revision_log.is_some() => {
-                let current = self.context.shared.lock();
-                let problems = current.health().problems_and_warnings(&self.context.rounds(), now);
-                !problems.is_empty() && !self.link.is_outsider()
-            }
-            Role::Active | Role::Standby | Role::Undecided => true,
-        }
-    }
-
     fn plan(&mut self, now: Timestamp) -> Plan {
         let stored = *self.link.stored_place.borrow();
         // The epoch tells other agents who writes the log, so a new one is named at once.
@@ -435,7 +423,8 @@ impl Daemon {
             drill: self.cycle.next_drill(now),
             is_scheduled: true,
             has_stopped: false,
-            is_standby: self.link.role() == Role::Standby,
+            is_standby: self.context.config.revision_log.is_some()
+                && self.link.role() != Role::Active,
             log_overdue: self.context.config.revision_log.map(|log| log.overdue()),
             log_end: self.log_end.map(|(place, _)| place),
             ..Plan::of(&self.context.config)
@@ -458,10 +447,12 @@ impl Daemon {
         // What a job finds is reported when the job has ended. A job that hangs must not silence
         // the hooks and the status.
         let is_settled = since.is_none_or(|since| now.duration_since(since) > LONG_JOB);
+        // Before that, "no problem" would be a guess.
+        let has_looked = self.context.shared.lock().has_looked;
         if is_settled || !*self.link.is_in_round.borrow() {
             self.save_state();
             let plan = self.plan(now);
-            if self.writes_status(now) {
+            if has_looked && (self.link.role() != Role::Undecided || !self.link.is_outsider()) {
                 self.status.update(
                     &self.context.shared,
                     &self.context.rounds(),
@@ -470,11 +461,12 @@ impl Daemon {
                 );
             }
         }
-        if self.link.role() == Role::Active {
-            self.status.check();
-        }
-        if let (Some(hooks), true) = (&self.hooks, is_settled) {
-            hooks.update(self.context.hook_status(now));
+        let status = self.context.hook_status(now);
+        if let Some(hooks) = &self.hooks
+            && is_settled
+            && (has_looked || !status.kinds.is_empty())
+        {
+            hooks.update(status);
         }
         let next = self.cycle.next_round(now);
         self.set_next_run(next);
@@ -536,6 +528,7 @@ impl Pages for AgentPages {
         let waiting = Timestamp::from_millisecond(current.state.waiting_since_ms);
         let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
         let has_failed = current.state.failures > 0;
+        self.metrics.show(&current.health().verdict(&self.rounds, now));
         drop(current);
         if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.rounds, now)) {
             self.metrics.show_no_backup_yet();

@@ -18,7 +18,7 @@ use crate::report::status::{self, Plan};
 use crate::snapshot::RoundReport;
 use crate::stores::{files, locks, replica};
 use crate::vaults::{self, ConnectKms};
-use holdfast_vault::format::{Entropy, SystemEntropy};
+use holdfast_policies::health;
 use jiff::Timestamp;
 use std::io;
 use std::sync::Arc;
@@ -309,9 +309,10 @@ async fn one_round(
     report.warnings = context.shared.lock().state.warnings();
     if !interrupted {
         tokio::select! {
-            failed = tend_stores(context) => report.warnings.extend(failed),
+            failed = tend_stores(context, worker) => report.warnings.extend(failed),
             Some(()) = terminate.recv() => {}
         }
+        unsaved = context.save_state(&history).err();
     }
     report.warnings.extend(interrupted.then(|| "the prune was stopped by a signal".to_owned()));
     report.warnings.extend(unsaved.map(|error| error.to_string()));
@@ -319,9 +320,14 @@ async fn one_round(
 }
 
 /// Updates the node's files, the replicas and the object locks; a text for each failure.
-async fn tend_stores(context: &Context) -> Vec<String> {
+async fn tend_stores(context: &Context, worker: &mut Worker) -> Vec<String> {
     let files = files::store_once(context).await;
-    [files, replica::copy_once(context).await, locks::extend_once(context).await].concat()
+    let (copies, locks) = (replica::copy_once(context).await, locks::extend_once(context).await);
+    worker.read_findings().await;
+    let current = context.shared.lock();
+    let verdict = current.health().verdict(&context.rounds(), Timestamp::now());
+    let learned = verdict.problems.iter().filter(|found| current.state.learned.contains(found));
+    [files, copies, locks, learned.map(ToString::to_string).collect()].concat()
 }
 
 /// Reads the state from the directory that `lock` holds.
@@ -345,10 +351,10 @@ fn prepare(
         state.prune_failure.clear();
     }
     if state.agent_id == 0 {
-        let mut random = [0; 4];
-        SystemEntropy.fill(&mut random);
-        state.agent_id = u64::from(u32::from_le_bytes(random)) + 1;
+        state.agent_id = machine::id(&config.state_directory);
     }
+    // This run checks the stores and the files that are configured by now.
+    state.observed.retain(|seen| seen.outcome == health::Outcome::Passed);
     hooks::forget_changed(&mut state, config.hooks.as_ref());
     let now = Timestamp::now();
     match state.last_round_ms {

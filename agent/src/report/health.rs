@@ -1,13 +1,11 @@
-//! Whether the cluster is protected: evaluates the agent's state for `/healthz`, the hooks and the
-//! vault's status, and gives every reason.
-//!
-//! The result is never "ok" while there is an alarm, a damaged object that the newest snapshot
-//! needs, or a failed drill, or while the recovery point is older than two scheduled rounds. A
-//! process that has just started gets the same time for its first round. Every problem is listed;
-//! none hides another.
+//! The agent's state as observations, and the verdict on them as `/healthz`, the hooks and the
+//! metrics show it. A process that has just started gets two scheduled rounds for its first one.
 
-use crate::report::alarm::Alarm;
+use crate::report::alarm::AlarmId;
 use crate::report::state::AgentState;
+use holdfast_policies::health::{
+    Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
+};
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::format::hex;
 use jiff::{SignedDuration, Timestamp};
@@ -79,8 +77,15 @@ impl Kind {
 }
 
 impl Problem {
-    pub(super) fn of_alarm(alarm: &Alarm) -> Problem {
-        Problem { kind: Kind::Alarm, text: one_line(&format!("alarm: {alarm}")) }
+    pub(super) fn of(found: &Observation) -> Problem {
+        let kind = match found.check {
+            Check::Integrity | Check::Rebuild => Kind::Damage,
+            Check::Schedule | Check::LastRound => Kind::Rounds,
+            Check::LastDrill | Check::Certificates | Check::Upkeep => Kind::Warning,
+            check if check.is_drill() => Kind::Drill,
+            _ => Kind::Alarm,
+        };
+        Problem { kind, text: one_line(&found.to_string()) }
     }
 
     /// An id that stays the same from round to round. Digits in the text are left out, because
@@ -97,29 +102,70 @@ impl Problem {
 }
 
 impl Health<'_> {
+    /// What this agent has observed itself, except for damage.
+    pub(super) fn observations(&self, rounds: &Schedule, now: Timestamp) -> Vec<Observation> {
+        let (state, mut all) = (self.state, self.state.observed.clone());
+        let mut add = |check, text: String| {
+            all.push(Observation::failed(check, Subject::Agent(state.agent_id), text))
+        };
+        for alarm in state.alarms.iter() {
+            let check = if alarm.id == AlarmId::RoundFailed { Check::Backup } else { Check::Round };
+            add(check, format!("alarm: {alarm}"));
+        }
+        for (part, error) in state.alarms.outages() {
+            add(Check::Service, format!("alarm: {part}: {error}"));
+        }
+        if is_overdue(self.last_round().unwrap_or(self.started), rounds, now) {
+            add(Check::Schedule, self.describe_last_round(true));
+        } else if state.failures > 0 {
+            add(Check::LastRound, self.describe_failures());
+        }
+        state.warnings().into_iter().for_each(|text| add(Check::Upkeep, text));
+        all.extend(state.drill_failure.iter().map(|failure| failure.observation(state.agent_id)));
+        for found in all.iter_mut().filter(|found| found.outcome == Outcome::Failed) {
+            let since_ms = state.problems_since.get(&Problem::of(found).id());
+            (found.agent, found.since_ms) = (state.agent_id, since_ms.copied().unwrap_or(0));
+            if found.at == Stamp::default() {
+                found.at.time_ms = found.since_ms.max(state.last_attempt_ms);
+            }
+        }
+        all
+    }
+
+    /// The verdict on its own observations and those that it has learned of.
+    pub fn verdict(&self, rounds: &Schedule, now: Timestamp) -> Verdict {
+        let mut all = self.observations(rounds, now);
+        let damaged = |text| {
+            Observation::failed(Check::Integrity, Subject::Agent(0), format!("damaged: {text}"))
+        };
+        all.extend(self.damaged.iter().map(damaged));
+        all.extend(self.state.learned.iter().cloned());
+        // It has learned only of what concerns the newest snapshot.
+        let snapshots = self.state.learned.iter().filter_map(|found| match found.subject {
+            Subject::Snapshot(number) => Some(number),
+            _ => None,
+        });
+        assess(
+            &all,
+            &Inventory { snapshots: snapshots.collect(), ..Inventory::default() },
+            now.as_millisecond(),
+        )
+    }
+
     /// Lists the problems and says whether the cluster is protected.
     pub fn evaluate(&self, rounds: &Schedule, now: Timestamp) -> HealthReport {
-        let mut problems = Vec::from_iter(self.state.alarms.iter().map(Problem::of_alarm));
-        let mut add = |kind, text: String| problems.push(Problem { kind, text: one_line(&text) });
-        for (part, error) in self.state.alarms.outages() {
-            add(Kind::Alarm, format!("alarm: {part}: {error}"));
-        }
-        for damage in self.damaged {
-            add(Kind::Damage, format!("damaged: {damage}"));
-        }
-        if let Some(failure) = &self.state.drill_failure {
-            add(Kind::Drill, format!("the last drill failed: {failure}"));
-        }
-        let late = is_overdue(self.last_round().unwrap_or(self.started), rounds, now);
-        let last_round = self.describe_last_round(late);
-        if late {
-            add(Kind::Rounds, last_round.clone());
-        }
+        let verdict = self.verdict(rounds, now);
+        let problems = Vec::from_iter(verdict.problems.iter().map(Problem::of));
         let reason = match problems.first() {
             Some(first) => self.first_line(first),
-            None => one_line(&last_round),
+            None => one_line(&self.describe_last_round(false)),
         };
-        let warnings = self.state.warnings().iter().map(|text| one_line(text)).collect();
+        // The first line has its own failed rounds.
+        let is_shown = |found: &&Observation| {
+            (found.check, found.agent) != (Check::LastRound, self.state.agent_id)
+        };
+        let warnings = verdict.warnings.iter().chain(&verdict.notes).filter(is_shown);
+        let warnings = warnings.map(|found| Problem::of(found).text).collect();
         HealthReport { ok: problems.is_empty(), reason, problems, warnings }
     }
 
@@ -129,22 +175,21 @@ impl Health<'_> {
         let mut problems = report.problems.clone();
         let is_listed = problems.iter().any(|problem| problem.kind == Kind::Rounds);
         if !is_listed && self.state.failures >= after.max(1) {
-            let (failures, error) = (self.state.failures, one_line(&self.state.last_error));
-            let text = match failures {
-                1 => format!("the last round failed: {error}"),
-                _ => format!("the last {failures} rounds failed; the latest error: {error}"),
-            };
-            problems.push(Problem { kind: Kind::Rounds, text });
+            problems.push(Problem { kind: Kind::Rounds, text: self.describe_failures() });
         }
         problems
     }
 
     /// All problems and, behind them, all warnings.
     pub fn problems_and_warnings(&self, rounds: &Schedule, now: Timestamp) -> Vec<Problem> {
-        let mut all = self.problems_for_hooks(&self.evaluate(rounds, now), 1);
-        let warning = |text: &String| Problem { kind: Kind::Warning, text: one_line(text) };
-        all.extend(self.state.warnings().iter().map(warning));
-        all
+        self.verdict(rounds, now).failures().map(Problem::of).collect()
+    }
+
+    fn describe_failures(&self) -> String {
+        match (self.state.failures, one_line(&self.state.last_error)) {
+            (1, error) => format!("the last round failed: {error}"),
+            (count, error) => format!("the last {count} rounds failed; the latest error: {error}"),
+        }
     }
 
     /// The page's first line: the first problem, with a count if there are more of its kind.
@@ -153,7 +198,9 @@ impl Health<'_> {
             Kind::Alarm if self.state.alarms.len() > 1 => {
                 format!("{} (and {} more)", first.text, self.state.alarms.len() - 1)
             }
-            Kind::Damage => format!("{} {}", self.damaged.len(), first.text),
+            Kind::Damage if !self.damaged.is_empty() => {
+                format!("{} {}", self.damaged.len(), first.text)
+            }
             _ => first.text.clone(),
         }
     }
@@ -227,7 +274,7 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::alarm::AlarmId;
+    use crate::report::alarm::Alarm;
     use crate::report::state::DrillFailure;
     use holdfast_policies::zone::Zone;
 

@@ -18,6 +18,7 @@ pub use known::{Count, OptionalGauge, Persistent, Seconds};
 use crate::config::EtcdConfig;
 use crate::report::http::Form;
 use crate::report::state::AgentState;
+use holdfast_policies::health::{Check, Verdict};
 use prometheus_client::encoding::{EncodeLabelSet, text::encode};
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge, info::Info};
 use prometheus_client::registry::{Registry, Unit};
@@ -375,6 +376,28 @@ impl Metrics {
                 self.drill_time.set(seconds(state.last_drill_ms));
             }
             None => {}
+        }
+    }
+
+    /// Sets the metrics that say whether the cluster is protected.
+    pub(crate) fn show(&self, verdict: &Verdict) {
+        let count = |is_counted: fn(Check) -> bool| {
+            gauge(verdict.problems.iter().filter(|found| is_counted(found.check)).count() as u64)
+        };
+        self.alarms.set(count(|check| {
+            matches!(check, Check::Round | Check::Backup | Check::ControlPlane | Check::Rebuild)
+        }));
+        self.log.outages.set(count(|check| {
+            matches!(check, Check::Service | Check::Replica | Check::Locks | Check::Files)
+        }));
+        // Both are known once the vault was read.
+        if self.broken.is_known() {
+            self.damaged.set(count(|check| check == Check::Integrity));
+        }
+        if count(Check::is_drill) > 0 {
+            self.drill_passed.set(0);
+        } else if self.drill_passed.get() == 0 {
+            self.drill_passed.set(if self.proven_time.get() > 0.0 { 1 } else { -1 });
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::state::{AgentState, StateError};
 use crate::vaults::damage::{DamagedObject, add};
+use holdfast_restore::evidence::object_name;
 use holdfast_vault::chain::Chain;
 
 use holdfast_vault::ownership::replace_file;
@@ -66,14 +67,7 @@ pub fn noted(directory: &Path) -> Result<Vec<DamagedObject>, StateError> {
 
 /// The names of the objects that are [`noted`]; none if the state cannot be read.
 pub fn suspects(directory: &Path, chain: &Chain) -> Vec<String> {
-    let name = |one: DamagedObject| match one.id.parse() {
-        Ok(id) => {
-            let kind = chain.state().objects().get(&id)?.object.kind();
-            Some(chain.access().names().object(kind, id))
-        }
-        Err(_) => Some(one.id),
-    };
-    noted(directory).unwrap_or_default().into_iter().filter_map(name).collect()
+    noted(directory).iter().flatten().filter_map(|one| object_name(chain, &one.id)).collect()
 }
 
 /// Reads a note. One that cannot be parsed counts as empty.

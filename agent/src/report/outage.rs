@@ -1,6 +1,5 @@
 //! Failures of something that is tried until it works. They become an alarm when they last.
 
-use super::metrics::{Metrics, gauge};
 use super::shared::Shared;
 use crate::config::Config;
 use std::fmt::Display;
@@ -12,7 +11,6 @@ const LOG_EVERY: Duration = Duration::from_secs(5);
 /// The failures in a row of something that is tried until it works.
 pub(crate) struct Outage<'a> {
     shared: &'a Shared,
-    metrics: &'a Metrics,
     part: String,
     alarm_after: Duration,
     since: Option<Instant>,
@@ -26,12 +24,11 @@ impl<'a> Outage<'a> {
     /// `part` says what does not work.
     pub(crate) fn new(
         shared: &'a Shared,
-        metrics: &'a Metrics,
         part: impl Into<String>,
         alarm_after: Duration,
     ) -> Outage<'a> {
         let part = part.into();
-        Outage { shared, metrics, part, alarm_after, since: None, raised: None, logged: None }
+        Outage { shared, part, alarm_after, since: None, raised: None, logged: None }
     }
 
     /// Records a failure, and waits before the next attempt.
@@ -58,7 +55,7 @@ impl<'a> Outage<'a> {
     pub(crate) fn raise(&mut self, error: &str) {
         self.since.get_or_insert_with(Instant::now);
         if self.raised.replace(cause(error)) != self.raised {
-            set_outage(self.shared, self.metrics, &self.part, Some(error.to_owned()));
+            set_outage(self.shared, &self.part, Some(error.to_owned()));
         }
     }
 
@@ -75,7 +72,7 @@ impl<'a> Outage<'a> {
     pub(crate) fn ended(&mut self) {
         (self.since, self.logged) = (None, None);
         if self.raised.take().is_some() {
-            set_outage(self.shared, self.metrics, &self.part, None);
+            set_outage(self.shared, &self.part, None);
         }
     }
 }
@@ -95,7 +92,7 @@ const INHERITED: &str = "this is not known to be solved since the restart";
 
 /// A restart solves nothing, and finding an outage again takes time. So that of the last run stays
 /// an alarm until every part has worked once.
-pub(crate) fn inherit(shared: &Shared, metrics: &Metrics, config: &Config) {
+pub(crate) fn inherit(shared: &Shared, config: &Config) {
     let text = shared.lock().state.last_outage.clone();
     if text.is_empty() {
         return;
@@ -106,15 +103,15 @@ pub(crate) fn inherit(shared: &Shared, metrics: &Metrics, config: &Config) {
     let files = config.control_plane.as_ref().map(|_| Part::Files);
     shared.lock().unproven =
         replicas.chain(locks).chain(log).chain(files).chain([Part::Vault]).collect();
-    set_outage(shared, metrics, INHERITED, Some(text));
+    set_outage(shared, INHERITED, Some(text));
 }
 
 /// Records that a part works.
-pub(crate) fn works(shared: &Shared, metrics: &Metrics, part: Part) {
+pub(crate) fn works(shared: &Shared, part: Part) {
     let mut current = shared.lock();
     if current.unproven.remove(&part) && current.unproven.is_empty() {
         drop(current);
-        set_outage(shared, metrics, INHERITED, None);
+        set_outage(shared, INHERITED, None);
     }
 }
 
@@ -139,11 +136,10 @@ impl Drop for Outage<'_> {
     }
 }
 
-pub(crate) fn set_outage(shared: &Shared, metrics: &Metrics, part: &str, error: Option<String>) {
+pub(crate) fn set_outage(shared: &Shared, part: &str, error: Option<String>) {
     if let Some(error) = &error {
         tracing::error!(alarm = part, error, "Raised an alarm.");
     }
-    let alarms = &mut shared.lock().state.alarms;
-    alarms.set_outage(part, error);
-    metrics.log.outages.set(gauge(alarms.outages().len() as u64));
+    shared.lock().state.alarms.set_outage(part, error);
+    shared.changed.notify_one();
 }

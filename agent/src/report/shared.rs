@@ -4,18 +4,35 @@ use super::health::Health;
 use super::outage::Part;
 use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
+use holdfast_policies::health::{Check, Observation};
+use holdfast_restore::evidence::Evidence;
 use holdfast_vault::access::Access;
+use holdfast_vault::chain::Chain;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::broadcast;
+use std::time::Instant;
+use tokio::sync::{Notify, broadcast};
 
 /// The agent's state behind a lock.
 #[derive(Debug, Default)]
 pub struct Shared {
     current: Mutex<CurrentState>,
     pub(crate) deletions: Deletions,
+    /// Wakes the main loop, which publishes the problems.
+    pub(crate) changed: Notify,
+}
+
+/// What was last read from the vault.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Seen {
+    pub(crate) evidence: Evidence,
+    /// The commit and the time of `evidence`.
+    pub(crate) read: Option<(u64, Instant)>,
+    pub(crate) control_plane: Vec<Observation>,
+    /// The commit and the time of `control_plane`.
+    pub(crate) covered: Option<(u64, Instant)>,
 }
 
 /// Carries what the log has to say of large deletions to the hooks.
@@ -37,10 +54,10 @@ pub struct CurrentState {
     pub saved: Option<AgentState>,
     /// When the process started.
     pub started: Timestamp,
-    /// When its last completed round that read etcd began; 0: it has had none.
-    pub(crate) examined_ms: i64,
-    /// One message for each damaged object that the newest snapshot needs. Updated when a job has
-    /// ended, so damage that a round repairs is not reported.
+    pub(crate) seen: Seen,
+    /// Whether the daemon has tried to read the findings of others.
+    pub(crate) has_looked: bool,
+    /// One message for each damaged object that the newest snapshot needs.
     pub damaged: Vec<String>,
     /// The open vault's store and keys, for what is written outside of jobs.
     pub access: Option<Arc<Access>>,
@@ -87,6 +104,25 @@ impl CurrentState {
         Ok(())
     }
 
+    /// Whether the status is that of another daemon, whose next round is still to come.
+    pub(crate) fn has_other_writer(&self, now: Timestamp) -> bool {
+        let other = self
+            .seen
+            .evidence
+            .status
+            .as_ref()
+            .filter(|status| ![0, self.state.agent_id].contains(&status.agent));
+        other.is_some_and(|status| !status.has_stopped && status.next_run_ms > now.as_millisecond())
+    }
+
+    /// Updates which damaged objects the newest snapshot still needs.
+    pub(crate) fn update_damage(&mut self, chain: &Chain) {
+        if self.state.witness.as_ref().is_none_or(|known| known.number <= chain.head().number) {
+            damage::update(&mut self.state.damaged, chain);
+            self.damaged = damage::unrepaired_messages(&self.state.damaged);
+        }
+    }
+
     /// The state as `/healthz` evaluates it.
     pub fn health(&self) -> Health<'_> {
         Health { state: &self.state, started: self.started, damaged: &self.damaged }
@@ -97,8 +133,10 @@ impl Shared {
     /// With a state that was read from the state file.
     pub fn new(state: AgentState, started: Timestamp) -> Shared {
         let damaged = damage::unrepaired_messages(&state.damaged);
-        let current = CurrentState { state, started, damaged, ..CurrentState::default() };
-        Shared { current: Mutex::new(current), deletions: Deletions::default() }
+        let known = state.learned.iter().filter(|found| found.check == Check::ControlPlane);
+        let seen = Seen { control_plane: known.cloned().collect(), ..Seen::default() };
+        let current = CurrentState { state, started, damaged, seen, ..CurrentState::default() };
+        Shared { current: Mutex::new(current), ..Shared::default() }
     }
 
     /// Locks the state.

@@ -11,8 +11,9 @@
 use crate::report::alarm::Alarms;
 
 use crate::etcd::failures::FailedMember;
-use crate::vaults::damage::DamagedObject;
+use crate::vaults::damage::{self, DamagedObject};
 use holdfast_bolt::LockedFile;
+use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::chain::Witness;
 use holdfast_vault::format::hex;
 use holdfast_vault::ownership::{adopt_owner, create_private_folders, replace_file};
@@ -127,7 +128,7 @@ pub struct AgentState {
     /// Its cluster, if that was found to continue no state of the vault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrelated: Option<ClusterMark>,
-    /// A random number that tells its problems from those of other agents; 0: none yet.
+    /// A number that tells its problems from those of other agents; 0: none yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub agent_id: u64,
     /// Counts the passed drills, to choose what each proves beside the newest state.
@@ -168,6 +169,12 @@ pub struct AgentState {
     /// An outage that lasted when the daemon last ran.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_outage: String,
+    /// Its last results of the checks that other agents make too, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub observed: Vec<Observation>,
+    /// What others have found and what still stood when it last read the vault.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub learned: Vec<Observation>,
 }
 
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
@@ -251,6 +258,30 @@ pub struct DrillFailure {
     /// When the drill ended, milliseconds since 1970.
     #[serde(default)]
     pub at_ms: i64,
+    /// The commit of its report; 0: it has none.
+    #[serde(default)]
+    pub commit: u64,
+    /// The check that failed, if the level does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<Check>,
+}
+
+impl DrillFailure {
+    /// The same as an observation of this agent.
+    pub(crate) fn observation(&self, agent: u64) -> Observation {
+        let check = match self.target {
+            DrillTarget::Newest if self.level == "L7" => self.check.unwrap_or(Check::Decryption),
+            DrillTarget::Newest => self.check.unwrap_or(Check::Drill),
+            _ => Check::ScheduledDrill,
+        };
+        let subject =
+            if check == Check::ScheduledDrill { Subject::Agent(agent) } else { Subject::Cluster };
+        let (at, text) = (
+            Stamp { commit: self.commit, time_ms: self.at_ms },
+            format!("the last drill failed: {self}"),
+        );
+        Observation { at, agent, ..Observation::failed(check, subject, text) }
+    }
 }
 
 impl std::fmt::Display for DrillFailure {
@@ -281,6 +312,9 @@ pub struct RecordVerdict {
 
 /// The number of verdicts that are kept; the oldest are dropped first.
 const MOST_VERDICTS: usize = 1000;
+
+/// The number of results that are kept; the oldest are dropped first.
+const MAX_OBSERVED: usize = 256;
 
 /// A snapshot in the vault.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -394,6 +428,18 @@ impl AgentState {
     /// Records that the cluster may have been given up for lost meanwhile.
     pub fn lose_contact(&mut self) {
         self.followed.iter_mut().for_each(|followed| followed.raft_term = 0);
+    }
+
+    /// Records the results of its own checks.
+    pub(crate) fn observe(&mut self, found: impl IntoIterator<Item = Observation>) {
+        for new in found {
+            self.observed.retain(|old| !old.is_same_check(&new));
+            match DamagedObject::of(&new) {
+                Some(object) => damage::add(&mut self.damaged, [object]),
+                None => self.observed.insert(0, new),
+            }
+        }
+        self.observed.truncate(MAX_OBSERVED);
     }
 
     /// Adds verdicts on contested records.

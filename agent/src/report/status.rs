@@ -1,19 +1,23 @@
-//! Writes the agent's status into the vault, for `holdfast status` on any machine.
+//! Writes the agent's observations into its own object in the vault. The log's writer, or without a
+//! log whoever runs rounds, also writes the status: its schedule, and the whole verdict for earlier
+//! versions.
 //!
-//! The status is written only when it has changed, and during a job only when its problems have. So
-//! a bucket that keeps versions gets few of them. Writing delays no round, and a failed write is
-//! repeated. While the log's writer has problems, it also checks that the vault still shows them.
+//! Both are written only when they have changed, and during a job only when the problems have. So a
+//! bucket that keeps versions gets few of them. Writing delays no round, and is repeated if it fails.
 
-use super::alarm::AlarmId;
-use super::carried::{Author, is_finding, merged, shows_all};
-use super::health::{Kind, Problem, overdue_at};
+use super::health::overdue_at;
 use super::shared::{CurrentState, Shared};
-use super::state::{AgentState, DrillFailure, DrillTarget};
 use crate::config::machine::host;
+use crate::vaults::damage::DamagedObject;
 use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
+use holdfast_policies::health::{Check, Observation, Outcome, Subject};
 use holdfast_policies::schedule::Schedule;
+use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, of_problem, of_record};
+use holdfast_restore::readiness::DEFAULT_AGE;
 use holdfast_vault::access::{Access, AccessError};
+use holdfast_vault::agents;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::locks::lock_margin_ms;
 use holdfast_vault::log::Place;
 use holdfast_vault::proto::{self, FailedDrill, LastRound, LogPosition, Origin, Status};
@@ -31,6 +35,8 @@ const LONGEST_RETRY: Duration = Duration::from_secs(300);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same while a person waits for the process to end.
 const WRITE_TIMEOUT_ONCE: Duration = Duration::from_secs(15);
+/// A daemon's own problems last for two renewals and this time.
+const LEASE_MARGIN: Duration = Duration::from_secs(15);
 
 /// The next scheduled jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -52,8 +58,10 @@ pub struct Plan {
     pub locked_stores: Vec<String>,
     /// A lock with less time left was not extended in time.
     pub lock_margin_ms: i64,
-    /// Whether another agent writes the log, and so the status.
+    /// Whether it leaves the status to the log's writer.
     pub is_standby: bool,
+    /// How often a daemon renews its own problems.
+    pub renewal: Duration,
 }
 
 impl Plan {
@@ -69,6 +77,7 @@ impl Plan {
             lock_margin_ms: config
                 .lock_policy()
                 .map_or(0, |policy| lock_margin_ms(policy.period_ms)),
+            renewal: config.timings.findings_poll,
             ..Plan::default()
         }
     }
@@ -80,20 +89,28 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     let ms = |moment: Option<Timestamp>| moment.map_or(0, Timestamp::as_millisecond);
     let last = state.run_history().last_round;
     let overdue = last.filter(|_| plan.is_scheduled).and_then(|last| overdue_at(last, rounds));
+    let log_epoch = plan.log_end.filter(|_| !plan.has_stopped).map(|((epoch, _), _)| epoch);
+    let origin = Origin {
+        agent: state.agent_id,
+        host: host(),
+        found_ms: 0,
+        log_epoch,
+        next_run_ms: ms(plan.round),
+    };
     let mut problems: Vec<proto::Problem> = health
         .problems_and_warnings(rounds, now)
         .into_iter()
         .map(|problem| {
             let id = problem.id();
             let since_ms = state.problems_since.get(&id).copied().unwrap_or(0);
-            let origin = found_ms(state, &problem, since_ms)
-                .map(|found_ms| Origin { found_ms, ..Origin::default() });
+            let (id, origin) = (format!("{id}{REPEATED}"), Some(origin.clone()));
             proto::Problem { id, text: problem.text, since_ms, origin }
         })
         .collect();
     problems.sort_by_key(|problem| problem.since_ms);
     let witness = state.witness.as_ref();
     Status {
+        agent: state.agent_id,
         host: host(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         next_run_ms: ms(plan.round),
@@ -124,18 +141,32 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
     }
 }
 
-/// When a finding was last made; `None`: the problem is of another kind.
-fn found_ms(state: &AgentState, problem: &Problem, since_ms: i64) -> Option<i64> {
-    if problem.kind == Kind::Drill {
-        // A report shows the others, until any later drill passes.
-        let needs_status = |it: &&DrillFailure| {
-            it.target != DrillTarget::Newest || matches!(&*it.level, "" | "L7")
-        };
-        return state.drill_failure.as_ref().filter(needs_status).map(|failure| failure.at_ms);
+/// The agent's own observations, each with the time for which it counts without a renewal.
+fn observations(current: &CurrentState, rounds: &Schedule, plan: &Plan) -> Vec<proto::Observation> {
+    let (is_running, mut all) = (plan.is_scheduled && !plan.has_stopped, Vec::new());
+    let mut own = current.health().observations(rounds, Timestamp::now());
+    own.extend(current.state.damaged.iter().map(DamagedObject::observation));
+    for seen in own {
+        let mut add =
+            |seen: &Observation, lease_ms| all.push(proto::Observation::of(seen, lease_ms));
+        match seen.subject {
+            _ if seen.outcome == Outcome::Passed || seen.check == Check::Integrity => add(&seen, 0),
+            _ if seen.check.is_drill() => add(&seen, DRILL_LEASE_MS),
+            Subject::Named(_) => add(&seen, millis(DEFAULT_AGE)),
+            _ => {
+                if is_running {
+                    add(&seen, millis(plan.renewal * 2 + LEASE_MARGIN));
+                }
+                // Once this agent is gone, the next round of any other takes the place of its own.
+                if seen.check == Check::Round
+                    || !is_running && Check::OF_ROUND.contains(&seen.check)
+                {
+                    add(&Observation { subject: Subject::Cluster, ..seen }, 0);
+                }
+            }
+        }
     }
-    let mut findings = state.alarms.iter().filter(|alarm| alarm.id != AlarmId::RoundFailed);
-    let is_finding = findings.any(|alarm| Problem::of_alarm(alarm) == *problem);
-    is_finding.then_some(since_ms.max(state.last_attempt_ms).max(1))
+    all
 }
 
 fn last_round(current: &CurrentState) -> Option<LastRound> {
@@ -163,12 +194,16 @@ fn decode_hex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).filter_map(digit).collect()
 }
 
-/// The status to write, and the vault that it goes into.
+/// What is to be written, and the vault that it goes into.
 #[derive(Debug, Clone)]
 struct Pending {
     access: Arc<Access>,
     status: Status,
-    author: Author,
+    /// `None`: a single run has nothing to tell other agents.
+    observations: Option<Vec<proto::Observation>>,
+    /// The results that can end the problems of earlier versions.
+    observed: Vec<Observation>,
+    plan: Plan,
 }
 
 /// Writes the status of a running agent, in a task of its own.
@@ -186,21 +221,25 @@ impl StatusWriter {
         let check_wanted = Arc::new(Notify::new());
         let check = check_wanted.clone();
         let task = tokio::spawn(async move {
-            let mut pause = None;
+            let (mut pause, mut due) = (None, None);
             loop {
                 tokio::select! {
                     changed = latest.changed() => if changed.is_err() { break },
-                    Some(()) = OptionFuture::from(pause.map(tokio::time::sleep)) => {}
-                    () = check.notified(), if pause.is_none() => {
-                        let written = latest.borrow().clone();
-                        if OptionFuture::from(written.map(is_lost)).await != Some(true) {
-                            continue;
-                        }
-                    }
+                    Some(()) = OptionFuture::from(due.map(tokio::time::sleep_until)) => {}
+                    () = check.notified() => {}
                 }
-                let Some(pending) = latest.borrow_and_update().clone() else { continue };
+                let Some(pending): Option<Pending> = latest.borrow_and_update().clone() else {
+                    continue;
+                };
+                let renewal = Some(pending.plan.renewal)
+                    .filter(|every| !every.is_zero() && pending.needs_renewal());
                 let next = pause.map_or(FIRST_RETRY, |last: Duration| LONGEST_RETRY.min(last * 2));
-                pause = (!store(pending, WRITE_TIMEOUT).await).then_some(next);
+                pause = (!pending.store(WRITE_TIMEOUT).await).then_some(next);
+                due = pause
+                    .into_iter()
+                    .chain(renewal)
+                    .min()
+                    .map(|wait| tokio::time::Instant::now() + wait);
             }
         });
         StatusWriter { check_wanted, pending, task }
@@ -210,20 +249,12 @@ impl StatusWriter {
     pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan, in_job: bool) {
         let Some(new) = pending(shared, rounds, plan) else { return };
         self.pending.send_if_modified(|known| {
-            let is_due = match known {
-                // A standby that has taken over has reported only its findings.
-                Some(known) if known.author.is_standby && !new.status.problems.is_empty() => {
-                    (&known.status, known.author) != (&new.status, new.author)
-                }
-                _ if in_job && !new.author.is_standby => {
-                    let ids = |it: &Pending| {
-                        Vec::from_iter(it.status.problems.iter().map(|it| it.id.clone()))
-                    };
-                    known.as_ref().map(ids).unwrap_or_default() != ids(&new)
-                }
-                Some(known) => (&known.status, known.author) != (&new.status, new.author),
-                None => true,
-            };
+            let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
+                != new.findings()
+                || !in_job
+                    && known.as_ref().is_none_or(|known| {
+                        (&known.status, &known.plan) != (&new.status, &new.plan)
+                    });
             if is_due {
                 *known = Some(new);
             }
@@ -231,8 +262,7 @@ impl StatusWriter {
         });
     }
 
-    /// Writes the last status again if the vault's lacks one of its problems. Puts have no
-    /// condition, so another agent can replace what it has never read.
+    /// Writes the last status again.
     pub fn check(&self) {
         self.check_wanted.notify_one();
     }
@@ -247,71 +277,149 @@ impl Drop for StatusWriter {
 /// Writes the status of a process that is about to end.
 pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
     let Some(pending) = pending(shared, rounds, plan) else { return };
-    store(pending, WRITE_TIMEOUT_ONCE).await;
+    pending.store(WRITE_TIMEOUT_ONCE).await;
 }
 
 fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
-    // The status belongs to the cluster whose history the vault holds.
-    let current = shared.lock();
-    let access = current.access.clone().filter(|_| current.state.refused.is_none())?;
-    let author = Author {
-        id: current.state.agent_id,
-        examined_ms: current.examined_ms,
-        is_standby: plan.is_standby,
+    // The status belongs to the cluster whose history the vault holds. If that one has lost its
+    // data, its own agent must say so.
+    let (current, now) = (shared.lock(), Timestamp::now());
+    let is_refused = current.state.refused.is_some()
+        || current.state.unrelated.is_some() && current.has_other_writer(now);
+    let access = current.access.clone().filter(|_| !is_refused)?;
+    let own = observations(&current, rounds, &plan);
+    let status = status(&current, rounds, plan.clone(), now);
+    // Pods of a CronJob have a new id each time, and would fill the folder.
+    let records = &current.seen.evidence.records;
+    let others =
+        Vec::from_iter(records.iter().flat_map(|one| of_record(one, now.as_millisecond())));
+    let is_open = |found: &Observation| {
+        found.outcome == Outcome::Failed && found.stands(&others, now.as_millisecond())
     };
-    let mut status = status(&current, rounds, plan, Timestamp::now());
-    if author.is_standby {
-        status = Status { host: status.host, problems: status.problems, ..Status::default() };
-    }
-    Some(Pending { access, status, author })
+    let is_needed = plan.is_scheduled
+        || current.seen.read.is_none()
+        || !status.problems.is_empty()
+        || own.iter().any(|seen| Check::named(&seen.check) == Check::Integrity)
+        || records.iter().any(|one| one.agent == status.agent)
+        || others.iter().any(is_open);
+    Some(Pending {
+        access,
+        status,
+        observations: is_needed.then_some(own),
+        observed: current.state.observed.clone(),
+        plan,
+    })
 }
 
-/// Whether the vault's status is known to lack one of the problems.
-async fn is_lost(Pending { access, status, author }: Pending) -> bool {
-    if status.problems.is_empty() {
-        return false;
+impl Pending {
+    /// What must be published at once if it changes.
+    fn findings(&self) -> Vec<&str> {
+        let own = self.observations.iter().flatten().filter(|seen| seen.passed != Some(true));
+        own.map(|seen| &*seen.subject)
+            .chain(self.status.problems.iter().map(|one| &*one.id))
+            .collect()
     }
-    let stored = tokio::time::timeout(WRITE_TIMEOUT_ONCE, read(&access)).await;
-    matches!(stored, Ok(Ok(stored)) if !shows_all(&stored, &status, author))
-}
 
-/// Returns whether it has succeeded.
-async fn store(Pending { access, status, author }: Pending, timeout: Duration) -> bool {
-    let writing = async {
-        let before = match read(&access).await {
-            // What other agents have found would be lost.
-            Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
-            // The writer of the log has none yet to add them to.
-            Err(error) if author.is_standby && status.problems.iter().any(is_finding) => {
-                return Err(error.into());
-            }
-            read => read.ok(),
+    fn needs_renewal(&self) -> bool {
+        self.observations.iter().flatten().any(|seen| seen.lease_ms > 0)
+    }
+
+    /// Returns whether it has succeeded.
+    async fn store(mut self, timeout: Duration) -> bool {
+        self.status.written_ms = Timestamp::now().as_millisecond();
+        let writing = async { self.write_record().await.and(self.write_status().await) };
+        let error = match tokio::time::timeout(timeout, writing).await {
+            Ok(Ok(())) => return true,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the store did not answer in time".to_owned(),
         };
-        match merged(status, author, before, Timestamp::now().as_millisecond()) {
-            Some(status) => write(&access, &status).await,
-            None => Ok(()),
+        tracing::warn!(
+            error,
+            "Cannot write the agent's status into the vault; `holdfast status` shows the previous \
+             one."
+        );
+        false
+    }
+
+    async fn write_record(&self) -> Result<(), ChainError> {
+        let Some(observations) = self.observations.clone() else { return Ok(()) };
+        agents::write(
+            &self.access,
+            &Status { observations, problems: Vec::new(), ..self.status.clone() },
+        )
+        .await
+    }
+
+    async fn write_status(&self) -> Result<(), ChainError> {
+        if self.plan.is_standby {
+            return Ok(());
         }
-    };
-    let error = match tokio::time::timeout(timeout, writing).await {
-        Ok(Ok(())) => return true,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the store did not answer in time".to_owned(),
-    };
-    tracing::warn!(
-        error,
-        "Cannot write the agent's status into the vault; `holdfast status` shows the previous \
-         one."
-    );
-    false
+        let (mut status, before) = match read(&self.access).await {
+            Err(AccessError::Store(error)) if error.is_temporary() => return Err(error.into()),
+            read => (self.status.clone(), read.unwrap_or_default()),
+        };
+        // Agents of earlier versions have no other place for their problems.
+        let epoch = log_epoch(&status).max(log_epoch(&before)).unwrap_or_default();
+        for problem in before.problems.iter().filter(|problem| !problem.id.ends_with(REPEATED)) {
+            let found = of_problem(problem, &before, epoch);
+            if found.agent != status.agent && found.stands(&self.observed, status.written_ms) {
+                status.problems.retain(|repeated| repeated.text != found.to_string());
+                // A clock that is ahead must not make it last.
+                let clamp =
+                    |old: Origin| Origin { found_ms: old.found_ms.min(status.written_ms), ..old };
+                let origin = problem.origin.clone().map(clamp);
+                status.problems.push(proto::Problem { origin, ..problem.clone() });
+            }
+        }
+        keep_evidence(&mut status, before);
+        write(&self.access, &status).await
+    }
+}
+
+/// Only the status shows a lost end of the log or a lost newest commit. So what it says of them
+/// stays until this agent knows better, or has completed a round since.
+fn keep_evidence(status: &mut Status, before: Status) {
+    let round = status.last_round.as_ref();
+    if status.has_stopped
+        || round.is_some_and(|round| round.completed && round.ended_ms >= before.written_ms)
+    {
+        return;
+    }
+    if log_epoch(&before) > log_epoch(status) {
+        status.log_end = before.log_end;
+    }
+    if (before.head_era, before.head_number) > (status.head_era, status.head_number) {
+        (status.head_era, status.head_number) = (before.head_era, before.head_number);
+        status.head_sha256 = before.head_sha256;
+    }
+}
+
+fn log_epoch(status: &Status) -> Option<u64> {
+    status.log_end.as_ref().map(|end| end.epoch)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::report::alarm::{Alarm, AlarmId};
-    use crate::report::state::SnapshotMark;
+    use crate::report::health::Problem;
+    use crate::report::state::{AgentState, SnapshotMark};
     use holdfast_policies::zone::Zone;
     use holdfast_vault::chain::Witness;
+
+    #[test]
+    fn what_shows_a_loss_stays_until_a_later_round_is_completed() {
+        let log_end = Some(LogPosition { epoch: 2, ..LogPosition::default() });
+        let before = Status { written_ms: 10, head_number: 7, log_end, ..Status::default() };
+        for (completed, ended_ms, kept) in
+            [(true, 9, (7, Some(2))), (false, 11, (7, Some(2))), (true, 11, (5, None))]
+        {
+            let last_round = Some(LastRound { completed, ended_ms, ..LastRound::default() });
+            let mut status = Status { head_number: 5, last_round, ..Status::default() };
+            keep_evidence(&mut status, before.clone());
+            assert_eq!((status.head_number, log_epoch(&status)), kept);
+        }
+    }
 
     #[test]
     fn the_status_has_the_schedule_and_the_age_of_every_problem() {

@@ -3,8 +3,9 @@
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::outage::{Part, set_outage};
+use crate::report::outage::Part;
 use crate::vaults::OpenError;
+use holdfast_policies::health::Check;
 use holdfast_restore::control_plane::collect::collect;
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::control_plane::succession::{
@@ -100,9 +101,8 @@ async fn store(
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     let Some(node) = read(context).await else { return Vec::new() };
     let problem = store(context, &node, true).await.err().map(|error| error.to_string());
-    let Some(problem) = problem.or_else(|| omissions(&node)) else { return Vec::new() };
-    set_outage(&context.shared, &context.metrics, PART, Some(problem.clone()));
-    vec![format!("{PART}: {problem}")]
+    let problem = problem.or_else(|| omissions(&node)).map(|text| format!("{PART}: {text}"));
+    Vec::from_iter(context.checked(Check::Files, &node.node, problem))
 }
 
 /// Gives [`keep`] a moment to store the vault's first files, if it is to store any.
@@ -135,6 +135,7 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
             if problem.is_none() {
                 outage.ended();
                 context.works(Part::Files);
+                context.checked(Check::Files, &known.node, None);
             }
         }
         problem.iter().for_each(|problem| outage.note(problem));

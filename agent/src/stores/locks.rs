@@ -3,9 +3,10 @@
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::outage::{Part, set_outage};
+use crate::report::outage::Part;
 use crate::vaults::{self, OpenError};
 use futures::future::join_all;
+use holdfast_policies::health::Check;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::hidden::Hidden;
 use holdfast_vault::locks::{LockError, LockPolicy, Locker, lock_margin_ms};
@@ -67,10 +68,9 @@ pub(crate) async fn extend_once(context: &Context) -> Vec<String> {
     for mut store in all(context) {
         let failure = store.look().await.err().map(|error| (store.failing(), error.to_string()));
         let hidden = store.hidden.as_ref().map(|hidden| (store.hiding(), hidden.to_string()));
-        for (part, text) in failure.into_iter().chain(hidden) {
-            texts.push(format!("{part}: {text}"));
-            set_outage(&context.shared, &context.metrics, &part, Some(text));
-        }
+        let all = failure.into_iter().chain(hidden).map(|(part, text)| format!("{part}: {text}"));
+        let problem = all.reduce(|first, second| format!("{first}; {second}"));
+        texts.extend(context.checked(Check::Locks, &store.address, problem));
     }
     texts
 }
@@ -125,6 +125,7 @@ impl LockedStore<'_> {
                     None => hiding.ended(),
                 }
                 if looked.is_ok() && self.hidden.is_none() {
+                    self.context.checked(Check::Locks, &self.address, None);
                     self.context.works(Part::Locks(self.number));
                 }
                 let head = self.vault.as_ref().map_or(0, |vault| vault.head().number);

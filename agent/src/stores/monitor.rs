@@ -6,6 +6,8 @@ use crate::log::{LogLink, Role};
 use crate::report::notes;
 use crate::report::outage::{Outage, Part};
 use crate::vaults::{self, OpenError, damage};
+use holdfast_restore::evidence::object_name;
+use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::init::VaultError;
@@ -79,7 +81,7 @@ fn interval(context: &Context) -> Duration {
 impl<'a> Monitor<'a> {
     pub(super) fn new(context: &'a Context, store_number: usize) -> Monitor<'a> {
         let due = Instant::now() + interval(context);
-        let recovery_key = context.outage("the recovery key does not open everything");
+        let recovery_key = context.outage(RECOVERY_KEY);
         Monitor { context, store_number, log: None, recovery_key, pause: FIRST_PAUSE, due }
     }
 
@@ -112,6 +114,10 @@ impl<'a> Monitor<'a> {
 
         self.log = Some(log.clone());
         let mut suspects = notes::suspects(&config.state_directory, vault.chain());
+        let known = self.context.shared.lock().state.damaged.clone();
+        suspects.extend(known.iter().filter_map(|one| object_name(vault.chain(), &one.id)));
+        suspects.sort();
+        suspects.dedup();
         suspects.retain(|name| !is_only_of_older_snapshots(vault.chain(), name));
         let found = Restorable::suspecting(vault.chain(), async { Ok(log) }, &suspects).await?;
         found.check_keys(vault.chain()).await?;

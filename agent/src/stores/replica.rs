@@ -8,9 +8,10 @@ use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
-use crate::report::outage::{Part, set_outage};
+use crate::report::outage::Part;
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
+use holdfast_policies::health::Check;
 use holdfast_vault::copy::{CopyError, CopyMode};
 use holdfast_vault::log::store_verified;
 use holdfast_vault::{Store, StoreError, Vault};
@@ -95,17 +96,20 @@ pub(crate) async fn copy_once(context: &Context) -> Vec<String> {
     let mut failed = Vec::new();
     for replica in all(context, &LogLink::default()) {
         if let Err(error) = replica.copy(&mut None).await {
-            let part = replica.part("the vault");
-            failed.push(format!("{part}: {error}"));
-            set_outage(&context.shared, &context.metrics, &part, Some(error.to_string()));
+            let text = format!("{}: {error}", replica.part("the vault"));
+            failed.extend(context.checked(Check::Replica, replica.address(), Some(text)));
         }
     }
     failed
 }
 
 impl Replica<'_> {
+    fn address(&self) -> &str {
+        &self.context.config.vault.replicas[self.index]
+    }
+
     fn part(&self, what: &str) -> String {
-        format!("cannot copy {what} to {}", self.context.config.vault.replicas[self.index])
+        format!("cannot copy {what} to {}", self.address())
     }
 
     async fn keep_chain(&self) {
@@ -175,14 +179,16 @@ impl Replica<'_> {
             "Replica updated."
         );
         self.ready.send_replace(Some(Copied { store, epoch: vault.head().epoch }));
-        report.unavailable.pop().map_or(Ok(()), |name| Err(ReplicaError::Unavailable(name)))
+        report.unavailable.pop().map_or(Ok(()), |name| Err(ReplicaError::Unavailable(name)))?;
+        self.context.checked(Check::Replica, self.address(), None);
+        Ok(())
     }
 
     /// Copies the log. The recovery point moves with it only as long as every object since the last
     /// check has arrived, and the log has had neither a gap nor a new epoch.
     async fn keep_log(&self) {
         let (mut sealed, mut ready) = (self.link.sealed.subscribe(), self.ready.subscribe());
-        let address = &self.context.config.vault.replicas[self.index];
+        let address = self.address();
         let mut outage = self.context.outage(self.part("the revision log"));
         let mut loss = self.context.outage(format!("{address} cannot restore its newest state"));
         let mut monitor = Monitor::new(self.context, self.index + 1);

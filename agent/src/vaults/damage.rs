@@ -1,18 +1,13 @@
 //! Missing and damaged objects, remembered until no snapshot depends on them.
 //!
-//! They are found when a round verifies what it stored, by a drill that fails, when a round
-//! compares records, and by `vault check` and `drill` on the node, which leave a note in the state
-//! directory.
-//!
-//! - While the newest snapshot needs one of them, the agent's health is not "ok".
-//! - The next round stores their content again.
-//! - A snapshot that needs one of them does not take the place of a good one in a retention rule;
-//!   it is kept as long as a good one would be. The object is checked again before that.
-//! - Each check of a store reads those again that its newest state needs, and raises the alarm.
+//! Rounds, drills and `vault check` find them. The next round stores their content again.
 
+use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, Verdict, assess};
 use holdfast_restore::drill::{self, DrillReport};
+use holdfast_restore::evidence::{inventory, object_name};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
+use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::has_digest;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
@@ -38,13 +33,44 @@ pub struct DamagedObject {
     /// Whether the newest snapshot no longer needs it.
     #[serde(default)]
     pub repaired: bool,
+    /// When it was found.
+    #[serde(default)]
+    pub found: Stamp,
 }
 
 impl DamagedObject {
     /// An object that is missing or damaged for this reason.
     pub fn new(id: ObjectId, detail: impl Into<String>) -> DamagedObject {
-        DamagedObject { id: id.to_string(), detail: detail.into(), repaired: false }
+        let found = Stamp::time(SystemClock.now_ms());
+        DamagedObject { id: id.to_string(), detail: detail.into(), repaired: false, found }
     }
+
+    /// The same as an observation.
+    pub fn observation(&self) -> Observation {
+        let (subject, at) = (Subject::Object(self.id.clone()), self.found);
+        Observation {
+            at,
+            since_ms: at.time_ms,
+            ..Observation::failed(Check::Integrity, subject, &self.detail)
+        }
+    }
+
+    pub(crate) fn of(seen: &Observation) -> Option<DamagedObject> {
+        let (Subject::Object(id), Outcome::Failed) = (&seen.subject, seen.outcome) else {
+            return None;
+        };
+        Some(DamagedObject {
+            id: id.clone(),
+            detail: seen.text.clone(),
+            repaired: false,
+            found: seen.at,
+        })
+    }
+}
+
+/// The present.
+pub fn stamp(chain: &Chain) -> Stamp {
+    Stamp { commit: chain.head().number, time_ms: chain.access().clock().now_ms() }
 }
 
 /// The findings of a check that concern objects which a round can store again.
@@ -52,7 +78,10 @@ pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObjec
     let object = |finding: &CheckFinding| {
         let (kind, id) = chain.access().names().parse_object(&finding.object)?;
         let kinds = [ObjectKind::Segment, ObjectKind::Spill, ObjectKind::Body];
-        kinds.contains(&kind).then(|| DamagedObject::new(id, &finding.detail))
+        kinds.contains(&kind).then(|| DamagedObject {
+            found: stamp(chain),
+            ..DamagedObject::new(id, &finding.detail)
+        })
     };
     findings.iter().filter_map(object).collect()
 }
@@ -63,6 +92,7 @@ pub fn of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
         id: chain.access().names().log(epoch, number),
         detail,
         repaired: true,
+        found: stamp(chain),
     };
     log.damaged().into_iter().rev().take(MOST_OF_LOG).map(object).collect()
 }
@@ -91,25 +121,28 @@ pub fn ids(damaged: &[DamagedObject]) -> BTreeSet<ObjectId> {
 /// Adds objects that are not in the list yet.
 pub fn add(known: &mut Vec<DamagedObject>, found: impl IntoIterator<Item = DamagedObject>) {
     for one in found {
-        if known.len() < MOST && !known.iter().any(|old| old.id == one.id) {
-            known.push(one);
+        let has_room = known.len() < MOST;
+        match known.iter_mut().find(|old| old.id == one.id) {
+            Some(old) if one.found.is_after(old.found) => old.found = one.found,
+            None if has_room => known.push(one),
+            _ => {}
         }
     }
+}
+
+fn judged(known: &[DamagedObject], chain: &Chain) -> Verdict {
+    let all = Vec::from_iter(known.iter().map(DamagedObject::observation));
+    assess(&all, &inventory(chain, &all), 0)
 }
 
 /// Marks objects that the newest snapshot no longer needs, and removes those that the chain no
 /// longer refers to.
 pub fn update(known: &mut Vec<DamagedObject>, chain: &Chain) {
-    let newest = chain.catalogue().latest().map_or(0, |newest| newest.number);
-    let objects = chain.state().objects();
+    let verdict = judged(known, chain);
     known.retain_mut(|one| {
-        if let Some(place) = chain.access().names().parse_log(&one.id) {
-            return !chain.head().has_expired(place);
-        }
-        let id: Option<ObjectId> = one.id.parse().ok();
-        let extant = id.and_then(|id| objects.get(&id));
-        one.repaired = extant.is_none_or(|extant| !extant.is_needed_by(newest));
-        extant.is_some()
+        one.repaired = !verdict.problems.contains(&one.observation());
+        // The chain may have been read before the object was stored.
+        one.found.commit > chain.head().number || verdict.damage.contains(&one.observation())
     });
 }
 
@@ -127,12 +160,13 @@ pub async fn confirm(vault: &Vault, known: &[DamagedObject]) -> (Vec<DamagedObje
     let (mut confirmed, mut intact) = (Vec::new(), Vec::new());
     for one in known {
         let id: Option<ObjectId> = one.id.parse().ok();
-        let extant = id.and_then(|id| vault.chain().state().objects().get_key_value(&id));
-        let Some((id, extant)) = extant else { continue };
+        let extant = id.and_then(|id| vault.chain().state().objects().get(&id));
+        let Some((extant, name)) = extant.zip(object_name(vault.chain(), &one.id)) else {
+            continue;
+        };
         if broken(std::slice::from_ref(one), vault.chain()).is_empty() {
             continue;
         }
-        let name = vault.access().names().object(extant.object.kind(), *id);
         match has_digest(vault.store(), &name, &extant.object.sha256).await {
             Ok(true) => intact.push(one.id.clone()),
             Ok(false) => confirmed.push(one.clone()),
@@ -144,8 +178,30 @@ pub async fn confirm(vault: &Vault, known: &[DamagedObject]) -> (Vec<DamagedObje
 
 /// The snapshots that need one of these objects.
 pub fn broken(known: &[DamagedObject], chain: &Chain) -> BTreeSet<u64> {
-    let objects = chain.state().objects();
-    let damaged: Vec<_> = ids(known).into_iter().filter_map(|id| objects.get(&id)).collect();
-    let numbers = chain.catalogue().numbers().into_iter();
-    numbers.filter(|number| damaged.iter().any(|extant| extant.is_needed_by(*number))).collect()
+    judged(known, chain).broken
+}
+
+/// Checks the damage of a verdict again, for the snapshots from number `from` on and for those
+/// whose damaged objects are not known yet. What cannot be checked gives no observation.
+#[holdfast_vault::boxed]
+pub(crate) async fn examine(vault: &mut Vault, verdict: &Verdict, from: u64) -> Vec<Observation> {
+    let (mut all, at) = (Vec::new(), stamp(vault.chain()));
+    let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
+    for found in verdict.damage.iter().filter(|found| found.check == Check::Integrity) {
+        let has_ended = if let Some(object) = DamagedObject::of(found).map(|one| [one]) {
+            broken(&object, vault.chain()).last() >= Some(&from)
+                && !confirm(vault, &object).await.1.is_empty()
+        } else {
+            let number =
+                if let Subject::Snapshot(number) = found.subject { number } else { newest };
+            let options = CheckOptions { level: Level::L2, snapshots: [number].into() };
+            let Ok(report) = vault.check(&options).await else { continue };
+            let (objects, _) = confirm(vault, &of_findings(vault.chain(), &report.findings)).await;
+            all.extend(objects.iter().map(DamagedObject::observation));
+            // From here on the damage belongs to these objects.
+            report.sound.contains(&number) || !objects.is_empty()
+        };
+        all.extend(has_ended.then(|| Observation::passed(found.check, found.subject.clone(), at)));
+    }
+    all
 }

@@ -26,6 +26,7 @@ mod booted;
 mod census;
 mod history;
 mod kubernetes;
+mod observed;
 mod offline;
 mod page;
 mod report;
@@ -45,6 +46,7 @@ pub use api_server::{Served, run_probe_if_requested};
 pub use census::Objects;
 pub use history::{History, SnapshotTime, stored_reports};
 pub use kubernetes::KubernetesOptions;
+pub use observed::Reports;
 pub use page::{page, page_of_error};
 pub use report::{DrillReport, DrillStep, Failure, Level, NO_CHECKSUM, Recorded};
 
@@ -194,8 +196,13 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
         // The newest state needs all that an earlier one on the same snapshot does.
         let newest = vault.chain().catalogue().latest().map(|entry| entry.number);
         let concerns_newest = !report.passed() && newest == Some(report.snapshot);
-        let message = report.to_proto(id, request.is_of_older_state && !concerns_newest);
+        let mut message = report.to_proto(id, request.is_of_older_state && !concerns_newest);
+        let checks = report.checks(request.kubernetes.encryption_config.is_some());
+        message.checks = checks.iter().map(|check| format!("{check:?}")).collect();
         let recording = async {
+            let earlier = Reports::default().update(vault.chain()).await;
+            let earlier = earlier.map_err(|error| error.to_string())?;
+            message.standing = earlier.standing(vault.chain(), report.finished_ms);
             vault.chain().check_head().await.map_err(|error| error.to_string())?;
             vault.report(&message).await.map_err(|error| error.to_string())
         };

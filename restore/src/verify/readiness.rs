@@ -1,16 +1,14 @@
-//! Tells whether a recovery would work now, from the state of a vault and of its agent.
-//!
-//! Reads what `holdfast_vault::restorable` reads, the newest snapshot's body, one or two drill
-//! reports and the agent's status. A vault is recoverable if the newest snapshot's body can be
-//! decrypted and the keys for all its objects are available. The agent's status is shown with its
-//! age; if it cannot be read, it counts as unknown. The evaluation is a pure function of the
-//! findings and the time.
+//! The checks of `holdfast status`: whether the stores have a recent state, and the keys open it.
+//! They are judged together with the vault's [`Evidence`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
 use holdfast_policies::duration;
+use holdfast_policies::health::{
+    Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
+};
 use holdfast_vault::Vault;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::Chain;
@@ -18,18 +16,22 @@ use holdfast_vault::format::SeedId;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::locks::Locks;
 use holdfast_vault::log::Log;
-use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report, Status};
+use holdfast_vault::proto::{CatalogueEntry, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
-use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::status::AgentStatus;
 
+use super::drill::{Reports, stored_reports};
+use super::evidence::{Evidence, inventory, object_name};
 use crate::node::control_plane::coverage::Coverage;
 use crate::read::fetch::candidate;
 use crate::support::text;
 
 /// Greatest allowed age of the newest snapshot if the agent's schedule is unknown.
 pub const DEFAULT_AGE: Duration = Duration::from_secs(25 * 3600);
+
+/// The alarm for [`Vault::recovery_key_problem`].
+pub const RECOVERY_KEY: &str = "the recovery key does not open everything";
 
 /// What was found in a vault.
 #[derive(Debug, Clone, Default)]
@@ -68,6 +70,10 @@ pub struct Findings {
     pub lock_margins_ms: BTreeMap<String, i64>,
     /// Whether the vault alone is enough for the control plane.
     pub control_plane: Option<Coverage>,
+    /// What agents and drills have observed.
+    pub observations: Vec<Observation>,
+    /// The subjects of those observations.
+    pub inventory: Inventory,
 }
 
 /// What one store holds.
@@ -92,6 +98,8 @@ pub struct Holdings {
     pub log_bytes: u64,
     /// The weakest object locks under its newest state.
     pub locks: Locks,
+    /// The snapshots that need a lost object.
+    pub broken: BTreeSet<u64>,
 }
 
 impl Holdings {
@@ -105,7 +113,8 @@ impl Holdings {
         let (point, intervals, log_bytes) =
             (found.recovery_point(), found.intervals(), found.log.bytes());
         let locks = chain.weakest_locks(found.newest.as_ref().map(|span| &span.route)).await?;
-        Ok(Holdings { point, problem: found.problem, intervals, log_bytes, locks })
+        let broken = found.broken.into_keys().collect();
+        Ok(Holdings { point, problem: found.problem, intervals, log_bytes, locks, broken })
     }
 }
 
@@ -202,20 +211,26 @@ impl Findings {
             recovery_key_problem: vault.recovery_key_problem(None).await,
             ..Findings::default()
         };
+        let (evidence, damaged) = findings.read_evidence(vault, now_ms).await;
+        let suspects = [suspects, &damaged].concat();
         let view = async {
             let Some(newest) = &newest else { return Ok(None) };
-            let view = SnapshotView::open(chain, newest.number).await?;
-            Ok::<_, SnapshotError>(Coverage::find(chain, view.facts(), None, now_ms).await)
+            evidence.coverage(chain, newest.number, now_ms).await
         };
-        let (lost, hidden, holdings, viewed, reports, status, ()) = futures::join!(
+        let (lost, hidden, holdings, viewed, ()) = futures::join!(
             chain.lost_head(),
             chain.hidden(LogSearch::Missing),
-            Holdings::find(chain, suspects),
+            Holdings::find(chain, &suspects),
             view,
-            last_reports(vault),
-            vault.read_status(),
             findings.try_keys(vault)
         );
+        // The suspects were read again, so one that a sound snapshot needs has been put back.
+        if let Ok(Holdings { broken, .. }) = &holdings {
+            let Inventory { snapshots, objects } = &mut findings.inventory;
+            objects.retain(|_, needed_by| {
+                snapshots.range(needed_by.clone()).all(|number| broken.contains(number))
+            });
+        }
         findings.gaps.extend(lost.map(|gap| format!("{}: {}", gap.name, gap.detail)));
         let has_problem = holdings.as_ref().is_ok_and(|found| found.problem.is_some());
         let hidden = if has_problem { chain.hidden(LogSearch::Whole).await } else { hidden };
@@ -232,12 +247,45 @@ impl Findings {
         findings.unreadable = viewed.as_ref().err().map(ToString::to_string);
         findings.control_plane = viewed.ok().flatten();
         findings.newest = newest;
-        findings.judge_drills(&reports);
-        match status {
-            AgentStatus::Known(status) => findings.status = Some(*status),
-            AgentStatus::Unknown { reason } => findings.status_unknown = reason,
-        }
         findings
+    }
+
+    /// Also gives the names of the objects that were found damaged.
+    async fn read_evidence(&mut self, vault: &Vault, now_ms: i64) -> (Evidence, Vec<String>) {
+        let chain = vault.chain();
+        let evidence = Evidence::read(chain, Reports::default()).await.unwrap_or_else(|error| {
+            self.gaps.push(format!("cannot read what agents and drills have found: {error}"));
+            Evidence::default()
+        });
+        self.observations = evidence.observations(chain, now_ms);
+        self.inventory = inventory(chain, &self.observations);
+        self.status.clone_from(&evidence.status);
+        if let Some(status) = &self.status {
+            for seen in &mut self.observations {
+                // Nobody has taken the place of the last writer, so its silence solves nothing.
+                let is_listed =
+                    status.agent == 0 && status.problems.iter().any(|one| one.text == seen.text);
+                seen.until_ms.take_if(|_| is_listed || seen.agent == status.agent);
+                if seen.host == status.host {
+                    seen.host.clear();
+                }
+            }
+        } else if let AgentStatus::Unknown { reason } = vault.read_status().await {
+            self.status_unknown = reason;
+        }
+        let (verdict, reports) =
+            (assess(&self.observations, &self.inventory, now_ms), &evidence.reports);
+        let stands = |report: &&Report| {
+            verdict.failures().any(|found| found.at.time_ms == report.finished_ms)
+        };
+        self.failed = reports.iter().find(stands).cloned();
+        self.proven = reports.iter().find(|report| report.passed).cloned();
+        self.newest_passed_ms = reports.newest_passed().map_or(0, |report| report.finished_ms);
+        let name = |found: &Observation| match &found.subject {
+            Subject::Object(id) => object_name(chain, id),
+            _ => None,
+        };
+        (evidence, verdict.damage.iter().filter_map(name).collect())
     }
 
     /// Tries to open every seed that a stored object uses.
@@ -294,78 +342,82 @@ impl Findings {
 
     /// Evaluates the findings. `max_age` replaces the limit from the agent's schedule.
     pub fn evaluate(&self, now_ms: i64, max_age: Option<Duration>) -> Readiness {
-        let mut problems = Vec::new();
-        let mut add =
-            |text: String, since_ms: i64| problems.push(ReadinessProblem { text, since_ms });
-        let recoverable = match (&self.newest, &self.unreadable) {
-            (None, _) if self.snapshots > 0 => {
-                add("every snapshot is dated in the future: check this machine's clock".into(), 0);
-                false
-            }
-            (None, _) => {
-                add("the vault has no snapshot yet".into(), 0);
-                false
-            }
-            (Some(newest), Some(reason)) => {
-                add(format!("snapshot {} cannot be opened: {reason}", newest.number), 0);
-                false
-            }
-            (Some(_), None) => {
-                !self.newest_is_locked
-                    && self.stores.first().is_none_or(|own| own.known().is_some())
-            }
+        let verdict = self.verdict(now_ms, max_age);
+        let problem = |found: &Observation| ReadinessProblem {
+            text: found.to_string(),
+            since_ms: found.since_ms,
         };
-        if !self.locked.is_empty() {
-            let keys: Vec<&str> = self.locked.iter().map(String::as_str).collect();
-            let what =
-                if self.newest_is_locked { "the newest snapshot" } else { "older snapshots" };
-            let keys = keys.join(", or ");
-            add(
-                format!(
-                    "the available keys do not open {what}; this needs one of these keys: {keys}"
-                ),
-                0,
-            );
+        let problems = verdict.failures().map(problem).collect();
+        Readiness { recoverable: verdict.recoverable != Outcome::Failed, problems }
+    }
+
+    /// Like [`Findings::evaluate`], with all three answers.
+    pub fn verdict(&self, now_ms: i64, max_age: Option<Duration>) -> Verdict {
+        let failed = |check, text: String| Observation::failed(check, Subject::Cluster, text);
+        let mut all = self.observations.clone();
+        all.push(Observation::passed(Check::NewestState, Subject::Cluster, Stamp::default()));
+        all.extend(self.unopened().map(|text| failed(Check::NewestState, text)));
+        if !self.locked.is_empty() || self.newest_is_locked {
+            let (check, what) = match self.newest_is_locked {
+                true => (Check::NewestState, "the newest snapshot"),
+                false => (Check::Stores, "older snapshots"),
+            };
+            let keys = Vec::from_iter(self.locked.iter().cloned()).join(", or ");
+            let why = if keys.is_empty() {
+                "a wrapped key is lost"
+            } else {
+                "this needs one of these keys: "
+            };
+            all.push(failed(check, format!("the available keys do not open {what}; {why}{keys}")));
         }
-        if let Some(overdue_ms) = self.overdue_ms(max_age).filter(|overdue_ms| *overdue_ms < now_ms)
-        {
-            add(
-                format!("the newest snapshot is {} old", text::span(self.age_ms(now_ms))),
-                overdue_ms,
-            );
+        if let Some(since_ms) = self.overdue_ms(max_age).filter(|overdue_ms| *overdue_ms < now_ms) {
+            let text = format!("the newest snapshot is {} old", text::span(self.age_ms(now_ms)));
+            all.push(Observation { since_ms, ..failed(Check::Stores, text) });
         }
-        self.gaps.iter().for_each(|gap| add(gap.clone(), 0));
-        self.control_plane.iter().flat_map(|it| it.problems(now_ms)).for_each(|text| add(text, 0));
+        all.extend(self.gaps.iter().map(|gap| failed(Check::Stores, gap.clone())));
+        all.extend(
+            self.control_plane.iter().flat_map(|coverage| coverage.observations(&[], now_ms)),
+        );
         let limit_ms = self.status.as_ref().map_or(0, |status| status.log_overdue_ms);
-        // The vault's own store is left out if the reason was given above.
-        self.stores
-            .iter()
-            .skip(usize::from(self.newest_is_locked || self.unreadable.is_some()))
-            .filter_map(|store| store.problem(now_ms, limit_ms))
-            .for_each(|text| add(text, 0));
-        self.stores
-            .iter()
-            .filter_map(|store| self.lock_problem(store, now_ms))
-            .for_each(|text| add(text, 0));
-        let reported = || self.status.iter().flat_map(|status| &status.problems);
-        if let Some(text) = &self.recovery_key_problem
-            && !reported().any(|problem| problem.text.ends_with(text))
-        {
-            add(text.clone(), 0);
+        for (number, store) in self.stores.iter().enumerate() {
+            let is_explained = number == 0 && (self.newest_is_locked || self.unreadable.is_some());
+            let check = if number == 0 && store.known().is_none() {
+                Check::NewestState
+            } else {
+                Check::Stores
+            };
+            let problem = store.problem(now_ms, limit_ms).filter(|_| !is_explained);
+            all.extend(problem.map(|text| failed(check, text)));
+            all.extend(self.lock_problem(store, now_ms).map(|text| failed(Check::Stores, text)));
         }
-        for problem in reported() {
-            let writer = self.status.as_ref().map(|status| &status.host);
-            let other = problem.origin.as_ref().filter(|origin| Some(&origin.host) != writer);
-            let host = other.map(|origin| format!(" (found on {})", origin.host));
-            add(problem.text.clone() + &host.unwrap_or_default(), problem.since_ms);
-        }
-        if let Some((text, since_ms)) = self.failed_drill() {
-            // The agent lists a drill that failed among its problems.
-            if !reported().any(|problem| problem.text.starts_with("the last drill ")) {
-                add(text, since_ms);
+        let recovery_key = self.recovery_key_problem.iter();
+        all.extend(
+            recovery_key
+                .map(|text| failed(Check::Service, format!("alarm: {RECOVERY_KEY}: {text}"))),
+        );
+        let unknown = |text| Observation::unknown(Check::Stores, Subject::Cluster, text);
+        all.extend(self.proven.is_none().then(|| unknown("no drill has proven a restore yet")));
+        all.extend(self.status.is_none().then(|| unknown("it is not known whether an agent runs")));
+        let mut verdict = assess(&all, &self.inventory, now_ms);
+        verdict.broken.extend(
+            self.stores.iter().take(1).flat_map(|own| &own.holdings).flat_map(|own| &own.broken),
+        );
+        verdict
+    }
+
+    /// Why the newest snapshot was not opened.
+    fn unopened(&self) -> Option<String> {
+        Some(match &self.newest {
+            None if self.snapshots > 0 => {
+                "every snapshot is dated in the future: check this machine's clock".into()
             }
-        }
-        Readiness { recoverable, problems }
+            None => "the vault has no snapshot yet".into(),
+            Some(newest) => format!(
+                "snapshot {} cannot be opened: {}",
+                newest.number,
+                self.unreadable.as_ref()?
+            ),
+        })
     }
 
     /// Locks may end only if the agent says that it does not extend them. Its status is not locked,
@@ -385,63 +437,19 @@ impl Findings {
         let taken_ms = self.newest.as_ref().map_or(now_ms, |newest| candidate(newest).taken_ms);
         now_ms.saturating_sub(taken_ms).max(0)
     }
-
-    /// Takes reports, newest first. A drill of an older state does not speak for the newest.
-    fn judge_drills(&mut self, reports: &[Report]) {
-        let passed = || reports.iter().filter(|report| report.passed);
-        let of_newest = passed().find(|report| !report.is_of_older_state);
-        self.newest_passed_ms = of_newest.map_or(0, |report| report.finished_ms);
-        self.proven = passed().next().cloned();
-        let any_passed_ms = passed().next().map_or(0, |report| report.finished_ms);
-        let stands = |report: &&Report| {
-            let passed_ms =
-                if report.is_of_older_state { any_passed_ms } else { self.newest_passed_ms };
-            !report.passed && report.finished_ms > passed_ms
-        };
-        self.failed = reports.iter().find(stands).cloned();
-        if let Some((coverage, drill)) = self.control_plane.as_mut().zip(of_newest) {
-            coverage.add_findings(drill);
-        }
-    }
-
-    /// The last failed drill, unless a later one passed.
-    fn failed_drill(&self) -> Option<(String, i64)> {
-        if let Some(failed) = &self.failed {
-            let text = format!("the last drill failed: {}", failed.failure);
-            return Some((text, failed.finished_ms));
-        }
-        let failed = self.status.as_ref()?.failed_drill.as_ref()?;
-        let text = match failed.level.as_str() {
-            "" => format!("the last drill could not run: {}", failed.reason),
-            level => format!("the last drill failed at {level}: {}", failed.reason),
-        };
-        (failed.ended_ms > self.newest_passed_ms).then_some((text, failed.ended_ms))
-    }
 }
 
 /// The drills' reports, newest first, back to the last one that passed on the newest state.
 pub async fn last_reports(vault: &Vault) -> Vec<Report> {
-    let live = vault.chain().state().live().map(|(_, extant)| extant);
-    let mut reports: Vec<_> =
-        live.filter(|extant| extant.object.kind() == ObjectKind::Report).collect();
-    reports.sort_by_key(|extant| std::cmp::Reverse(extant.added));
-    let mut read = Vec::<Report>::new();
-    for extant in reports {
-        match vault.access().read_message::<Report>(&extant.object).await {
-            Ok((report, _)) => read.push(report),
-            Err(error) => tracing::warn!(%error, "cannot read a drill's report"),
-        }
-        if read.last().is_some_and(|report| report.passed && !report.is_of_older_state) {
-            break;
-        }
-    }
-    read
+    let mut reports = stored_reports(vault).await;
+    let last = reports.iter().position(|report| report.passed && !report.is_of_older_state);
+    reports.truncate(last.map_or(usize::MAX, |last| last + 1));
+    reports
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_vault::proto::{FailedDrill, Problem};
 
     const HOUR: i64 = 3_600_000;
     const NOW: i64 = 1_800_000_000_000;
@@ -509,22 +517,19 @@ mod tests {
     #[test]
     fn failed_drill_is_reported_until_one_passes() {
         let mut findings = fresh();
-        let failed =
-            |finished_ms| Report { finished_ms, failure: "L5".into(), ..Report::default() };
-        findings.failed = Some(failed(NOW - HOUR));
-        assert!(texts(&findings, NOW).1.contains("the last drill failed: L5"));
-        findings.judge_drills(&[Report {
-            finished_ms: NOW - 1,
-            passed: true,
-            ..Report::default()
-        }]);
+        let failed = |time_ms, text| Observation {
+            at: Stamp::time(time_ms),
+            ..Observation::failed(Check::Drill, Subject::Cluster, text)
+        };
+        findings.observations.push(failed(NOW - HOUR, "L5"));
+        assert_eq!(texts(&findings, NOW).1, "L5");
+        findings.observations.push(Observation::passed(
+            Check::Drill,
+            Subject::Cluster,
+            Stamp::time(NOW - 2),
+        ));
         assert!(findings.evaluate(NOW, None).is_ok());
-        let drill =
-            FailedDrill { ended_ms: NOW, reason: "no room".into(), ..FailedDrill::default() };
-        let status = findings.status.as_mut().unwrap();
-        status.failed_drill = Some(drill);
-        let text = "the last drill failed: it could not be done: no room";
-        status.problems = vec![Problem { text: text.into(), since_ms: 5, ..Problem::default() }];
-        assert_eq!(texts(&findings, NOW).1, text, "it is reported once");
+        findings.observations.extend([failed(NOW - 1, "the report"), failed(NOW, "the agent")]);
+        assert_eq!(texts(&findings, NOW).1, "the agent", "it is reported once");
     }
 }

@@ -7,6 +7,8 @@ use anyhow::Context;
 use clap::Args;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage::{self, DamagedObject};
+use holdfast_agent::vaults::findings;
+use holdfast_policies::health::{Check, Observation, Subject};
 use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
@@ -67,6 +69,15 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     }
     let mut damaged = damage::of_findings(vault.chain(), &report.findings);
     damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
+    let is_hiding = VaultPlace::warn_of_hidden(&vault, LogSearch::Whole).await;
+    let is_recorded = !place.is_past() && !is_hiding && !place.is_replica(&vault).await?;
+    let (mut known, mut found) = Default::default();
+    if is_recorded && level > Level::L0 {
+        (known, found) = findings::examine(&mut vault, &[]).await.unwrap_or_default();
+    }
+    if is_recorded {
+        record(&vault, &damaged, found).await;
+    }
     if tell_agent(state.as_deref(), &damaged).await? {
         println!(
             "Left a note of {} for this node's agent. While it runs, it stores again what the \
@@ -74,15 +85,38 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
             text::count(damaged.len(), "damaged object")
         );
     }
-    let is_hiding = VaultPlace::warn_of_hidden(&vault, LogSearch::Whole).await;
     let mut sound = report.findings.is_empty() && !is_hiding;
-    if arguments.level == 3 {
-        let folder = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
-        for number in &report.sound {
-            sound &= check_structure(&mut vault, *number, &folder).await?;
+    let folder = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
+    for number in report.sound.iter().filter(|_| arguments.level == 3) {
+        let is_sound = check_structure(&mut vault, *number, &folder).await?;
+        sound &= is_sound;
+        if is_recorded && (!is_sound || known.broken.contains(number)) {
+            record(&vault, &[], vec![rebuilt(&vault, *number, is_sound)]).await;
         }
     }
     Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn rebuilt(vault: &Vault, number: u64, is_sound: bool) -> Observation {
+    let (subject, at) = (Subject::Snapshot(number), damage::stamp(vault.chain()));
+    if is_sound {
+        return Observation::passed(Check::Rebuild, subject, at);
+    }
+    let text = format!("snapshot {number} gives no sound database; take another one, and drill it");
+    Observation { at, ..Observation::failed(Check::Rebuild, subject, text) }
+}
+
+/// Writes damage and other results into the vault, where all agents and `status` find them.
+pub(crate) async fn record(vault: &Vault, damaged: &[DamagedObject], mut found: Vec<Observation>) {
+    found.extend(damaged.iter().map(DamagedObject::observation));
+    if !found.is_empty()
+        && let Err(error) = findings::record(vault.chain(), found).await
+    {
+        eprintln!(
+            "Warning: cannot record the result in the vault, so agents and `status` on other \
+             machines do not learn of it. Run this again where an agent runs. {error}"
+        );
+    }
 }
 
 /// Leaves a note about damaged objects for this node's agent; `false`: there is none to leave.

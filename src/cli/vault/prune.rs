@@ -5,8 +5,7 @@ use crate::cli::table::table;
 use clap::Args;
 use comfy_table::Cell;
 use holdfast_agent::report::notes;
-use holdfast_agent::vaults::damage;
-use holdfast_agent::vaults::drills;
+use holdfast_agent::vaults::findings;
 use holdfast_agent::vaults::manual_prune::{
     Choice, Request, choose, guard_against_weakening, options,
 };
@@ -157,9 +156,9 @@ async fn broken(
     state: Option<&Path>,
     plan_only: bool,
 ) -> anyhow::Result<BTreeSet<u64>> {
-    let mut broken = drills::broken(vault).await?;
+    let mut noted = Vec::new();
     if let Some(directory) = state.filter(|directory| directory.is_dir()) {
-        let noted = match notes::noted(directory) {
+        noted = match notes::noted(directory) {
             // Everybody who can read the vault may print the plan.
             Err(error) if plan_only => {
                 eprintln!(
@@ -170,9 +169,8 @@ async fn broken(
             }
             noted => noted?,
         };
-        let (confirmed, _) = damage::confirm(vault, &noted).await;
-        broken.extend(damage::broken(&confirmed, vault.chain()));
     }
+    let broken = findings::examine(vault, &noted).await?.0.broken;
     if !broken.is_empty() {
         let numbers: Vec<String> = broken.iter().map(u64::to_string).collect();
         println!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));

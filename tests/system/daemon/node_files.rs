@@ -36,21 +36,25 @@ async fn node() -> (Etcd, Site) {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     write(&etcd.client(), [put("/registry/namespaces/default", "k8s\0", 0)]).await;
     prepare(&site, &etcd).await;
-    for name in ["ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key"] {
-        save(&site, &format!("{PKI}/{name}"), name);
-    }
-    save(&site, &format!("{PKI}/ca.crt"), certificate(2200));
-    save(&site, "etc/kubernetes/manifests/kube-apiserver.yaml", API_SERVER);
-    save(
-        &site,
-        "etc/keys/enc.yaml",
-        encryption_config(&[Provider::Local("aescbc", vec![("api", 9)])]),
-    );
-    save(&site, "var/lib/kubelet/config.yaml", "");
+    save_control_plane(&site);
     (etcd, site)
 }
 
-fn switch_on(site: &Site) {
+pub(super) fn save_control_plane(site: &Site) {
+    for name in ["ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key"] {
+        save(site, &format!("{PKI}/{name}"), name);
+    }
+    save(site, &format!("{PKI}/ca.crt"), certificate(2200));
+    save(site, "etc/kubernetes/manifests/kube-apiserver.yaml", API_SERVER);
+    save(
+        site,
+        "etc/keys/enc.yaml",
+        encryption_config(&[Provider::Local("aescbc", vec![("api", 9)])]),
+    );
+    save(site, "var/lib/kubelet/config.yaml", "");
+}
+
+pub(super) fn switch_on(site: &Site) {
     configure(site, "controlPlane: {root: node, node: cp1, paths: /etc/more}\n", "");
     save(site, "etc/more/haproxy.cfg", "first");
     // As on a real node, the agent's own files are among the node's.

@@ -7,6 +7,7 @@ use holdfast_tests::objects::object;
 use holdfast_tests::site::{Login, Site};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::{Child, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,15 @@ pub(crate) fn configure(site: &Site, more: &str, vault: &str) {
 impl<'a> Agent<'a> {
     /// Starts it with additional environment variables.
     pub(crate) fn start(site: &'a Site, environment: &[(&str, &str)]) -> Agent<'a> {
+        Agent::start_as(&holdfast_peers::holdfast(), site, environment)
+    }
+
+    /// The same with another binary.
+    pub(crate) fn start_as(
+        program: &Path,
+        site: &'a Site,
+        environment: &[(&str, &str)],
+    ) -> Agent<'a> {
         let port = free_ports().client;
         let config = site.path("agent.yaml");
         let text = std::fs::read_to_string(&config).unwrap();
@@ -57,7 +67,7 @@ impl<'a> Agent<'a> {
         let log = format!("agent-{port}.log");
         let file = std::fs::File::create(site.path(&log)).unwrap();
         let args = ["agent", "--config", &config.display().to_string()];
-        let mut command = site.command(&args);
+        let mut command = site.command_of(program, &args);
         command.envs(environment.iter().copied()).env("HOLDFAST_LOG", "debug");
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file).spawn();
         Agent { site, child: child.unwrap(), port, log }

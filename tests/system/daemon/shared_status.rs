@@ -17,7 +17,7 @@ const DRILL: &str = "the last drill failed";
 
 /// Two nodes on which no round is due.
 async fn two_nodes() -> (Etcd, Site, Site) {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
     prepare(&site, &etcd).await;
     let other = site.neighbour();
     other.back_up().await;
@@ -48,7 +48,7 @@ fn status_file(site: &Site) -> PathBuf {
 }
 
 /// Configures a replica that cannot work, as an outage that has been reported before.
-fn break_replica(site: &Site) {
+pub(super) fn break_replica(site: &Site) {
     std::fs::write(site.path("replica"), "no folder").unwrap();
     configure(site, "", &format!("  replicas: file://{}\n", site.path("replica").display()));
     set_state(site, "lastOutage", "its replica is away".into());
@@ -198,7 +198,12 @@ async fn the_writer_puts_back_the_problems_that_a_status_has_lost() {
     for _ in 0..2 {
         std::fs::copy(site.path("earlier"), site.path("copy")).unwrap();
         std::fs::rename(site.path("copy"), status_file(&site)).unwrap();
-        until_status(&site, "its replica is away", true).await;
+        // Earlier versions read only this object.
+        eventually(async || {
+            let stored = format!("{:?}", open(&site, None).await.read_status().await);
+            stored.contains("its replica is away").then_some(()).ok_or(stored)
+        })
+        .await;
     }
 }
 

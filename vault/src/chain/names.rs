@@ -118,6 +118,11 @@ impl Names {
         format!("{}statuses", cluster_prefix(self.cluster))
     }
 
+    /// The folder with an object for each agent.
+    pub fn agents(&self) -> String {
+        format!("{}agents", cluster_prefix(self.cluster))
+    }
+
     /// The object that marks a store as a replica, to which no command commits.
     pub fn replica(&self) -> String {
         format!("{}replica", cluster_prefix(self.cluster))

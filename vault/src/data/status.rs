@@ -1,6 +1,6 @@
 //! The agent's status in the vault: `c/<cluster>/status`.
 //!
-//! This is the only sealed object that is overwritten. It is only a hint. A
+//! It is overwritten, and is only a hint. A
 //! reader that cannot get it (missing, damaged, sealed under a key that is not available, written
 //! by a newer version, store unreachable) reports an unknown status and no error. Its size is
 //! bounded, however many problems there are.
@@ -110,11 +110,14 @@ impl Vault {
 
 /// Like [`Vault::read_status`], with the error.
 pub async fn read(access: &Access) -> Result<Status, AccessError> {
-    let bytes = read_bytes(access).await?;
-    let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
+    open(access, &read_bytes(access).await?).await
+}
+
+pub(super) async fn open(access: &Access, bytes: &Bytes) -> Result<Status, AccessError> {
+    let header = Header::parse(bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
     access.ensure_listed_seed(header.index_seed).await?;
     let expected = access.expected(ObjectKind::Status, None);
-    Ok(open_message(&bytes, &expected, &access.keyring())?.0)
+    Ok(open_message(bytes, &expected, &access.keyring())?.0)
 }
 
 /// Like [`Vault::write_status`], for use while another task holds the vault.
@@ -122,12 +125,16 @@ pub async fn read(access: &Access) -> Result<Status, AccessError> {
 /// # Errors
 /// The same as for [`Vault::write_status`].
 pub async fn write(access: &Access, status: &Status) -> Result<(), ChainError> {
+    Ok(store_bytes(access, access.store(), seal(access, status)?).await?)
+}
+
+pub(super) fn seal(access: &Access, status: &Status) -> Result<Bytes, ChainError> {
     let seed = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
     let (kind, bounded) = (ObjectKind::Status, bounded(status));
     let sealed = seal_message(kind, &access.context(&seed), new, &bounded);
     let (_, bytes) = sealed.map_err(AccessError::from)?;
-    Ok(store_bytes(access, access.store(), bytes.into()).await?)
+    Ok(bytes.into())
 }
 
 /// The newest status, as it is stored.
@@ -151,10 +158,22 @@ pub(crate) async fn store_bytes(
     store: &Store,
     bytes: Bytes,
 ) -> Result<(), StoreError> {
-    match store.put(&access.names().status(), bytes.clone()).await {
+    let names = access.names();
+    put_or_add(access, store, &names.status(), &format!("{}/", names.statuses()), bytes).await
+}
+
+/// Replaces `name`, or adds an object whose name begins with `prefix`.
+pub(super) async fn put_or_add(
+    access: &Access,
+    store: &Store,
+    name: &str,
+    prefix: &str,
+    bytes: Bytes,
+) -> Result<(), StoreError> {
+    match store.put(name, bytes.clone()).await {
         Err(StoreError::Retained { .. }) if store.may_refuse_overwrites() => {
             let countdown = i64::MAX - access.clock().now_ms().max(0);
-            store.put(&format!("{}/{countdown:020}", access.names().statuses()), bytes).await
+            store.put(&format!("{prefix}{countdown:020}"), bytes).await
         }
         stored => stored,
     }
@@ -176,6 +195,12 @@ fn bounded(status: &Status) -> Status {
     problems.chain(round).chain(drill).chain(own).for_each(|text| truncate(text, TEXT_BYTES));
     let origins = status.problems.iter_mut().filter_map(|one| one.origin.as_mut());
     origins.for_each(|origin| truncate(&mut origin.host, HOST_BYTES));
+    let mut bytes = 0;
+    status.observations.retain_mut(|seen| {
+        truncate(&mut seen.text, TEXT_BYTES);
+        bytes += prost::Message::encoded_len(seen) as u64;
+        bytes < STATUS_LIMIT_BYTES * 3 / 4
+    });
     status
 }
 

@@ -38,7 +38,9 @@ impl Usage {
             Some("commit") => Usage::Commit,
             Some("log") => Usage::Log,
             Some("keys" | "keys2") => Usage::Wrap,
-            None | Some("hint" | "status" | "statuses" | "replica" | "probe") => Usage::Changing,
+            None | Some("hint" | "status" | "statuses" | "agents" | "replica" | "probe") => {
+                Usage::Changing
+            }
             Some(_) => Usage::Sealed,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::scripted::Scripted;
 use crate::support::*;
+use holdfast_vault::agents;
 use holdfast_vault::chain::rules::ChainLimits;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::proto::Status;
@@ -137,7 +138,14 @@ async fn the_newest_status_is_read_wherever_it_had_to_go() {
             vault.write_status(&status).await.unwrap();
             assert_eq!(reader.read_status().await.known(), Some(&status), "{service:?}");
             assert_eq!(server.keys("/statuses/").len(), added, "{service:?}");
+            agents::write(vault.access(), &status).await.unwrap();
+            let [record] = agents::read(reader.access()).await.unwrap().try_into().unwrap();
+            assert_eq!(record.content, Ok(status), "{service:?}");
         }
+        server.age(Duration::from_secs(48 * 3600));
+        agents::sweep(vault.access(), [0].into(), i64::MAX).await.unwrap();
+        let left = agents::read(reader.access()).await.unwrap().remove(0).content.unwrap();
+        assert_eq!((server.keys("/agents/").len(), left.written_ms), (1, 5), "{service:?}");
     }
 }
 

@@ -9,9 +9,10 @@ use crate::config::DrillConfig;
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::{StepLabel, seconds};
 use crate::report::state::{DrillFailure, DrillTarget};
-use crate::stores::files;
+use crate::stores::{files, findings};
 use crate::vaults::{self, damage};
-use holdfast_restore::drill::DrillReport;
+use holdfast_policies::health::Check;
+use holdfast_restore::drill::{DrillReport, Recorded};
 use holdfast_restore::point;
 use holdfast_restore::select::Selector;
 use holdfast_vault::clock::{Clock, SystemClock};
@@ -28,7 +29,8 @@ impl Worker {
         let report = self.prove_all(&mut target).await;
         let now_ms = SystemClock.now_ms();
         context.metrics.drill_time.set(seconds(now_ms));
-        let failure = failure(&report, now_ms).map(|failure| DrillFailure { target, ..failure });
+        let failure = failure(&report, context.config.drill.as_ref(), now_ms)
+            .map(|failure| DrillFailure { target, ..failure });
         context.metrics.drill_passed.set(i64::from(failure.is_none()));
         let text = failure.as_ref().map(ToString::to_string);
         let mut current = context.shared.lock();
@@ -67,9 +69,11 @@ impl Worker {
         }
         let newest = self.prove(&mut vault, None, config).await?;
         self.record_report(&newest);
-        if !newest.passed() {
+        if failure_of(&newest, config).is_some() {
             return Ok(newest);
         }
+        // Its report ends earlier failures. If it cannot be read now, that is done later.
+        drop(findings::learn(&self.context, vault.chain()).await);
         let Some(next) = self.next_target(&vault).await? else { return Ok(newest) };
         tracing::info!(target = ?next, "The drill goes on.");
         *target = next;
@@ -198,17 +202,29 @@ impl Worker {
 }
 
 /// The failure to remember, if the drill did not pass.
-fn failure(report: &Proof, at_ms: i64) -> Option<DrillFailure> {
-    match report {
-        Ok(report) => report.failure.as_ref().map(|failure| DrillFailure {
-            snapshot: report.snapshot,
-            level: format!("{:?}", failure.level),
-            reason: failure.reason.clone(),
-            at_ms,
-            target: DrillTarget::Newest,
-        }),
-        Err(error) => {
-            Some(DrillFailure { reason: error.to_string(), at_ms, ..DrillFailure::default() })
-        }
-    }
+fn failure(report: &Proof, config: Option<&DrillConfig>, at_ms: i64) -> Option<DrillFailure> {
+    let failure = match report {
+        Ok(report) => failure_of(report, config?)?,
+        Err(error) => DrillFailure { reason: error.to_string(), ..DrillFailure::default() },
+    };
+    Some(DrillFailure { at_ms, ..failure })
+}
+
+fn failure_of(report: &DrillReport, config: &DrillConfig) -> Option<DrillFailure> {
+    let checks = report.checks(config.encryption_config.is_some());
+    let Some(failure) = &report.failure else {
+        let is_skipped = config.api_server_binary.is_some() && !checks.contains(&Check::ApiServer);
+        let reason = "no API server was started, and the agent's log says why; correct that, or \
+                      remove drill.apiServerBinary";
+        let (reason, check) = (reason.to_owned(), Some(Check::ScheduledDrill));
+        return is_skipped.then(|| DrillFailure { reason, check, ..DrillFailure::default() });
+    };
+    Some(DrillFailure {
+        snapshot: report.snapshot,
+        level: failure.level.to_string(),
+        reason: failure.reason.clone(),
+        commit: if let Recorded::InCommit(number) = report.recorded { number } else { 0 },
+        check: checks.first().copied(),
+        ..DrillFailure::default()
+    })
 }

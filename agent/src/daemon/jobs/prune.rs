@@ -9,39 +9,32 @@ use super::{JobResult, Worker};
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
-use crate::vaults::damage::{self, DamagedObject};
+use crate::stores::findings;
 use holdfast_policies::prune::Grace;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::prune::{PruneOptions, PruneReport};
-use holdfast_vault::vault::Vault;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time between two searches for orphans.
 const ORPHANS_EVERY_MS: i64 = 7 * 86_400_000;
 
-/// Checks the known damaged objects again. Gives the snapshots that need one that is still damaged,
-/// and the ids of objects that are intact after all.
-async fn broken_snapshots(vault: &Vault, known: &[DamagedObject]) -> (BTreeSet<u64>, Vec<String>) {
-    let (confirmed, intact) = damage::confirm(vault, known).await;
-    (damage::broken(&confirmed, vault.chain()), intact)
-}
-
 impl Worker {
     pub(super) async fn prune(&mut self) -> JobResult {
         let now_ms = SystemClock.now_ms();
         let mut options = self.prune_options(now_ms);
-        let shared = self.context.shared.clone();
-        let known = shared.lock().state.damaged.clone();
-        let pruned = match self.opened().await {
-            Ok(vault) => {
-                let intact;
-                (options.broken, intact) = broken_snapshots(vault, &known).await;
-                shared.lock().state.damaged.retain(|one| !intact.contains(&one.id));
-                vault.prune(&options).await.map_err(RoundError::from)
+        let context = self.context.clone();
+        let pruning = async {
+            let vault = self.opened().await?;
+            vault.refresh().await?;
+            let verdict = findings::examine(&context, vault, 0).await?;
+            options.broken.clone_from(&verdict.broken);
+            let report = vault.prune(&options).await?;
+            if report.stopped.is_none() {
+                findings::sweep(&context, vault.chain(), &verdict).await;
             }
-            Err(error) => Err(error),
+            Ok(report)
         };
+        let pruned = pruning.await;
         let metrics = &self.context.metrics;
         let (kind, text) = match pruned {
             Ok(report) => match report.stopped.clone() {

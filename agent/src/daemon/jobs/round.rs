@@ -10,7 +10,9 @@ use crate::report::health::keeps_schedule;
 use crate::report::metrics::{gauge, seconds};
 use crate::report::state::{RecordVerdict, SnapshotMark};
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
+use crate::stores::findings;
 use crate::vaults::damage::{self, DamagedObject};
+use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
@@ -59,7 +61,14 @@ impl Worker {
     /// Runs a round into the cluster's own chain. Then adds the wraps that are missing since the
     /// key service was away, and checks the relief chains of earlier processes.
     pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
-        self.opened().await?;
+        let context = self.context.clone();
+        let vault = self.opened().await?;
+        vault.refresh().await?;
+        let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
+        if let Err(error) = findings::examine(&context, vault, newest).await {
+            // A snapshot is worth more. The prune fails until they can be read.
+            tracing::warn!(%error, "Cannot read what drills and other agents have found.");
+        }
         if let Some(report) = self.left_to_active_agent().await? {
             return Ok(report);
         }
@@ -74,7 +83,10 @@ impl Worker {
         self.clear_unverified();
         report.alarms.extend(self.rewrap_open_vaults().await);
         report.alarms.extend(self.check_relief_chains(now_ms).await);
-        self.context.shared.lock().examined_ms = now_ms;
+        let (agent, at) = (self.context.shared.lock().state.agent_id, Stamp::time(now_ms));
+        let passed =
+            |check| Observation { agent, ..Observation::passed(check, Subject::Cluster, at) };
+        self.context.observe(Check::OF_ROUND.map(passed));
         Ok(report)
     }
 
@@ -94,7 +106,6 @@ impl Worker {
         }
         let (rounds, now) = (self.context.rounds(), Timestamp::now());
         let vault = self.opened().await?;
-        vault.refresh().await?;
         let entry = vault
             .chain()
             .catalogue()

@@ -1,12 +1,13 @@
 //! Whether a control plane can be recovered from the vault alone, and if not, what is missing.
 
+use holdfast_policies::health::{Check, Observation, Subject};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::proto::{Facts, NodeFiles, Report};
 use serde::Serialize;
 
 use super::certificate;
 use super::files::{FileSet, Files};
-use super::layout::{AUTHORITIES, Layout, server_token};
+use super::layout::{AUTHORITIES, Layout, MANIFESTS, server_token};
 use crate::support::text;
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_kube::providers::Providers;
@@ -120,7 +121,7 @@ pub async fn find_keys<T>(
 pub struct Coverage {
     /// Whether the vault, its keys and access to the store are enough.
     pub recoverable: bool,
-    /// Whether the agents were told to store files.
+    /// Whether the vault has the current files of any node.
     pub stores_files: bool,
     /// The nodes whose files are stored.
     pub nodes: Vec<String>,
@@ -131,6 +132,12 @@ pub struct Coverage {
     /// The ids of the API server's keys among what is missing.
     #[serde(skip)]
     pub lacking_keys: Vec<String>,
+    /// The other files among what is missing, as far as their paths are known.
+    #[serde(skip)]
+    pub lacking_files: Vec<String>,
+    /// The file that should have the API server's keys.
+    #[serde(skip)]
+    pub key_file: String,
 }
 
 /// A certificate that ends.
@@ -154,19 +161,17 @@ impl Coverage {
         lacking: Option<Vec<String>>,
         now_ms: i64,
     ) -> Option<Coverage> {
-        if !facts.kubernetes && !chain.stores_files() {
+        let stores_files = !chain.current_files().is_empty();
+        if !facts.kubernetes && !stores_files {
             return None;
         }
         let (nodes, mut ids) = (StoredNodes::read(chain).await, facts.encryption_key_ids.clone());
-        match lacking.filter(|_| chain.stores_files()) {
+        match lacking.filter(|_| stores_files) {
             Some(lacking) => ids = lacking,
             // A key that cannot be looked for counts as missing.
             None => drop(find_keys(chain, &mut ids, |key, id| key.has_id(id)).await),
         }
-        Some(Coverage {
-            stores_files: chain.stores_files(),
-            ..Coverage::judge(&nodes, facts, &ids, now_ms)
-        })
+        Some(Coverage { stores_files, ..Coverage::judge(&nodes, facts, &ids, now_ms) })
     }
 
     /// `key_ids`: those that the data needs and that no stored file has.
@@ -205,10 +210,15 @@ impl Coverage {
             let is_stacked = layout.etcd.as_ref().is_some_and(|etcd| etcd.unit.is_none());
             let needed = AUTHORITIES.iter().take(if is_stacked { 8 } else { 6 });
             let paths = needed.map(|name| format!("{}/{name}", layout.pki()));
-            found.missing.extend(paths.filter(|path| !all.iter().any(|it| it.1.has(path))));
+            found.lacking_files.extend(paths.filter(|path| !all.iter().any(|it| it.1.has(path))));
+            found.missing.extend(found.lacking_files.clone());
+            found.key_file = layout.encryption_file().unwrap_or_default();
         } else if facts.kubernetes && !all.iter().any(has_token) {
             let what = "the certificate authorities and the API server's manifest";
             found.missing.push(what.to_owned());
+            let token = all.iter().find_map(|(_, _, layout)| layout.distribution).map(server_token);
+            found.key_file = token.unwrap_or_else(|| format!("{MANIFESTS}/kube-apiserver.yaml"));
+            found.lacking_files.push(found.key_file.clone());
         } else if all.iter().all(|it| it.2.is_empty()) {
             found.missing.push("the unit or the manifest of etcd".to_owned());
         }
@@ -230,7 +240,8 @@ impl Coverage {
     /// another secret.
     pub fn add_findings(&mut self, drill: &Report) {
         let is_new = |id: &&String| self.stores_files && !self.lacking_keys.contains(id);
-        for id in drill.lacking_key_ids.iter().filter(is_new) {
+        for id in Vec::from_iter(drill.lacking_key_ids.iter().filter(is_new)) {
+            self.lacking_keys.push(id.clone());
             self.missing.push(format!(
                 "the API server's key {id}, as the last drill has found (`holdfast drill` tries again)"
             ));
@@ -256,11 +267,40 @@ impl Coverage {
         }
     }
 
-    /// What needs attention. Who stores no files has chosen to keep them elsewhere.
+    /// Whether it lacks something. Who stores no files has chosen to keep them elsewhere.
+    pub fn is_incomplete(&self) -> bool {
+        self.stores_files && !self.recoverable
+    }
+
+    /// What needs attention.
     pub fn problems(&self, now_ms: i64) -> impl Iterator<Item = String> {
-        let is_incomplete = self.stores_files && !self.recoverable;
-        let missing = is_incomplete.then(|| format!("the control plane {}", self.summary()));
-        missing.into_iter().chain(self.expiry(now_ms))
+        let missing = format!(
+            "the control plane {}. Let an agent store that; or remove `controlPlane:` from \
+             agent.yaml and run `holdfast files forget NODE` for each node",
+            self.summary()
+        );
+        self.is_incomplete().then_some(missing).into_iter().chain(self.expiry(now_ms))
+    }
+
+    /// The same as observations. Certificates, and files below `excluded`, are only warnings.
+    pub fn observations(&self, excluded: &[String], now_ms: i64) -> Vec<Observation> {
+        let is_excluded = |path: &&String| {
+            excluded.iter().any(|folder| std::path::Path::new(path).starts_with(folder))
+        };
+        let paths =
+            self.lacking_files.iter().chain(self.lacking_keys.iter().map(|_| &self.key_file));
+        let mut all = Vec::from_iter(
+            self.problems(now_ms)
+                .map(|text| Observation::failed(Check::Certificates, Subject::Cluster, text)),
+        );
+        if self.is_incomplete() && paths.filter(is_excluded).count() < self.missing.len() {
+            all[0].check = Check::ControlPlane;
+        } else if !self.stores_files {
+            let text = "a recovery also needs the nodes' certificate authorities and keys, which \
+                        the vault does not hold";
+            all.push(Observation::unknown(Check::ControlPlane, Subject::Cluster, text));
+        }
+        all
     }
 
     /// A sentence about the certificates that end, if there are any.

@@ -1,6 +1,9 @@
 //! What a vault says beside one drill: the earlier drills, and the times that can be restored.
 
-use holdfast_vault::proto::{CatalogueEntry, ObjectKind, Report};
+use super::Reports;
+use crate::verify::evidence::{Evidence, inventory};
+use holdfast_policies::health::{Check, Inventory, Observation, Subject};
+use holdfast_vault::proto::{CatalogueEntry, Report};
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
 
@@ -19,6 +22,10 @@ pub struct History {
     pub logged: Vec<(i64, i64)>,
     /// What hides a newer state, or why the times are unknown.
     pub problem: Option<String>,
+    /// What agents and drills have observed.
+    pub observations: Vec<Observation>,
+    /// The subjects of those observations.
+    pub inventory: Inventory,
 }
 
 /// A snapshot on the axis of time.
@@ -37,10 +44,20 @@ impl History {
     #[holdfast_vault::boxed]
     pub async fn read(vault: &Vault) -> History {
         let source = vault.store().address().to_string();
+        let (chain, now_ms) = (vault.chain(), vault.access().clock().now_ms());
+        let evidence = Evidence::read(chain, Reports::default()).await;
+        let observations = match &evidence {
+            Ok(evidence) => evidence.observations(chain, now_ms),
+            Err(error) => {
+                vec![Observation::unknown(Check::Stores, Subject::Cluster, error.to_string())]
+            }
+        };
         let known = History {
+            inventory: inventory(chain, &observations),
+            observations,
             source,
             cluster: vault.access().cluster().to_string(),
-            drills: stored_reports(vault).await,
+            drills: evidence.iter().flat_map(|read| read.reports.iter().cloned()).collect(),
             ..History::default()
         };
         let found = match Restorable::find(vault.chain()).await {
@@ -67,18 +84,5 @@ impl History {
 
 /// Reads all reports; the vault keeps a few dozen. A report that cannot be read is skipped.
 pub async fn stored_reports(vault: &Vault) -> Vec<Report> {
-    let mut reports = Vec::new();
-    for (id, extant) in vault.chain().state().live() {
-        if extant.object.kind() != ObjectKind::Report {
-            continue;
-        }
-        match vault.access().read_message::<Report>(&extant.object).await {
-            Ok((report, _)) => reports.push(report),
-            Err(error) => tracing::warn!(
-                %id, %error,
-                "Skipping a drill report that cannot be read."
-            ),
-        }
-    }
-    reports
+    Reports::default().update(vault.chain()).await.unwrap_or_default().iter().cloned().collect()
 }

@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 use super::api_server::{self, ApiServerProgram, NotServed};
 use super::census::{Census, Keys};
+use super::report::API_SERVER_STEP;
 use super::{DrillError, DrillRun, Level, LevelResult, fail};
 use crate::objects::keys::{self, ConnectKms};
 use crate::read::fetch::{FetchError, blocking};
@@ -168,7 +169,7 @@ impl DrillRun<'_> {
         let configuration = given.unwrap_or_else(of_stored_keys);
         match program.serve(sandbox, expected, configuration.clone(), deadline).await {
             Ok(served) => {
-                self.step("API server", &served.to_string());
+                self.step(API_SERVER_STEP, &served.to_string());
                 if let Some(objects) = &mut self.report.kubernetes {
                     objects.api_server = Some(served);
                 }
@@ -179,6 +180,7 @@ impl DrillRun<'_> {
                  drill-api-server.conf"
             )),
             Err(NotServed::Failed(reason)) => {
+                self.step(API_SERVER_STEP, "it has not served the data");
                 let log = api_server::log_tail(sandbox, &configuration);
                 self.note(&format!("the end of the API server's log: {log}"));
                 return Err(fail(Level::L7, reason));

@@ -7,6 +7,7 @@ mod pictures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, assess};
 use holdfast_vault::proto::Report;
 
 use super::report::{HASH_STEP, LOG_STEP};
@@ -31,8 +32,7 @@ const LEVELS: [(Level, &str); 8] = [
 
 /// The page of a drill that passed or failed.
 pub fn page(report: &DrillReport, history: &History) -> String {
-    let verdict = if report.passed() { "passed" } else { "FAILED" };
-    let mut out = begin(verdict, report.finished_ms);
+    let mut out = banners(report, history);
     summary(&mut out, report, history);
     levels(&mut out, report);
 
@@ -87,17 +87,51 @@ fn seconds(milliseconds: u64) -> String {
     format!("{}.{:03}", milliseconds / 1000, milliseconds % 1000)
 }
 
-fn summary(out: &mut Markup, report: &DrillReport, history: &History) {
+/// The beginning of the page. Its first banner is no better than the others.
+fn banners(report: &DrillReport, history: &History) -> Markup {
+    let now_ms = report.finished_ms;
+    let mut all = history.observations.clone();
+    all.push(Observation::passed(Check::NewestState, Subject::Cluster, Stamp::default()));
+    all.extend(
+        history
+            .problem
+            .iter()
+            .map(|text| Observation::failed(Check::Stores, Subject::Cluster, text)),
+    );
+    all.extend(report.control_plane.iter().flat_map(|coverage| coverage.observations(&[], now_ms)));
+    let unproven = report.unproven().map(|text| format!("the drill has passed, but {text}"));
+    all.extend(unproven.map(|text| Observation::unknown(Check::Stores, Subject::Cluster, text)));
+    let judged = assess(&all, &history.inventory, now_ms);
+    let (class, result, title) = match judged.outcome() {
+        Outcome::Passed => ("good", "passed", "Passed"),
+        Outcome::Unknown => ("unknown", "passed in part", "Passed, but not everything is known"),
+        Outcome::Failed => ("bad", "needs attention", "Restored, but a recovery needs attention"),
+    };
+    let mut out = begin(if report.passed() { result } else { "FAILED" }, now_ms);
     match &report.failure {
-        Some(it) => verdict(out, "bad", &format!("FAILED at level {}", it.level), &it.reason),
+        Some(failure) => {
+            verdict(&mut out, "bad", &format!("FAILED at level {}", failure.level), &failure.reason)
+        }
         None => {
-            let title = format!("Passed: verified up to {}", report.reach());
-            verdict(out, "good", &title, "The backup was restored in a sandbox and tested there.");
+            let title = format!("{title}: verified up to {}", report.reach());
+            verdict(
+                &mut out,
+                class,
+                &title,
+                "The backup was restored in a sandbox and tested there.",
+            );
         }
     }
-    for problem in report.control_plane.iter().flat_map(|it| it.problems(report.finished_ms)) {
-        verdict(out, "bad", "A recovery needs attention", &problem);
+    out.add("<ul>\n", &[]);
+    let problems = judged.failures().map(|problem| ("bad", problem));
+    for (class, found) in problems.chain(judged.notes.iter().map(|note| ("unknown", note))) {
+        out.add("<li class=\"{}\">{}</li>\n", &[&class, found]);
     }
+    out.add("</ul>\n", &[]);
+    out
+}
+
+fn summary(out: &mut Markup, report: &DrillReport, history: &History) {
     out.add("<dl>\n", &[]);
     let mut fact =
         |name: &str, value: &dyn Display| out.add("<dt>{}</dt><dd>{}</dd>\n", &[&name, value]);

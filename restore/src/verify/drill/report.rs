@@ -16,6 +16,8 @@ use crate::support::text;
 pub(super) const LOG_STEP: &str = "revision log";
 /// The name of the step that compares with the source for L5.
 pub(super) const HASH_STEP: &str = "compare HashKV";
+/// The name of the step in which a kube-apiserver runs.
+pub(super) const API_SERVER_STEP: &str = "API server";
 
 /// The note for a file without a SHA-256.
 pub const NO_CHECKSUM: &str =
@@ -202,7 +204,8 @@ impl DrillReport {
             lacking_key_ids: self
                 .control_plane
                 .iter()
-                .flat_map(|it| it.lacking_keys.clone())
+                .filter(|coverage| coverage.stores_files)
+                .flat_map(|coverage| coverage.lacking_keys.clone())
                 .collect(),
             ..proto::Report::default()
         }
@@ -214,7 +217,16 @@ impl fmt::Display for DrillReport {
         let what = self.file.clone().unwrap_or_else(|| format!("snapshot {}", self.snapshot));
         let level = self.reach();
         match &self.failure {
-            None => writeln!(f, "Drill of {what} PASSED: verified up to {level}")?,
+            None => {
+                let lacks = self.control_plane.as_ref().filter(|coverage| coverage.is_incomplete());
+                let lacks = lacks.map(|_| "the control plane cannot be recovered".to_owned());
+                let but = lacks.or_else(|| self.unproven()).map(|text| format!(", BUT {text}"));
+                writeln!(
+                    f,
+                    "Drill of {what} PASSED: verified up to {level}{}",
+                    but.unwrap_or_default()
+                )?;
+            }
             Some(failure) => {
                 writeln!(f, "Drill of {what} FAILED: {failure}\n  verified up to: {level}")?;
             }

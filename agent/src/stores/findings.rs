@@ -1,0 +1,189 @@
+//! Reads what drills, commands and other agents have found, and takes it into this agent's state.
+//!
+//! That happens before each round and prune, after each commit, and by a timer. Stores charge for
+//! each request, so the timer is short only for the agent that writes the status, and for those
+//! that wait for a problem to end.
+
+use crate::context::Context;
+use crate::log::{LogLink, Role};
+use crate::report::metrics::{gauge, seconds};
+use crate::vaults::damage::{self, DamagedObject};
+use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict, assess};
+use holdfast_restore::control_plane::coverage::StoredNodes;
+use holdfast_restore::evidence::{Evidence, inventory, of_record};
+use holdfast_vault::chain::{Chain, ChainError};
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::{Vault, agents};
+use std::error::Error;
+use std::time::{Duration, Instant};
+
+/// How much less often the other agents look, and the control plane's files are read.
+const SLOWER: u32 = 15;
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The object of a silent agent is deleted after this time, unless it has a failure that stands.
+const KEPT_MS: i64 = 2 * 86_400_000;
+
+/// Reads the vault, and updates the state.
+#[holdfast_vault::boxed(?Send)]
+pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, ChainError> {
+    let (began, mut seen) = (Instant::now(), context.shared.lock().seen.clone());
+    seen.evidence = Evidence::read(chain, seen.evidence.reports).await?;
+    let (head, poll) = (chain.head().number, context.config.timings.findings_poll);
+    if seen.covered.is_none_or(|(known, at)| known != head || at.elapsed() > poll * SLOWER) {
+        match control_plane(context, chain, &seen.evidence).await {
+            Ok(found) => (seen.control_plane, seen.covered) = (found, Some((head, began))),
+            // What was known stays. The store's monitor reports a snapshot that does not open.
+            Err(error) => tracing::debug!(%error, "Cannot check the control plane's files."),
+        }
+    }
+    seen.read = Some((head, began));
+    let mut current = context.shared.lock();
+    if current.seen.read < seen.read {
+        current.seen = seen;
+    }
+    drop(current);
+    Ok(judge(context, chain))
+}
+
+async fn control_plane(
+    context: &Context,
+    chain: &Chain,
+    evidence: &Evidence,
+) -> Result<Vec<Observation>, Box<dyn Error>> {
+    let newest = chain.catalogue().latest().filter(|_| !chain.current_files().is_empty());
+    let (Some(newest), now_ms) = (newest, SystemClock.now_ms()) else { return Ok(Vec::new()) };
+    let coverage = evidence.coverage(chain, newest.number, now_ms).await?.unwrap_or_default();
+    if !coverage.recoverable {
+        // Fails if the cause is a store that is away.
+        StoredNodes::usable(chain).await?;
+    }
+    let excluded = context.config.control_plane.as_ref().map_or(&[][..], |own| &own.exclude);
+    Ok(coverage.observations(excluded, now_ms))
+}
+
+/// Judges what was read together with this agent's own checks of the vault.
+fn judge(context: &Context, chain: &Chain) -> Verdict {
+    let (mut guard, now_ms) = (context.shared.lock(), SystemClock.now_ms());
+    let current = &mut *guard;
+    let (state, seen) = (&mut current.state, &current.seen);
+    let own = state.agent_id;
+    // What it has ended stays ended, also if its state file was lost.
+    let records = seen.evidence.records.iter().filter(|record| record.agent == own);
+    let mut earlier = Vec::from_iter(records.flat_map(|record| of_record(record, now_ms)));
+    earlier.retain(|old| old.outcome == Outcome::Passed && state.observed.is_empty());
+    state.observe(earlier.into_iter().rev());
+    let mut all = seen.evidence.observations(chain, now_ms);
+    all.retain(|found| found.agent != own || own == 0);
+    all.extend(seen.control_plane.iter().cloned());
+    all.extend(state.observed.iter().filter(|own| own.outcome == Outcome::Passed).cloned());
+    all.extend(state.damaged.iter().map(DamagedObject::observation));
+    let verdict = assess(&all, &inventory(chain, &all), now_ms);
+    if seen.read.is_some_and(|(head, _)| head > chain.head().number) {
+        return verdict;
+    }
+    state.drill_failure.take_if(|failure| !failure.observation(own).stands(&all, now_ms));
+    state.damaged.retain(|one| one.observation().stands(&all, now_ms));
+    damage::add(&mut state.damaged, verdict.damage.iter().filter_map(DamagedObject::of));
+    let unknown = verdict.notes.iter().filter(|note| note.outcome == Outcome::Unknown);
+    let learned = verdict
+        .failures()
+        .chain(unknown)
+        .filter(|found| !matches!(found.subject, Subject::Object(_)));
+    state.learned = learned.map(|found| Observation { until_ms: None, ..found.clone() }).collect();
+    let metrics = &context.metrics;
+    metrics.broken.set(gauge(verdict.broken.len() as u64));
+    let proven = chain.catalogue().entries().filter(|entry| entry.proven_level > 0);
+    if let Some(newest) = proven.max_by_key(|entry| entry.proven_ms)
+        && metrics.proven_time.get() < seconds(newest.proven_ms)
+    {
+        metrics.proven_time.set(seconds(newest.proven_ms));
+        metrics.proven_level.set(i64::from(newest.proven_level) - 1);
+    }
+    verdict
+}
+
+/// Like [`learn`], and checks the reported damage of the snapshots from number `from` on.
+pub(crate) async fn examine(
+    context: &Context,
+    vault: &mut Vault,
+    from: u64,
+) -> Result<Verdict, ChainError> {
+    let verdict = learn(context, vault.chain()).await?;
+    context.observe(damage::examine(vault, &verdict, from).await);
+    Ok(judge(context, vault.chain()))
+}
+
+/// Deletes the objects that no reader needs any more.
+pub(crate) async fn sweep(context: &Context, chain: &Chain, verdict: &Verdict) {
+    let Evidence { mut records, status, .. } = context.shared.lock().seen.evidence.clone();
+    let now_ms = SystemClock.now_ms();
+    let stands = |seen: &Observation| {
+        verdict.failures().chain(&verdict.damage).any(|found| found.is_same_check(seen))
+    };
+    records.retain(|record| {
+        record.content.as_ref().is_ok_and(|own| own.overdue_ms > now_ms)
+            || of_record(record, now_ms).iter().any(stands)
+    });
+    let kept = records.iter().map(|record| record.agent).chain(status.map(|status| status.agent));
+    if let Err(error) = agents::sweep(chain.access(), kept.collect(), now_ms - KEPT_MS).await {
+        tracing::warn!(%error, "Cannot delete the findings of agents that are gone.");
+    }
+}
+
+/// Learns outside of a job. If that fails, what was known stays.
+pub(crate) async fn look(context: &Context, vault: &mut Option<Vault>) {
+    let reading = async {
+        let mut open = match vault.take() {
+            Some(open) => open,
+            None => context.open_vault().await?,
+        };
+        open.refresh().await?;
+        let chain = vault.insert(open).chain();
+        learn(context, chain).await?;
+        context.shared.lock().update_damage(chain);
+        Ok::<_, Box<dyn Error>>(())
+    };
+    let read = tokio::time::timeout(READ_TIMEOUT, reading).await;
+    if let Err(error) = read.unwrap_or_else(|late| Err(late.into())) {
+        tracing::debug!(%error, "Cannot read the findings of others.");
+        let text = "what other agents and drills have found is not known: the vault cannot be read";
+        let learned = &mut context.shared.lock().state.learned;
+        learned.retain(|found| found.outcome != Outcome::Unknown);
+        learned.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
+    }
+}
+
+/// Never ends.
+pub(crate) async fn watch(context: &Context, link: &LogLink) {
+    let (mut commits, mut requests) = (link.head.subscribe(), link.check_wanted.subscribe());
+    let (mut vault, shared) = (None, &context.shared);
+    loop {
+        let known = shared.lock().state.damaged.len();
+        // Without a witness, a round comes first.
+        if context.witness().is_some() {
+            look(context, &mut vault).await;
+        }
+        if shared.lock().state.damaged.len() > known && link.role() != Role::Standby {
+            link.check_wanted.send_replace(());
+        }
+        shared.lock().has_looked = true;
+        shared.changed.notify_one();
+        for _ in 0..SLOWER {
+            tokio::select! {
+                _ = commits.changed() => break,
+                _ = requests.changed() => break,
+                () = tokio::time::sleep(context.config.timings.findings_poll) => {}
+            }
+            if vault.is_none() || is_due(context, link.role()) {
+                break;
+            }
+        }
+    }
+}
+
+fn is_due(context: &Context, role: Role) -> bool {
+    let (current, now) = (context.shared.lock(), jiff::Timestamp::now());
+    role == Role::Active
+        || role == Role::Undecided && !current.has_other_writer(now)
+        || !current.health().evaluate(&context.rounds(), now).ok
+}

@@ -1,0 +1,196 @@
+//! Which checks a drill has made, and the reports in a vault as observations.
+
+use std::collections::BTreeMap;
+
+use futures::StreamExt;
+use holdfast_policies::health::{Check, Observation, Stamp, Subject, standing};
+use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::{Chain, ChainError};
+use holdfast_vault::format::ObjectId;
+use holdfast_vault::proto::{self, ObjectKind, Report};
+
+use super::report::API_SERVER_STEP;
+use super::{DrillReport, Level};
+
+const UNSEARCHED: &str =
+    "it is not known which objects a drill has found damaged; run `holdfast drill`";
+
+/// The reports that a vault keeps, by their commits; `None`: it cannot be opened.
+#[derive(Debug, Clone, Default)]
+pub struct Reports(BTreeMap<(u64, ObjectId), Option<Report>>);
+
+impl Reports {
+    /// Reads those that it does not have yet.
+    #[holdfast_vault::boxed]
+    pub async fn update(mut self, chain: &Chain) -> Result<Reports, ChainError> {
+        let stored =
+            chain.state().live().filter(|(_, one)| one.object.kind() == ObjectKind::Report);
+        let (mut all, mut reads) = (BTreeMap::new(), Vec::new());
+        for (id, one) in stored {
+            let key = (one.added, *id);
+            match self.0.remove(&key).flatten() {
+                Some(known) => drop(all.insert(key, Some(known))),
+                None => {
+                    reads.push(async move { (key, chain.access().read_message(&one.object).await) })
+                }
+            }
+        }
+        let mut reads = futures::stream::iter(reads).buffer_unordered(32);
+        while let Some((key, read)) = reads.next().await {
+            match read {
+                Err(AccessError::Store(error)) if !error.is_loss() => return Err(error.into()),
+                read => all.insert(key, read.ok().map(|(report, _)| report)),
+            };
+        }
+        Ok(Reports(all))
+    }
+
+    /// The newest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Report> {
+        self.0.values().rev().flatten()
+    }
+
+    /// The last drill that passed on the newest state.
+    pub fn newest_passed(&self) -> Option<&Report> {
+        self.iter().find(|report| report.passed && !report.is_of_older_state)
+    }
+
+    /// What they have observed.
+    pub fn observations(&self, chain: &Chain) -> Vec<Observation> {
+        let mut all = Vec::new();
+        for ((commit, _), report) in &self.0 {
+            let at = Stamp {
+                commit: *commit,
+                time_ms: report.as_ref().map_or(0, |known| known.finished_ms),
+            };
+            let unknown = |check, text| Observation {
+                at,
+                ..Observation::unknown(check, Subject::Cluster, text)
+            };
+            let Some(report) = report else {
+                all.push(unknown(
+                    Check::Drill,
+                    "a drill's report cannot be read; run `holdfast drill`",
+                ));
+                continue;
+            };
+            all.extend(report.standing.iter().map(|earlier| earlier.read("", 0)));
+            let is_gone = chain.catalogue().get(report.snapshot).is_none();
+            for check in checks_of(report) {
+                let on = |subject| observation(report, check, subject, at);
+                let snapshot = on(Subject::Snapshot(report.snapshot));
+                match check {
+                    _ if report.is_of_older_state => all.push(snapshot),
+                    _ if report.passed => all.extend([snapshot, on(Subject::Cluster)]),
+                    // Later snapshots may need the same objects.
+                    Check::Integrity if is_gone => all.push(unknown(check, UNSEARCHED)),
+                    Check::Integrity | Check::Rebuild => all.push(snapshot),
+                    _ => all.push(on(Subject::Cluster)),
+                }
+            }
+            if report.passed || report.is_of_older_state {
+                all.push(observation(report, Check::LastDrill, Subject::Cluster, at));
+            }
+        }
+        all
+    }
+
+    /// The failures that the next report takes over, so that they outlast their own reports.
+    pub(super) fn standing(&self, chain: &Chain, now_ms: i64) -> Vec<proto::Observation> {
+        let all = self.observations(chain);
+        let is_kept = |found: &&Observation| match found.subject {
+            Subject::Snapshot(number) => chain.catalogue().get(number).is_some(),
+            _ => true,
+        };
+        standing(&all, now_ms)
+            .into_iter()
+            .filter(is_kept)
+            .map(|found| proto::Observation::of(found, 0))
+            .collect()
+    }
+}
+
+fn observation(report: &Report, check: Check, subject: Subject, at: Stamp) -> Observation {
+    if report.passed {
+        return Observation::passed(check, subject, at);
+    }
+    let Report { snapshot, host, failure, .. } = report;
+    let (which, state) = match report.is_of_older_state && check != Check::LastDrill {
+        true => ("a drill of an older state", format!(" --snapshot {snapshot}")),
+        false => ("the last drill", String::new()),
+    };
+    let flags = match check {
+        Check::Decryption | Check::KeyFile => " --encryption-config FILE",
+        Check::ApiServer => " --api-server FILE",
+        _ => "",
+    };
+    let text = format!(
+        "{which} failed: {failure} (snapshot {snapshot}, on {host}); this ends when `holdfast drill{state}{flags}` passes"
+    );
+    Observation { at, since_ms: at.time_ms, ..Observation::failed(check, subject, text) }
+}
+
+/// A report of an earlier version has only the level that it has reached.
+fn checks_of(report: &Report) -> Vec<Check> {
+    match (report.passed, report.level) {
+        _ if !report.checks.is_empty() => {
+            report.checks.iter().map(|name| Check::named(name)).collect()
+        }
+        (true, 7..) => vec![Check::Drill, Check::Integrity, Check::Rebuild, Check::Decryption],
+        (true, _) => vec![Check::Drill, Check::Integrity, Check::Rebuild],
+        (false, ..2) => vec![Check::Drill, Check::Integrity],
+        (false, 2) => vec![Check::Drill, Check::Rebuild],
+        (false, 6..) => vec![Check::Decryption],
+        (false, _) => vec![Check::Drill],
+    }
+}
+
+impl DrillReport {
+    /// The checks that it has passed, or those that it has failed, the drill's own first.
+    /// `has_key_file`: it was given an EncryptionConfiguration.
+    pub fn checks(&self, has_key_file: bool) -> Vec<Check> {
+        let objects = self.kubernetes.as_ref();
+        let has_opened_all = objects.is_none_or(|objects| objects.not_decrypted.is_empty());
+        let has_opened_any = objects.is_some_and(|objects| !objects.decrypted.is_empty());
+        match self.failure.as_ref().map(|failure| failure.level) {
+            Some(Level::L0 | Level::L1 | Level::L2) => vec![Check::Drill, Check::Integrity],
+            Some(Level::L3 | Level::L5) => vec![Check::Drill, Check::Rebuild],
+            Some(Level::L7) if self.has_step(API_SERVER_STEP) => vec![Check::ApiServer],
+            Some(Level::L7) if has_key_file => vec![Check::KeyFile],
+            Some(Level::L7) if has_opened_any => vec![Check::Decryption],
+            Some(_) => vec![Check::Drill],
+            None => {
+                let mut passed = vec![Check::Drill, Check::Integrity, Check::Rebuild];
+                passed.extend(has_opened_all.then_some(Check::Decryption));
+                passed.extend(
+                    (has_opened_all && (has_key_file || !has_opened_any)).then_some(Check::KeyFile),
+                );
+                passed.extend(
+                    (objects.is_none() || self.has_step(API_SERVER_STEP))
+                        .then_some(Check::ApiServer),
+                );
+                passed
+            }
+        }
+    }
+
+    /// What it has left open although it passed.
+    pub(super) fn unproven(&self) -> Option<String> {
+        let objects = self.kubernetes.as_ref();
+        match objects.map_or(0, |objects| objects.not_decrypted.values().sum()) {
+            _ if !self.passed() => None,
+            count @ 1u64.. => Some(format!(
+                "it could not decrypt {}",
+                crate::support::text::count(count, "value")
+            )),
+            _ if self.lacks_checksum() => Some("the file has no checksum".to_owned()),
+            _ if self.level < Some(Level::L6) => {
+                Some("the data was not compared with the source".to_owned())
+            }
+            _ if objects.is_some() && self.level < Some(Level::L7) => {
+                Some("not every Kubernetes object was read".to_owned())
+            }
+            _ => None,
+        }
+    }
+}

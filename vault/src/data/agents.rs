@@ -1,0 +1,108 @@
+//! What each agent has observed: `c/<cluster>/agents/<id>`, sealed like the status. Only that agent
+//! writes it, so nothing is lost when several write at once.
+
+use super::status::{STATUS_LIMIT_BYTES, open, put_or_add, seal};
+use crate::chain::ChainError;
+use crate::chain::access::Access;
+use crate::proto::{self, Status};
+use crate::store::{Deletions, ObjectInfo, StoreError};
+use futures::{StreamExt, TryStreamExt};
+use holdfast_policies::health::{Check, Observation, Outcome, Stamp};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// The most names that are listed. Only a retention policy leaves more than one for each agent.
+const MAX_NAMES: usize = 1_000_000;
+/// The most agents that are read, the last to write first.
+const MAX_AGENTS: usize = 256;
+
+/// The object of one agent.
+#[derive(Debug, Clone)]
+pub struct AgentRecord {
+    /// The agent.
+    pub agent: u64,
+    /// Its name in the store, and its time by the store's clock.
+    pub object: ObjectInfo,
+    /// Its content, or why that cannot be opened.
+    pub content: Result<Status, String>,
+}
+
+/// All objects, the newest first.
+async fn list(access: &Access) -> Result<Vec<(u64, ObjectInfo)>, StoreError> {
+    let mut listed = access.store().list_all(&access.names().agents(), MAX_NAMES).await?;
+    listed.sort_by_key(|one| (Reverse(one.modified_ms), !one.name.contains('-'), one.name.clone()));
+    let agent = |name: &str| u64::from_str_radix(name.rsplit('/').next()?.get(..16)?, 16).ok();
+    Ok(listed.into_iter().filter_map(|one| Some((agent(&one.name)?, one))).collect())
+}
+
+/// Reads the newest object of each agent.
+#[crate::boxed]
+pub async fn read(access: &Access) -> Result<Vec<AgentRecord>, StoreError> {
+    let (mut listed, mut seen) = (list(access).await?, BTreeSet::new());
+    listed.retain(|(agent, _)| seen.insert(*agent));
+    let reads = listed.into_iter().take(MAX_AGENTS).map(|(agent, object)| async move {
+        let content = match access.store().get(&object.name, STATUS_LIMIT_BYTES).await {
+            Ok(bytes) => open(access, &bytes).await.map_err(|error| error.to_string()),
+            Err(error) if error.is_loss() => Err(error.to_string()),
+            Err(error) => return Err(error),
+        };
+        Ok(AgentRecord { agent, object, content })
+    });
+    futures::stream::iter(Vec::from_iter(reads)).buffered(16).try_collect().await
+}
+
+/// Replaces the object of `record.agent`.
+pub async fn write(access: &Access, record: &Status) -> Result<(), ChainError> {
+    let name = format!("{}/{:016x}", access.names().agents(), record.agent);
+    let bytes = seal(access, record)?;
+    Ok(put_or_add(access, access.store(), &name, &format!("{name}-"), bytes).await?)
+}
+
+/// Deletes the objects from before `before_ms`, except for the newest of each agent in `kept`.
+pub async fn sweep(
+    access: &Access,
+    mut kept: BTreeSet<u64>,
+    before_ms: i64,
+) -> Result<(), StoreError> {
+    let (mut listed, mut deletions) = (list(access).await?, Deletions::default());
+    listed.retain(|(agent, one)| !kept.remove(agent) && one.modified_ms < before_ms);
+    for (_, one) in listed.iter().rev() {
+        deletions.delete_listed(access.store(), one).await?;
+    }
+    Ok(())
+}
+
+impl proto::Observation {
+    /// `lease_ms`: how long it counts after each write; 0: until it ends.
+    pub fn of(seen: &Observation, lease_ms: i64) -> proto::Observation {
+        proto::Observation {
+            check: format!("{:?}", seen.check),
+            subject: seen.subject.to_string(),
+            passed: (seen.outcome != Outcome::Unknown).then_some(seen.outcome == Outcome::Passed),
+            commit: seen.at.commit,
+            time_ms: seen.at.time_ms,
+            since_ms: seen.since_ms,
+            lease_ms,
+            agent: seen.agent,
+            text: seen.text.clone(),
+        }
+    }
+
+    /// What it says in an object that `host` has written at `written_ms`.
+    pub fn read(&self, host: &str, written_ms: i64) -> Observation {
+        let outcome = |passed| if passed { Outcome::Passed } else { Outcome::Failed };
+        Observation {
+            outcome: self.passed.map_or(Outcome::Unknown, outcome),
+            at: Stamp { commit: self.commit, time_ms: self.time_ms },
+            since_ms: self.since_ms,
+            until_ms: (self.lease_ms > 0).then(|| written_ms.saturating_add(self.lease_ms)),
+            agent: self.agent,
+            host: host.to_owned(),
+            ..Observation::failed(
+                Check::named(&self.check),
+                self.subject.as_str().into(),
+                &self.text,
+            )
+        }
+    }
+}
