@@ -76,9 +76,10 @@ impl Context {
         was_examined: impl Fn(AlarmId) -> bool,
         found: impl IntoIterator<Item = Alarm>,
     ) {
-        let alarms = &mut self.shared.lock().state.alarms;
+        let mut current = self.shared.lock();
         let log = |alarm: &Alarm| tracing::error!(alarm = alarm.text, "Raised an alarm.");
-        alarms.replace(was_examined, found.into_iter().inspect(log));
+        current.state.alarms.replace(was_examined, found.into_iter().inspect(log));
+        self.metrics.show(&current.health().verdict(&self.rounds(), Timestamp::now()));
         self.shared.changed.notify_one();
     }
 

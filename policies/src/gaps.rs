@@ -68,7 +68,10 @@ impl fmt::Display for MissingRevisions {
         match count {
             1 => write!(f, "the database lacks records of revision {first}")?,
             _ => {
-                write!(f, "the database lacks records of {count} revisions from {first} to {last}")?
+                write!(
+                    f,
+                    "the database lacks records of {count} revisions from {first} to {last}"
+                )?;
             }
         }
         f.write_str(", and no compaction or restore explains that")

@@ -105,16 +105,17 @@ pub fn standing(observations: &[Observation], now_ms: i64) -> Vec<&Observation> 
     let mut kept: Vec<&Observation> = Vec::new();
     for found in open.into_iter().filter(|found| found.stands(passes.iter().copied(), now_ms)) {
         // A round can find several things in the cluster, but a drill or an object has one result.
-        let has_one_result = found.check.is_drill()
-            || found.check == Check::LastDrill
-            || matches!(found.subject, Subject::Object(_) | Subject::Snapshot(_));
+        let is_stored = matches!(found.subject, Subject::Object(_) | Subject::Snapshot(_));
+        let has_one_result = is_stored
+            || found.check.is_drill()
+            || matches!(
+                found.check,
+                Check::History | Check::Backup | Check::LastRound | Check::LastDrill
+            );
         let is_same = |known: &&mut &Observation| {
             (known.check, known.outcome) == (found.check, found.outcome)
-                && if has_one_result {
-                    known.subject == found.subject
-                } else {
-                    known.text == found.text
-                }
+                && (has_one_result && known.subject == found.subject
+                    || !is_stored && !found.check.is_drill() && known.text == found.text)
         };
         match kept.iter_mut().find(is_same) {
             Some(known) if has_one_result && found.at.is_after(known.at) => *known = found,

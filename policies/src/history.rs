@@ -79,6 +79,8 @@ pub struct Evidence {
     pub difference: Option<String>,
     /// The revisions that created the base's keys, or an even sample of them.
     pub created: Vec<i64>,
+    /// The number of keys in a sample.
+    pub compared: u64,
     /// A revision up to which another comparison has found a shared past.
     pub shared_through: i64,
     /// The revision of the vault's first snapshot that has records.
@@ -159,6 +161,8 @@ fn difference(base: &BaseFacts, source: &SourceFacts) -> Option<String> {
     } else if is_many(changed) || changed > 0 && lowest_changed > source.highest_common {
         // Corruption strikes here and there. After a rollback, all from some revision on differs.
         format!("it has other records from revision {lowest_changed} on")
+    } else if changed > 0 && changed + appeared > common {
+        "most of the records that could be compared differ".to_owned()
     } else if lag == 0 && (is_many(vanished) || appeared > MINORITY) {
         format!("{vanished} uncompacted records are missing, and {appeared} old ones appeared")
     } else {

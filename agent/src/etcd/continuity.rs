@@ -111,7 +111,8 @@ impl HistoryEnd {
         let readable = compact_revision.max(1)..=at;
         for (key, revision) in self.deleted.iter().filter(|(_, then)| readable.contains(then)) {
             if member.check("Range", member.kv().range(read(key, *revision)).await)?.count == 0 {
-                evidence.difference = Some(format!("its revision {} differs", revision + 1));
+                evidence.difference =
+                    Some(format!("its revision {} has other records", revision + 1));
             }
         }
         Ok(match history::compare(&evidence) {

@@ -106,10 +106,14 @@ impl Health<'_> {
     pub(super) fn observations(&self, rounds: &Schedule, now: Timestamp) -> Vec<Observation> {
         let (state, mut all) = (self.state, self.state.observed.clone());
         let mut add = |check, text: String| {
-            all.push(Observation::failed(check, Subject::Agent(state.agent_id), text))
+            all.push(Observation::failed(check, Subject::Agent(state.agent_id), text));
         };
         for alarm in state.alarms.iter() {
-            let check = if alarm.id == AlarmId::RoundFailed { Check::Backup } else { Check::Round };
+            let check = match alarm.id {
+                AlarmId::RoundFailed if state.unrelated.is_some() => Check::History,
+                AlarmId::RoundFailed => Check::Backup,
+                _ => Check::Round,
+            };
             add(check, format!("alarm: {alarm}"));
         }
         for (part, error) in state.alarms.outages() {

@@ -385,7 +385,8 @@ impl Metrics {
             gauge(verdict.problems.iter().filter(|found| is_counted(found.check)).count() as u64)
         };
         self.alarms.set(count(|check| {
-            matches!(check, Check::Round | Check::Backup | Check::ControlPlane | Check::Rebuild)
+            Check::OF_ROUND.contains(&check) && check != Check::Schedule
+                || matches!(check, Check::ControlPlane | Check::Rebuild)
         }));
         self.log.outages.set(count(|check| {
             matches!(check, Check::Service | Check::Replica | Check::Locks | Check::Files)

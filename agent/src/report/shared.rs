@@ -4,8 +4,8 @@ use super::health::Health;
 use super::outage::Part;
 use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
-use holdfast_policies::health::{Check, Observation};
-use holdfast_restore::evidence::Evidence;
+use holdfast_policies::health::{Check, Observation, Outcome, standing};
+use holdfast_restore::evidence::{Evidence, of_record};
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::Chain;
 use jiff::Timestamp;
@@ -33,6 +33,17 @@ pub(crate) struct Seen {
     pub(crate) control_plane: Vec<Observation>,
     /// The commit and the time of `control_plane`.
     pub(crate) covered: Option<(u64, Instant)>,
+}
+
+impl Seen {
+    /// The checks with a failure that stands in the object of any agent.
+    pub(crate) fn failed_checks(&self, now_ms: i64) -> Vec<Check> {
+        let all =
+            Vec::from_iter(self.evidence.records.iter().flat_map(|one| of_record(one, now_ms)));
+        let failed =
+            standing(&all, now_ms).into_iter().filter(|one| one.outcome == Outcome::Failed);
+        failed.map(|found| found.check).collect()
+    }
 }
 
 /// Carries what the log has to say of large deletions to the hooks.

@@ -3,7 +3,8 @@
 //! versions.
 //!
 //! Both are written only when they have changed, and during a job only when the problems have. So a
-//! bucket that keeps versions gets few of them. Writing delays no round, and is repeated if it fails.
+//! bucket that keeps versions gets few of them. Writing delays no round, and a failed write is
+//! repeated.
 
 use super::health::overdue_at;
 use super::shared::{CurrentState, Shared};
@@ -13,7 +14,7 @@ use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::{Check, Observation, Outcome, Subject};
 use holdfast_policies::schedule::Schedule;
-use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, of_problem, of_record};
+use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, of_problem};
 use holdfast_restore::readiness::DEFAULT_AGE;
 use holdfast_vault::access::{Access, AccessError};
 use holdfast_vault::agents;
@@ -158,7 +159,7 @@ fn observations(current: &CurrentState, rounds: &Schedule, plan: &Plan) -> Vec<p
                     add(&seen, millis(plan.renewal * 2 + LEASE_MARGIN));
                 }
                 // Once this agent is gone, the next round of any other takes the place of its own.
-                if seen.check == Check::Round
+                if matches!(seen.check, Check::Round | Check::History)
                     || !is_running && Check::OF_ROUND.contains(&seen.check)
                 {
                     add(&Observation { subject: Subject::Cluster, ..seen }, 0);
@@ -291,17 +292,12 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
     let status = status(&current, rounds, plan.clone(), now);
     // Pods of a CronJob have a new id each time, and would fill the folder.
     let records = &current.seen.evidence.records;
-    let others =
-        Vec::from_iter(records.iter().flat_map(|one| of_record(one, now.as_millisecond())));
-    let is_open = |found: &Observation| {
-        found.outcome == Outcome::Failed && found.stands(&others, now.as_millisecond())
-    };
     let is_needed = plan.is_scheduled
         || current.seen.read.is_none()
         || !status.problems.is_empty()
         || own.iter().any(|seen| Check::named(&seen.check) == Check::Integrity)
         || records.iter().any(|one| one.agent == status.agent)
-        || others.iter().any(is_open);
+        || !current.seen.failed_checks(now.as_millisecond()).is_empty();
     Some(Pending {
         access,
         status,

@@ -6,7 +6,10 @@ use super::{MemberSnapshot, Round, RoundError};
 use crate::etcd::member::MemberStatus;
 use crate::log::Role;
 use crate::log::rival::{self, Rule};
+use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::state::ClusterMark;
+use holdfast_policies::duration::millis;
+use holdfast_policies::health::Check;
 use holdfast_policies::history::{self, Relation};
 use holdfast_vault::Vault;
 
@@ -67,26 +70,52 @@ impl Round<'_> {
         &self,
         vault: &mut Vault,
         taken: &MemberSnapshot,
+        alarms: &mut Vec<Alarm>,
     ) -> Result<Option<Recognition>, RoundError> {
         let latest = vault.chain().catalogue().latest().filter(|_| vault.relief_of().is_none());
         let Some(latest) = latest.filter(|_| !matches!(taken.content, Content::Log(_))) else {
             return Ok(None);
         };
         let (status, now) = (&taken.choice.status, taken.content.source().facts());
-        let was_refused = self.state.was_refused(&mark(vault, status));
         let has_shrunk = now.compact_revision > latest.revision
             && now.key_count * 2 < latest.record_count
             && now.key_count * 2 < vault.newest_facts().await?.key_count;
+        // The vault remembers a refusal for agents without a state, but not whose it was: a wiped
+        // member has the id of its cluster.
+        let failed = self.context.shared.lock().seen.failed_checks(self.now_ms);
+        let was_refused = self.state.was_refused(&mark(vault, status))
+            || has_shrunk && failed.contains(&Check::History);
+        let number = latest.number;
         if self.takes_over || !was_refused && !has_shrunk && latest.record_count > 0 {
             return Ok(None);
         }
         let mut found = Recognition::collect(vault, taken).await?;
         found.evidence.difference = match history::compare(&found.evidence) {
             (Relation::Same, _) => None,
+            (Relation::Unknown, _) if !was_refused && has_shrunk && found.shares_nothing() => {
+                let text = format!(
+                    "it is not known whether etcd has lost its data: it has fewer than half of the \
+                     keys of snapshot {number}, no compared key is unchanged, and it has compacted \
+                     its history. If that is not intended, restore that snapshot"
+                );
+                let kept_ms = millis(self.config.agent_policy().retention.lineages);
+                vault
+                    .hold(
+                        number,
+                        "etcd may have lost its data",
+                        self.now_ms.saturating_add(kept_ms),
+                    )
+                    .await?;
+                alarms.push(Alarm::new(AlarmId::SnapshotFinding, text));
+                None
+            }
             (Relation::Unknown | Relation::Behind, _) if !was_refused => None,
             (Relation::Unknown, reason)
-                if self.state.refused.is_none() && !taken.was_restored() =>
+                if self.state.refused.is_none()
+                    && !taken.was_restored()
+                    && (has_shrunk || !found.shares_most()) =>
             {
+                self.context.shared.lock().state.unrelated = Some(mark(vault, status));
                 return Err(RoundError::Unrelated {
                     reason: format!("it was refused before, and {reason}"),
                 });

@@ -46,6 +46,17 @@ impl Recognition {
         Ok(Recognition { evidence, stored, is_installed: found.is_installed })
     }
 
+    /// Whether no key is unchanged, of more than a few.
+    pub(super) fn shares_nothing(&self) -> bool {
+        self.evidence.source.common == 0
+            && self.evidence.created.len() as u64 > 2 * history::MINORITY
+    }
+
+    /// Whether most of the compared keys are unchanged, as when the right volume is back.
+    pub(super) fn shares_most(&self) -> bool {
+        self.evidence.source.common * 2 > self.evidence.compared
+    }
+
     /// For a cluster that differs after `fork`: fails unless it continues a state of the vault.
     /// Gives the reason for its lineage.
     pub(super) async fn check(
@@ -104,7 +115,8 @@ async fn newest_contents(vault: &mut Vault, stored: &Restorable) -> Result<Conte
     Ok(Contents::default())
 }
 
-/// The revision up to which the vault has at least half of the cluster's oldest records.
+/// If the vault has at least half of the cluster's oldest records: the revision up to which it has
+/// each of them. Later ones may be equal by chance.
 async fn known_through(
     vault: &Vault,
     found: &Restorable,
@@ -116,8 +128,8 @@ async fn known_through(
         .map_err(|error| RoundError::Snapshot(error.into()))?;
     let highest = found.intervals().iter().map(|interval| interval.last).max().unwrap_or(0);
     records.retain(|(revision, _)| *revision <= highest);
-    let mut known = 0;
-    for (revision, record) in &records {
+    let (mut known, mut through) = (0, 0);
+    for (place, (revision, record)) in records.iter().enumerate() {
         let Ok(record) = KeyValue::decode(record) else { continue };
         let mut history =
             KeyHistory::new(vault.chain(), found, Keys::Exact(record.key.to_vec())).with_values();
@@ -128,12 +140,13 @@ async fn known_through(
                 == (record.mod_revision, record.create_revision, record.version)
                 && entry.value == record.value;
             if is_equal && !change.deleted {
+                through = if known == place { *revision } else { through };
                 known += 1;
                 break;
             }
         }
         if known * 2 >= records.len() {
-            return Ok(Some(*revision));
+            return Ok(Some(through));
         }
     }
     Ok(None)

@@ -95,7 +95,7 @@ impl Round<'_> {
         alarms: &mut Vec<Alarm>,
     ) -> Result<Outcome, RoundError> {
         let before = vault.head().lineage.clone();
-        let doubts = self.check_doubts(vault, taken).await?;
+        let doubts = self.check_doubts(vault, taken, alarms).await?;
         let differs = doubts.as_ref().and_then(|found| found.evidence.difference.clone());
         let is_chosen =
             self.takes_over && self.state.was_refused(&mark(vault, &taken.choice.status));

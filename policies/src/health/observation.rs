@@ -14,6 +14,8 @@ pub enum Check {
     Stores,
     /// A round finds nothing wrong in etcd, in the log or with the keys.
     Round,
+    /// The cluster continues a state of the vault.
+    History,
     /// An agent's round does not fail in a way that trying again will not mend.
     Backup,
     /// A part of a daemon works.
@@ -115,8 +117,14 @@ pub struct Observation {
 
 impl Check {
     /// The checks that each round makes again.
-    pub const OF_ROUND: [Check; 5] =
-        [Check::Round, Check::Backup, Check::Schedule, Check::LastRound, Check::Upkeep];
+    pub const OF_ROUND: [Check; 6] = [
+        Check::Round,
+        Check::History,
+        Check::Backup,
+        Check::Schedule,
+        Check::LastRound,
+        Check::Upkeep,
+    ];
 
     /// The check with this name. One of a later version counts as a part of its agent.
     pub fn named(name: &str) -> Check {

@@ -1,3 +1,5 @@
+//! The rules by which a failure begins, counts and ends.
+
 use super::*;
 use proptest::prelude::*;
 
@@ -66,7 +68,8 @@ fn an_outage_ends_when_its_agent_is_silent() {
 
 #[test]
 fn stored_names_keep_their_meaning() {
-    let names = "NewestState Stores Round Backup Service Replica Locks Files ControlPlane Integrity Rebuild \
+    let names = "NewestState Stores Round History Backup \
+                 Service Replica Locks Files ControlPlane Integrity Rebuild \
                  Drill Decryption KeyFile ApiServer ScheduledDrill Schedule LastRound LastDrill \
                  Certificates Upkeep";
     names.split(' ').for_each(|name| assert_eq!(format!("{:?}", Check::named(name)), name));
@@ -83,10 +86,12 @@ proptest! {
             .prop_map(|results| Vec::from_iter((1i64..).zip(results)))
             .prop_shuffle()
     ) {
-        let observations = Vec::from_iter(results.iter().map(|(time_ms, (check, subject, outcome))| {
+        let observations = Vec::from_iter(results.iter().map(|(time_ms, result)| {
+            let (check, subject, outcome) = result;
             let check = [Check::Drill, Check::KeyFile, Check::Replica][*check];
             let outcome = [Outcome::Passed, Outcome::Failed, Outcome::Unknown][*outcome];
-            Observation { outcome, ..failed(check, ["cluster", "name/a"][*subject].into(), *time_ms) }
+            let subject = ["cluster", "name/a"][*subject].into();
+            Observation { outcome, ..failed(check, subject, *time_ms) }
         }));
         let (mut in_order, mut model) = (observations.clone(), BTreeSet::new());
         in_order.sort_by_key(|seen| seen.at.time_ms);

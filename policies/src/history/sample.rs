@@ -98,10 +98,12 @@ impl Sample {
                 source.lowest_changed = source.lowest_changed.min(mark.revision);
                 lead -= i64::from(self.oldest.contains_key(key));
                 if self.newest.iter().any(|(known, _)| known == key) {
-                    evidence.difference = Some(format!("its revision {} differs", mark.revision));
+                    evidence.difference =
+                        Some(format!("its revision {} has other records", mark.revision));
                 }
             }
         }
+        evidence.compared = marks.len() as u64;
         evidence.created = self.spread.values().map(|(_, mark)| mark.created).collect();
         (evidence.base.revision, evidence.source) = (end, source);
         (evidence, lead.max(0).unsigned_abs())

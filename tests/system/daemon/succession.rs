@@ -282,6 +282,62 @@ async fn an_emptied_cluster_stays_refused_however_long_it_runs() {
 }
 
 #[tokio::test]
+async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
+    for is_seen_early in [true, false] {
+        let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+        prepare(&site, &etcd).await;
+        put_routes(&etcd).await;
+        site.back_up().await;
+        wipe(&mut etcd, &site).await;
+        if is_seen_early {
+            site.refuse(&once(&site, &[])).await;
+            std::fs::remove_dir_all(site.path("state")).unwrap();
+        }
+        let revision = put_each(&etcd, &["first"; 30]).await;
+        contents::compact(&etcd.client(), revision).await.unwrap();
+        let round = site.run(&once(&site, &[])).await;
+        let words = if is_seen_early { "refused before" } else { "whether etcd has lost its data" };
+        assert!(printed(&site, "status -o json").await.contains(words), "{}", round.err);
+        assert_eq!(printed(&site, "ls route").await.is_empty(), !is_seen_early);
+    }
+}
+
+#[tokio::test]
+async fn the_right_volume_is_followed_again_also_after_a_compaction() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    put_routes(&etcd).await;
+    prepare(&site, &etcd).await;
+    etcd.kill().await;
+    std::fs::rename(etcd.data_dir(), site.path("volume")).unwrap();
+    etcd.boot().await;
+    site.refuse(&once(&site, &[])).await;
+    etcd.kill().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    std::fs::rename(site.path("volume"), etcd.data_dir()).unwrap();
+    etcd.boot().await;
+    let revision = put_each(&etcd, &["first"; 5]).await;
+    contents::compact(&etcd.client(), revision).await.unwrap();
+    site.back_up().await;
+}
+
+#[tokio::test]
+async fn a_few_keys_that_were_written_anew_are_no_corruption() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let start = async |etcd: &Etcd, run, beats| {
+        for (key, value) in [("member", run), ("a", ""), ("b", ""), ("leader", run), ("c", run)] {
+            write(&etcd.client(), [put(key, value, 0)]).await;
+        }
+        let revision = put_each(etcd, &vec!["alive"; beats]).await;
+        contents::compact(&etcd.client(), revision).await.unwrap();
+    };
+    start(&etcd, "old", 2).await;
+    prepare(&site, &etcd).await;
+    wipe(&mut etcd, &site).await;
+    start(&etcd, "new", 30).await;
+    assert!(site.refuse(&once(&site, &[])).await.contains("not the cluster in the vault"));
+}
+
+#[tokio::test]
 async fn an_empty_vault_accepts_any_cluster_until_its_log_has_data() {
     let (first, mut etcd, site) =
         (Etcd::start(any_etcd()).await, Etcd::start(any_etcd()).await, Site::on_disk());
