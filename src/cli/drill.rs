@@ -162,11 +162,11 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         arguments.which.select(vault.chain()),
         VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
     );
-    let is_recorded = !arguments.no_record && !is_replica && is_present && !is_hiding;
+    let is_recorded = !arguments.no_record && !is_replica && is_present;
+    let newest = vault.chain().catalogue().latest().map(|newest| newest.number);
+    let wanted = newest.filter(|_| arguments.which.is_default());
     if selected.is_err() {
-        let newest = vault.chain().catalogue().latest().map(|newest| newest.number);
-        let suspect = newest.filter(|_| arguments.which.is_default());
-        report_damage(&mut vault, suspect, agent.as_deref(), is_recorded).await;
+        report_damage(&mut vault, wanted, agent.as_deref(), is_recorded).await;
     }
     let selected = selected?;
     let is_newest = arguments.which.is_default()
@@ -177,7 +177,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         selected,
         sample: arguments.sample,
         boot_deadline: Duration::from_secs(arguments.boot_deadline),
-        record: is_recorded,
+        record: is_recorded && !is_hiding,
         is_of_older_state: !is_newest,
         kubernetes: arguments.kubernetes(config),
         ..DrillRequest::new(number, server, &parent)
@@ -191,9 +191,13 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     );
     report.notes.extend((!has_checksum).then(|| Note::new(NoteKind::NoChecksum, NO_CHECKSUM)));
     drop(progress);
+    if is_recorded && !matches!(report.recorded, Recorded::InCommit(_)) {
+        record(&vault, &[], report.observations(&request, vault.chain())).await;
+    }
     if !report.passed() {
-        report_damage(&mut vault, damage::suspected_by(&report), agent.as_deref(), is_recorded)
-            .await;
+        // An earlier snapshot and the log stand in for a broken one.
+        let suspect = damage::suspected_by(&report).or(wanted.filter(|newest| *newest != number));
+        report_damage(&mut vault, suspect, agent.as_deref(), is_recorded).await;
     }
     if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
         // Without this, the agent notices the report a little later.

@@ -258,7 +258,7 @@ fn summary(out: &mut Screen, verdict: &Verdict, age: &str) {
             Check::ControlPlane | Check::Decryption | Check::KeyFile | Check::ApiServer
         )
     });
-    let end = if notes.is_empty() { "." } else { ", BUT:" };
+    let end = if notes.is_empty() { "." } else { ". Not covered:" };
     let headline = match verdict.recoverable {
         Outcome::Failed => "NOT RECOVERABLE:".to_owned(),
         Outcome::Unknown => format!("NOT KNOWN whether a restore works, and {things} attention:"),

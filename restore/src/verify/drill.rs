@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 use holdfast_core::disk::free_bytes;
 use holdfast_policies::duration;
 use holdfast_vault::chain::Chain;
-use holdfast_vault::format::ReportId;
+use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
@@ -193,12 +193,8 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     }
     report.finished_ms = vault.access().clock().now_ms();
     if request.record {
-        // The newest state needs all that an earlier one on the same snapshot does.
-        let newest = vault.chain().catalogue().latest().map(|entry| entry.number);
-        let concerns_newest = !report.passed() && newest == Some(report.snapshot);
-        let mut message = report.to_proto(id, request.is_of_older_state && !concerns_newest);
-        let checks = report.checks(request.kubernetes.encryption_config.is_some());
-        message.checks = checks.iter().map(|check| format!("{check:?}")).collect();
+        let mut message = report.with_checks(request, vault.chain());
+        message.report_id = ObjectId::from(id).to_bytes();
         let recording = async {
             let earlier = Reports::default().update(vault.chain()).await;
             let earlier = earlier.map_err(|error| error.to_string())?;

@@ -70,7 +70,7 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     let mut damaged = damage::of_findings(vault.chain(), &report.findings);
     damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
     let is_hiding = VaultPlace::warn_of_hidden(&vault, LogSearch::Whole).await;
-    let is_recorded = !place.is_past() && !is_hiding && !place.is_replica(&vault).await?;
+    let is_recorded = !place.is_past() && !place.is_replica(&vault).await?;
     let (mut known, mut found) = Default::default();
     if is_recorded && level > Level::L0 {
         (known, found) = findings::examine(&mut vault, &[]).await.unwrap_or_default();

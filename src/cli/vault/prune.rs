@@ -14,6 +14,7 @@ use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::prune::{Plan, PruneReport};
+use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -170,7 +171,10 @@ async fn broken(
             noted => noted?,
         };
     }
-    let broken = findings::examine(vault, &noted).await?.0.broken;
+    let mut broken = findings::examine(vault, &noted).await?.0.broken;
+    // What `status` finds by itself. The prune reports a store that cannot be read.
+    broken
+        .extend(Restorable::find(vault.chain()).await.iter().flat_map(|found| found.broken.keys()));
     if !broken.is_empty() {
         let numbers: Vec<String> = broken.iter().map(u64::to_string).collect();
         println!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));

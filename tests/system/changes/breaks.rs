@@ -18,6 +18,8 @@ fn objects(site: &Site) -> BTreeSet<PathBuf> {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
             match path.is_dir() {
+                // The agent reports the failure there.
+                true if path.ends_with("agents") => {}
                 true => folders.push(path),
                 false => drop(found.insert(path)),
             }

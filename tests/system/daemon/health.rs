@@ -91,7 +91,7 @@ async fn cause(fault: Fault, etcd: &Etcd, node: &Site) -> String {
         }
         Fault::ControlPlane => {}
         Fault::NodeFile => {
-            std::fs::remove_file(node.path("node/etc/kubernetes/pki/ca.key")).unwrap()
+            std::fs::remove_file(node.path("node/etc/kubernetes/pki/ca.key")).unwrap();
         }
     }
     configure(node, &format!("drill: {{{section}}}\n"), "");

@@ -3,6 +3,7 @@
 use super::Reports;
 use crate::verify::evidence::{Evidence, inventory};
 use holdfast_policies::health::{Check, Inventory, Observation, Subject};
+use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::proto::{CatalogueEntry, Report};
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
@@ -46,12 +47,19 @@ impl History {
         let source = vault.store().address().to_string();
         let (chain, now_ms) = (vault.chain(), vault.access().clock().now_ms());
         let evidence = Evidence::read(chain, Reports::default()).await;
-        let observations = match &evidence {
+        let mut observations = match &evidence {
             Ok(evidence) => evidence.observations(chain, now_ms),
             Err(error) => {
                 vec![Observation::unknown(Check::Stores, Subject::Cluster, error.to_string())]
             }
         };
+        if let Ok(Some(hidden)) = chain.hidden(LogSearch::Missing).await {
+            observations.push(Observation::failed(
+                Check::Stores,
+                Subject::Cluster,
+                hidden.to_string(),
+            ));
+        }
         let known = History {
             inventory: inventory(chain, &observations),
             observations,

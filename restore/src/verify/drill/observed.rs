@@ -10,7 +10,7 @@ use holdfast_vault::format::ObjectId;
 use holdfast_vault::proto::{self, ObjectKind, Report};
 
 use super::report::API_SERVER_STEP;
-use super::{DrillReport, Level};
+use super::{DrillReport, DrillRequest, Level};
 
 const UNSEARCHED: &str =
     "it is not known which objects a drill has found damaged; run `holdfast drill`";
@@ -31,7 +31,8 @@ impl Reports {
             match self.0.remove(&key).flatten() {
                 Some(known) => drop(all.insert(key, Some(known))),
                 None => {
-                    reads.push(async move { (key, chain.access().read_message(&one.object).await) })
+                    reads
+                        .push(async move { (key, chain.access().read_message(&one.object).await) });
                 }
             }
         }
@@ -63,34 +64,16 @@ impl Reports {
                 commit: *commit,
                 time_ms: report.as_ref().map_or(0, |known| known.finished_ms),
             };
-            let unknown = |check, text| Observation {
-                at,
-                ..Observation::unknown(check, Subject::Cluster, text)
-            };
             let Some(report) = report else {
                 all.push(unknown(
+                    at,
                     Check::Drill,
                     "a drill's report cannot be read; run `holdfast drill`",
                 ));
                 continue;
             };
             all.extend(report.standing.iter().map(|earlier| earlier.read("", 0)));
-            let is_gone = chain.catalogue().get(report.snapshot).is_none();
-            for check in checks_of(report) {
-                let on = |subject| observation(report, check, subject, at);
-                let snapshot = on(Subject::Snapshot(report.snapshot));
-                match check {
-                    _ if report.is_of_older_state => all.push(snapshot),
-                    _ if report.passed => all.extend([snapshot, on(Subject::Cluster)]),
-                    // Later snapshots may need the same objects.
-                    Check::Integrity if is_gone => all.push(unknown(check, UNSEARCHED)),
-                    Check::Integrity | Check::Rebuild => all.push(snapshot),
-                    _ => all.push(on(Subject::Cluster)),
-                }
-            }
-            if report.passed || report.is_of_older_state {
-                all.push(observation(report, Check::LastDrill, Subject::Cluster, at));
-            }
+            all.extend(of_report(report, chain, at));
         }
         all
     }
@@ -108,6 +91,31 @@ impl Reports {
             .map(|found| proto::Observation::of(found, 0))
             .collect()
     }
+}
+
+fn unknown(at: Stamp, check: Check, text: &str) -> Observation {
+    Observation { at, ..Observation::unknown(check, Subject::Cluster, text) }
+}
+
+fn of_report(report: &Report, chain: &Chain, at: Stamp) -> Vec<Observation> {
+    let mut all = Vec::new();
+    let is_gone = chain.catalogue().get(report.snapshot).is_none();
+    for check in checks_of(report) {
+        let on = |subject| observation(report, check, subject, at);
+        let snapshot = on(Subject::Snapshot(report.snapshot));
+        match check {
+            _ if report.is_of_older_state => all.push(snapshot),
+            _ if report.passed => all.extend([snapshot, on(Subject::Cluster)]),
+            // Later snapshots may need the same objects.
+            Check::Integrity if is_gone => all.push(unknown(at, check, UNSEARCHED)),
+            Check::Integrity | Check::Rebuild => all.push(snapshot),
+            _ => all.push(on(Subject::Cluster)),
+        }
+    }
+    if report.passed || report.is_of_older_state {
+        all.push(observation(report, Check::LastDrill, Subject::Cluster, at));
+    }
+    all
 }
 
 fn observation(report: &Report, check: Check, subject: Subject, at: Stamp) -> Observation {
@@ -146,6 +154,25 @@ fn checks_of(report: &Report) -> Vec<Check> {
 }
 
 impl DrillReport {
+    /// What it has observed, for a vault that takes no commit with its report.
+    pub fn observations(&self, request: &DrillRequest, chain: &Chain) -> Vec<Observation> {
+        let at = Stamp { commit: chain.head().number, time_ms: self.finished_ms };
+        of_report(&self.with_checks(request, chain), chain, at)
+    }
+
+    pub(super) fn with_checks(&self, request: &DrillRequest, chain: &Chain) -> Report {
+        // The newest state needs all that an earlier one on the same snapshot does.
+        let newest = chain.catalogue().latest().map(|entry| entry.number);
+        let concerns_newest = !self.passed() && newest == Some(self.snapshot);
+        let checks = self.checks(request.kubernetes.encryption_config.is_some());
+        let checks = checks.iter().map(|check| format!("{check:?}")).collect();
+        Report {
+            checks,
+            is_of_older_state: request.is_of_older_state && !concerns_newest,
+            ..self.message()
+        }
+    }
+
     /// The checks that it has passed, or those that it has failed, the drill's own first.
     /// `has_key_file`: it was given an EncryptionConfiguration.
     pub fn checks(&self, has_key_file: bool) -> Vec<Check> {

@@ -102,18 +102,23 @@ fn banners(report: &DrillReport, history: &History) -> Markup {
     let unproven = report.unproven().map(|text| format!("the drill has passed, but {text}"));
     all.extend(unproven.map(|text| Observation::unknown(Check::Stores, Subject::Cluster, text)));
     let judged = assess(&all, &history.inventory, now_ms);
-    let (class, result, title) = match judged.outcome() {
-        Outcome::Passed => ("good", "passed", "Passed"),
-        Outcome::Unknown => ("unknown", "passed in part", "Passed, but not everything is known"),
-        Outcome::Failed => ("bad", "needs attention", "Restored, but a recovery needs attention"),
+    let (class, result, but) = match judged.outcome() {
+        Outcome::Passed => ("good", "passed", ""),
+        Outcome::Unknown => ("unknown", "passed in part", ", BUT not everything is known"),
+        Outcome::Failed => ("bad", "needs attention", ", BUT a recovery needs attention"),
     };
     let mut out = begin(if report.passed() { result } else { "FAILED" }, now_ms);
     match &report.failure {
         Some(failure) => {
-            verdict(&mut out, "bad", &format!("FAILED at level {}", failure.level), &failure.reason)
+            verdict(
+                &mut out,
+                "bad",
+                &format!("FAILED at level {}", failure.level),
+                &failure.reason,
+            );
         }
         None => {
-            let title = format!("{title}: verified up to {}", report.reach());
+            let title = format!("Passed: verified up to {}{but}", report.reach());
             verdict(
                 &mut out,
                 class,

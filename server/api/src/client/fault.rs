@@ -92,7 +92,7 @@ impl Fault {
         match tls_error(error) {
             Some(error) => self.set(Reason::of_tls(error, own)),
             None if error.kind() == io::ErrorKind::UnexpectedEof => {
-                self.set(Reason::guessed(MAY_BE_NO_TLS))
+                self.set(Reason::guessed(MAY_BE_NO_TLS));
             }
             None => self.clear(),
         }

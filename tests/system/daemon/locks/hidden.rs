@@ -61,6 +61,26 @@ async fn assert_way_out(site: &Site, key: &str) {
 
 #[tokio::test]
 #[ignore = "needs S3 servers"]
+async fn a_drill_that_may_not_commit_still_records_what_it_has_found() {
+    let (s3, etcd) = servers(KINDS[0]).await;
+    let site = backed_up(&s3, &etcd, "").await;
+    s3.call("PUT", &last(&s3, "/seg/").await, "pay us", None).await;
+    let head = last(&s3, "/commit/").await;
+    site.run(&site.on_vault(&["drill"])).await;
+    assert!(printed(&site, "status").await.contains("damaged: object"));
+    assert_eq!(last(&s3, "/commit/").await, head);
+    back_up(&site, &etcd, "later").await;
+    let server = site.script("server", "#!/bin/sh\necho etcd Version: 3.6.0\n");
+    printed(&site, &format!("drill --server {server}")).await;
+    assert!(printed(&site, "status").await.contains("the last drill failed"));
+    let page = site.path("page.html");
+    printed(&site, &format!("drill --report {}", page.display())).await;
+    assert!(!printed(&site, "status").await.contains("the last drill failed"));
+    assert!(std::fs::read_to_string(page).unwrap().contains("verdict bad"));
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
 async fn each_kind_of_hidden_object_is_noticed_and_read_as_of_before() {
     let etcd = Etcd::start(any_etcd()).await;
     let cases = [
