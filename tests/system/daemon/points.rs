@@ -186,7 +186,7 @@ async fn a_rollback_after_the_snapshot_begins_a_lineage() {
         write(&etcd.client(), [put(key, "", 0)]).await;
     }
     let mut agent = super::running::Agent::start(&site, &[]);
-    agent.logged("its revision 3 has other records").await;
+    agent.logged("it has other records from revision 3 on").await;
     agent.stored(4).await;
     agent.stored(write(&etcd.client(), [put("more", "", 0)]).await).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
