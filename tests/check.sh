@@ -47,8 +47,7 @@ stage_lint() {
   nice -n 19 make lint && nice -n 19 tests/conformance/test_run.py
 }
 stage_upstream() { tests/run.sh upstream; }
-# Its own servers have time limits too, so it gives way less than `lint`.
-stage_lifecycle() { nice -n 5 "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --sequences 28 --parallel 3; }
+stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --seconds 120; }
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
@@ -114,8 +113,8 @@ trap 'exit 130' INT
 side_by_side build tools
 if [[ $(result build) = *passed && $(result tools) = *passed ]]; then
   side_by_side test lint
-  side_by_side upstream lifecycle
-  for stage in monitoring packages "${slow[@]}"; do run "$stage"; done
+  # Each of these keeps both processors busy, and has time limits.
+  for stage in upstream lifecycle monitoring packages "${slow[@]}"; do run "$stage"; done
 fi
 
 printf '\ncheck: %d:%02d minutes, SEED=%s, server: %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed" "${HOLDFAST_ONE_SERVER:-both}"

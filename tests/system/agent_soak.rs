@@ -15,7 +15,7 @@ use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::google::{Faults, Google};
 use holdfast_tests::objects::Random;
 use holdfast_tests::site::Site;
-use holdfast_tests::workload::until;
+use holdfast_tests::workload::{eventually, until};
 use holdfast_vault::keys::{Providers, Sealing, read_encryption_config};
 use holdfast_vault::store::{Environment, locate};
 use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
@@ -36,6 +36,20 @@ fn stored(agents: &[Agent<'_>]) -> f64 {
     agents.iter().filter_map(|agent| agent.metric(STORED)).fold(0.0, f64::max)
 }
 
+/// Fails if the log stands still. On a busy machine it can be minutes behind the writers.
+async fn until_stored(agents: &[Agent<'_>], revision: i64) {
+    let mut reached = 0.0;
+    while reached < revision as f64 {
+        reached = eventually(async || {
+            let now = stored(agents);
+            (now > reached)
+                .then_some(now)
+                .ok_or_else(|| Vec::from_iter(agents.iter().map(Agent::tail)))
+        })
+        .await;
+    }
+}
+
 async fn soak(version: &str) {
     let (length, seed) =
         (Duration::from_secs(setting("HOLDFAST_SOAK_SECONDS", 180)), setting("HOLDFAST_SEED", 1));
@@ -49,7 +63,7 @@ async fn soak(version: &str) {
     let (began, mut writers) = (Instant::now(), Writers::start(&etcd, seed).await);
     sleep(length / 4).await;
     let (calm, mut old) = (writers.revision(), 2);
-    until("the calm part is stored", || stored(&agents) >= calm as f64).await;
+    until_stored(&agents, calm).await;
     google.set(FAULTS);
     for step in (0..).take_while(|_| began.elapsed() < length) {
         let client = etcd.client();
@@ -76,7 +90,7 @@ async fn soak(version: &str) {
     }
     let (acknowledged, seconds) = (writers.finish().await, began.elapsed().as_secs());
     let last = acknowledged.last();
-    until("all is stored", || stored(&agents) >= last as f64).await;
+    until_stored(&agents, last).await;
     google.set(Faults::default());
     until("the spools are empty", || {
         agents.iter().all(|agent| agent.metric("holdfast_log_spool_bytes") == Some(0.0))
