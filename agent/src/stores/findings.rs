@@ -7,6 +7,7 @@
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::metrics::{gauge, seconds};
+use crate::vaults::KeyFileDigest;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict, assess};
 use holdfast_restore::control_plane::coverage::StoredNodes;
@@ -157,7 +158,10 @@ pub(crate) async fn look(context: &Context, vault: &mut Option<Vault>) {
 pub(crate) async fn watch(context: &Context, link: &LogLink) {
     let (mut commits, mut requests) = (link.head.subscribe(), link.check_wanted.subscribe());
     let (mut vault, shared) = (None, &context.shared);
+    let mut key_file = KeyFileDigest::of(&context.config.vault);
     loop {
+        // With the old keys, files that were stored since a rotation would look lost.
+        vault = context.open_with_new_keys(&mut key_file).await.or(vault);
         let known = shared.lock().state.damaged.len();
         // Without a witness, a round comes first.
         if context.witness().is_some() {
