@@ -3,8 +3,8 @@
 
 use holdfast_peers::peer;
 use object_store::ClientOptions;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer};
-use object_store::client::{HttpConnector, HttpRequest, ReqwestConnector};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer, AwsCredential};
+use object_store::client::{HttpClient, HttpConnector, HttpRequest, ReqwestConnector};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -38,6 +38,8 @@ pub struct S3 {
     folder: TempDir,
     port: u16,
     kind: Kind,
+    /// Making a client reads all of the system's certificates, which takes longer than a request.
+    http: HttpClient,
     /// Access key id.
     pub access_key: String,
     /// Secret access key.
@@ -68,7 +70,9 @@ impl S3 {
             .stderr(log)
             .spawn()
             .unwrap_or_else(|error| panic!("{kind:?}: {error}"));
-        let mut s3 = S3 { child, folder, port, kind, access_key, secret_key };
+        let options = ClientOptions::new().with_allow_http(true).with_pool_max_idle_per_host(0);
+        let http = ReqwestConnector::default().connect(&options).expect("a client");
+        let mut s3 = S3 { child, folder, port, kind, http, access_key, secret_key };
         s3.wait_ready().await;
         for bucket in buckets {
             s3.create_bucket(bucket, None).await;
@@ -223,14 +227,11 @@ impl S3 {
         if let Some((name, value)) = header {
             request.headers_mut().insert(name, value.parse().expect("a header's value"));
         }
-        let client = self.client("none");
-        let credential = client.credentials().get_credential().await;
-        AwsAuthorizer::new(&credential.expect("given"), "s3", "us-east-1")
+        let (key_id, secret_key) = (self.access_key.clone(), self.secret_key.clone());
+        AwsAuthorizer::new(&AwsCredential { key_id, secret_key, token: None }, "s3", "us-east-1")
             .try_authorize(&mut request, None)
             .expect("our own request is well formed");
-        let options = ClientOptions::new().with_allow_http(true);
-        let http = ReqwestConnector::default().connect(&options).expect("a client");
-        let answer = http.execute(request).await.map_err(|error| error.to_string())?;
+        let answer = self.http.execute(request).await.map_err(|error| error.to_string())?;
         let status = answer.status().as_u16();
         let body = answer.into_body().bytes().await.map_err(|error| error.to_string())?;
         Ok((status, String::from_utf8_lossy(&body).into_owned()))

@@ -114,9 +114,9 @@ async fn robbed(kind: Kind, extends: bool) -> Result<(), String> {
             format!("holdfast_object_lock_overdue_timestamp_seconds{{store=\"{}\"}}", site.url());
         agent.until(&name, |overdue| overdue > Timestamp::now().as_second() as f64 + 4.0).await;
     }
-    let state = State::of(&etcd).await;
     drop(agent);
     destroy(&s3).await;
+    let state = State::of(&etcd).await;
     etcd.kill().await;
     follow_runbook(&s3, &site).await?;
     let copy = Site::in_store(site.path("vault").to_str().unwrap(), Vec::new());
