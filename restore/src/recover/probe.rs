@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use holdfast_api::client::{self, Client, ClientConfig, ClientError, Mark};
 use holdfast_api::etcdserverpb::{Member, MemberListRequest, RangeRequest, ResponseHeader};
 use holdfast_policies::history::{Sample, Versions};
@@ -157,6 +157,7 @@ impl Contents {
         // That revision may be compacted, or not reached.
         let (is_of_then, versions) = match versions(member, &self.sample, self.revision).await {
             Ok(then) => (true, then),
+            Err(error) if error.code() != Some(tonic::Code::OutOfRange) => return Err(error),
             Err(_) => (false, versions(member, &self.sample, 0).await?),
         };
         let mut found =
@@ -177,7 +178,9 @@ pub async fn versions(
     let asked = sample.marks().into_keys().map(|key| async move {
         member.check("Range", member.kv().range(RangeRequest { key, ..read_at(revision) }).await)
     });
-    let found = try_join_all(asked).await?.into_iter().flat_map(|answer| answer.kvs);
+    // A server may close a connection on which many calls are cancelled, so all are awaited.
+    let answers: Result<Vec<_>, _> = join_all(asked).await.into_iter().collect();
+    let found = answers?.into_iter().flat_map(|answer| answer.kvs);
     Ok(Versions::from_iter(found.map(|own| {
         let content = (own.version, own.lease, &own.value[..]);
         (own.key.to_vec(), Version::of(own.create_revision, own.mod_revision, content))

@@ -26,6 +26,9 @@ const MAX_HEADER_BYTES: u32 = 1024 * 1024;
 /// Flow control window in bytes for streams and connections; grpc-go's windows grow to similar
 /// sizes.
 const WINDOW: u32 = 1024 * 1024;
+/// A connection is closed when this many of its calls were cancelled and still wait to be started.
+/// An ordinary client exceeds the library's 20 when its deadlines pass while the server stalls.
+const MAX_CANCELLED_CALLS: usize = 1024;
 
 /// A function that handles requests.
 pub type Handler = Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
@@ -96,6 +99,7 @@ impl Transport {
             .auto_date_header(false)
             .timer(TokioTimer::new())
             .max_concurrent_streams(config.max_concurrent_streams)
+            .max_pending_accept_reset_streams(MAX_CANCELLED_CALLS)
             .max_header_list_size(MAX_HEADER_BYTES)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)

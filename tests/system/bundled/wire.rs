@@ -12,6 +12,7 @@ use holdfast_api::health::HealthListRequest;
 use holdfast_api::health::health_client::HealthClient;
 use holdfast_api::txn::created_at;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::{Channel, Endpoint};
 
@@ -73,4 +74,33 @@ async fn health_list_matches_upstream() {
     }
     assert_eq!(lists[0], lists[1]);
     assert_eq!(lists[0].statuses.len(), 1);
+}
+
+#[tokio::test]
+async fn a_connection_outlasts_many_cancelled_calls() {
+    let [headers, reset, settings, ping, go_away] = [1, 3, 4, 6, 7];
+    let frame = |kind: u8, flags: u8, stream: u32, body: &[u8]| {
+        [&[0, 0, body.len().try_into().unwrap(), kind, flags][..], &stream.to_be_bytes(), body]
+            .concat()
+    };
+    // POST, http, the path and the content type, in HPACK.
+    let call = b"\x83\x86\x04\x16/etcdserverpb.KV/Range\x0f\x10\x10application/grpc";
+    let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    sent.extend(frame(settings, 0, 0, b""));
+    for stream in (1..400).step_by(2) {
+        sent.extend(frame(headers, 4, stream, call));
+        sent.extend(frame(reset, 0, stream, &8u32.to_be_bytes()));
+    }
+    sent.extend(frame(ping, 0, 0, &[0; 8]));
+    let etcd = Etcd::start(holdfast_peers::any_etcd()).await;
+    let address = etcd.endpoint().replace("http://", "");
+    let mut connection = tokio::net::TcpStream::connect(address).await.unwrap();
+    connection.write_all(&sent).await.unwrap();
+    let mut head = [0; 9];
+    while head[3..5] != [ping, 1] {
+        connection.read_exact(&mut head).await.unwrap();
+        let mut body = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+        connection.read_exact(&mut body).await.unwrap();
+        assert_ne!(head[3], go_away, "{}", body.escape_ascii());
+    }
 }
