@@ -136,6 +136,47 @@ pub fn compare(evidence: &Evidence) -> (Relation, String) {
     (relation, reason)
 }
 
+/// Why an unknown relation may hide a loss of data.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Doubts {
+    /// The source was refused, and has not been backed up since.
+    pub was_refused: bool,
+    /// It has fewer than half of the base's keys, and has compacted what would explain that.
+    pub has_shrunk: bool,
+    /// It is known to have been given its data, so it has not begun anew.
+    pub was_restored: bool,
+}
+
+/// What a backup does with a relation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Admission {
+    /// It continues the lineage.
+    Continue,
+    /// It does so too, but keeps the base and raises an alarm.
+    Suspect,
+    /// The refusal stays, for this reason.
+    Refuse(String),
+    /// The source needs a new lineage for this reason, which only a fork gets.
+    Differs(String),
+}
+
+/// An unknown relation stops no backups, and ends a refusal only beside signs of the same data.
+pub fn admit(evidence: &Evidence, doubts: Doubts) -> Admission {
+    let Doubts { was_refused, has_shrunk, was_restored } = doubts;
+    let shares_nothing =
+        evidence.source.common == 0 && evidence.created.len() as u64 > 2 * MINORITY;
+    let shares_most = !has_shrunk && evidence.source.common * 2 > evidence.compared;
+    match compare(evidence) {
+        (Relation::Same, _) => Admission::Continue,
+        (Relation::Unknown, _) if !was_refused && has_shrunk && shares_nothing => {
+            Admission::Suspect
+        }
+        (Relation::Unknown | Relation::Behind, _) if !was_refused => Admission::Continue,
+        (Relation::Unknown, reason) if !was_restored && !shares_most => Admission::Refuse(reason),
+        (_, reason) => Admission::Differs(reason),
+    }
+}
+
 /// Why the source does not have the base's history.
 fn difference(base: &BaseFacts, source: &SourceFacts) -> Option<String> {
     let SourceFacts { common, changed, vanished, appeared, lowest_changed, .. } = *source;

@@ -10,7 +10,7 @@ use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::Check;
-use holdfast_policies::history::{self, Relation};
+use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_vault::Vault;
 
 impl Round<'_> {
@@ -65,7 +65,6 @@ impl Round<'_> {
 
     /// Asks the whole vault first if agreement with the newest snapshot would prove too little:
     /// after a refusal, if that snapshot is empty, or if a compaction hides where most keys went.
-    /// An unknown relation ends no refusal.
     pub(super) async fn check_doubts(
         &self,
         vault: &mut Vault,
@@ -90,37 +89,30 @@ impl Round<'_> {
             return Ok(None);
         }
         let mut found = Recognition::collect(vault, taken).await?;
-        found.evidence.difference = match history::compare(&found.evidence) {
-            (Relation::Same, _) => None,
-            (Relation::Unknown, _) if !was_refused && has_shrunk && found.shares_nothing() => {
+        // Only a cluster with the vault's data is refused beside a living writer.
+        let was_restored = taken.was_restored() || self.state.refused.is_some();
+        let doubts = Doubts { was_refused, has_shrunk, was_restored };
+        found.evidence.difference = match history::admit(&found.evidence, doubts) {
+            Admission::Continue => None,
+            Admission::Suspect => {
                 let text = format!(
                     "it is not known whether etcd has lost its data: it has fewer than half of the \
                      keys of snapshot {number}, no compared key is unchanged, and it has compacted \
                      its history. If that is not intended, restore that snapshot"
                 );
                 let kept_ms = millis(self.config.agent_policy().retention.lineages);
-                vault
-                    .hold(
-                        number,
-                        "etcd may have lost its data",
-                        self.now_ms.saturating_add(kept_ms),
-                    )
-                    .await?;
+                let until_ms = self.now_ms.saturating_add(kept_ms);
+                vault.hold(number, "etcd may have lost its data", until_ms).await?;
                 alarms.push(Alarm::new(AlarmId::SnapshotFinding, text));
                 None
             }
-            (Relation::Unknown | Relation::Behind, _) if !was_refused => None,
-            (Relation::Unknown, reason)
-                if self.state.refused.is_none()
-                    && !taken.was_restored()
-                    && (has_shrunk || !found.shares_most()) =>
-            {
+            Admission::Refuse(reason) => {
                 self.context.shared.lock().state.unrelated = Some(mark(vault, status));
                 return Err(RoundError::Unrelated {
                     reason: format!("it was refused before, and {reason}"),
                 });
             }
-            (_, reason) => Some(reason),
+            Admission::Differs(reason) => Some(reason),
         };
         Ok(Some(found))
     }

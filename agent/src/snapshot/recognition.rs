@@ -46,17 +46,6 @@ impl Recognition {
         Ok(Recognition { evidence, stored, is_installed: found.is_installed })
     }
 
-    /// Whether no key is unchanged, of more than a few.
-    pub(super) fn shares_nothing(&self) -> bool {
-        self.evidence.source.common == 0
-            && self.evidence.created.len() as u64 > 2 * history::MINORITY
-    }
-
-    /// Whether most of the compared keys are unchanged, as when the right volume is back.
-    pub(super) fn shares_most(&self) -> bool {
-        self.evidence.source.common * 2 > self.evidence.compared
-    }
-
     /// For a cluster that differs after `fork`: fails unless it continues a state of the vault.
     /// Gives the reason for its lineage.
     pub(super) async fn check(

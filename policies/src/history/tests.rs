@@ -112,3 +112,32 @@ proptest! {
         prop_assert_eq!(differing(cluster.beside(&Etcd::default())), Relation::Forked);
     }
 }
+
+#[test]
+fn an_unknown_relation_stops_no_backup_and_ends_no_refusal_by_itself() {
+    let reason = || "it has compacted revision 50".to_owned();
+    for (common, [was_refused, has_shrunk, was_restored], expected) in [
+        (0, [false, false, false], Admission::Continue),
+        (1, [false, true, false], Admission::Continue),
+        (0, [false, true, false], Admission::Suspect),
+        (20, [true, false, false], Admission::Refuse(reason())),
+        (21, [true, true, false], Admission::Refuse(reason())),
+        (21, [true, false, false], Admission::Differs(reason())),
+        (0, [true, true, true], Admission::Differs(reason())),
+    ] {
+        let evidence = Evidence {
+            base: BaseFacts { revision: 50, ..BaseFacts::default() },
+            source: SourceFacts {
+                revision: 90,
+                compact_revision: 80,
+                common,
+                ..SourceFacts::default()
+            },
+            created: vec![2; 40],
+            compared: 40,
+            ..Evidence::default()
+        };
+        let doubts = Doubts { was_refused, has_shrunk, was_restored };
+        assert_eq!(admit(&evidence, doubts), expected, "{common} {doubts:?}");
+    }
+}

@@ -297,8 +297,13 @@ async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
         contents::compact(&etcd.client(), revision).await.unwrap();
         let round = site.run(&once(&site, &[])).await;
         let words = if is_seen_early { "refused before" } else { "whether etcd has lost its data" };
-        assert!(printed(&site, "status -o json").await.contains(words), "{}", round.err);
+        let status = printed(&site, "status -o json").await;
+        assert!(status.contains(words), "{words}: {} {}", status.replace('\n', ""), round.err);
         assert_eq!(printed(&site, "ls route").await.is_empty(), !is_seen_early);
+        site.succeed(&site.on_vault(&["vault", "prune", "--keep-last", "1"])).await;
+        let kept = site.snapshots().await[0]["number"].to_string();
+        let routes = printed(&site, &format!("ls route --snapshot {kept}")).await;
+        assert_eq!(routes.lines().count(), 120);
     }
 }
 
