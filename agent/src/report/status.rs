@@ -159,8 +159,9 @@ fn observations(current: &CurrentState, rounds: &Schedule, plan: &Plan) -> Vec<p
                     add(&seen, millis(plan.renewal * 2 + LEASE_MARGIN));
                 }
                 // Once this agent is gone, the next round of any other takes the place of its own.
+                let was_in_charge = !plan.is_scheduled || plan.has_stopped && !plan.is_standby;
                 if matches!(seen.check, Check::Round | Check::History)
-                    || !is_running && Check::OF_ROUND.contains(&seen.check)
+                    || was_in_charge && Check::OF_ROUND.contains(&seen.check)
                 {
                     add(&Observation { subject: Subject::Cluster, ..seen }, 0);
                 }
@@ -230,10 +231,10 @@ impl StatusWriter {
                     () = check.notified() => {}
                 }
                 let Some(pending): Option<Pending> = latest.borrow_and_update().clone() else {
+                    due = None;
                     continue;
                 };
-                let renewal = Some(pending.plan.renewal)
-                    .filter(|every| !every.is_zero() && pending.needs_renewal());
+                let renewal = pending.renewal();
                 let next = pause.map_or(FIRST_RETRY, |last: Duration| LONGEST_RETRY.min(last * 2));
                 pause = (!pending.store(WRITE_TIMEOUT).await).then_some(next);
                 due = pause
@@ -248,7 +249,7 @@ impl StatusWriter {
 
     /// Writes the current status if it has changed; `in_job`: only if it has other problems.
     pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan, in_job: bool) {
-        let Some(new) = pending(shared, rounds, plan) else { return };
+        let Some(new) = pending(shared, rounds, plan) else { return self.suspend() };
         self.pending.send_if_modified(|known| {
             let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
                 != new.findings()
@@ -261,6 +262,11 @@ impl StatusWriter {
             }
             is_due
         });
+    }
+
+    /// Renews nothing until the next update, since the vault may belong to another cluster.
+    pub(crate) fn suspend(&self) {
+        self.pending.send_if_modified(|known| known.take().is_some());
     }
 
     /// Writes the last status again.
@@ -316,8 +322,11 @@ impl Pending {
             .collect()
     }
 
-    fn needs_renewal(&self) -> bool {
-        self.observations.iter().flatten().any(|seen| seen.lease_ms > 0)
+    /// Each lease is renewed twice before it ends.
+    fn renewal(&self) -> Option<Duration> {
+        let leases = self.observations.iter().flatten().map(|seen| seen.lease_ms.unsigned_abs());
+        let leases = leases.map(Duration::from_millis).filter(|lease| *lease > LEASE_MARGIN);
+        leases.min().map(|lease| lease.saturating_sub(LEASE_MARGIN) / 2)
     }
 
     /// Returns whether it has succeeded.

@@ -1,6 +1,7 @@
 //! `holdfast status` shows a finding during the next job, after a hand-over, and from a standby.
 
 use super::logged::*;
+use super::node_files::{save_control_plane, switch_on};
 use super::recorded::on_vault;
 use super::running::{Agent, QUICK, configure};
 use super::trust::open;
@@ -232,4 +233,42 @@ async fn a_writer_that_returns_names_its_new_epoch() {
     second.ended().await;
     first.stored(write(&etcd.client(), [put("stopped", "", 0)]).await).await;
     until_newest_epoch().await;
+}
+
+#[tokio::test]
+async fn a_standby_that_stops_takes_its_outage_along() {
+    let (_etcd, site, other) = two_nodes().await;
+    let _first = active(&site).await;
+    save_control_plane(&other);
+    switch_on(&other);
+    other.back_up().await;
+    std::fs::remove_file(other.path("node/etc/kubernetes/pki/ca.key")).unwrap();
+    let mut second = Agent::start(&other, &[]);
+    second.logged("Standby").await;
+    until_status(&site, "ca.key", true).await;
+    second.signal("TERM");
+    second.ended().await;
+    let status = on_vault(&site, "status -o json").await.out;
+    assert!(!status.contains("\"Service\""), "{status}");
+}
+
+#[tokio::test]
+async fn a_displaced_writer_does_not_renew_its_outage() {
+    let (etcd, site, other) = two_nodes().await;
+    let chosen = Etcd::start(any_etcd()).await;
+    write(&chosen.client(), [put("chosen", "", 0)]).await;
+    reconfigure(&other, &etcd.endpoint(), &chosen.endpoint());
+    break_replica(&site);
+    let mut first = active(&site).await;
+    until_status(&site, "its replica is away", true).await;
+    let config = other.path("agent.yaml").display().to_string();
+    other.succeed(&["agent", "--once", "--take-over", "--config", &config]).await;
+    let _second = active(&other).await;
+    first.says(503, "--take-over").await;
+    eventually(async || {
+        other.back_up().await;
+        let status = on_vault(&other, "status").await;
+        status.succeeded.then_some(()).ok_or(status.out)
+    })
+    .await;
 }

@@ -49,6 +49,7 @@ impl Agent {
 
     fn command(&self, site: &Site, flags: &[&str]) -> Command {
         let mut command = site.command(&self.config(), &[&["agent"], flags].concat());
+        command.env("HOLDFAST_TEST_TIMINGS", "short");
         if let Some(library) = faketime().filter(|_| site.fakes_clock) {
             command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", site.path("clock"));
             for name in ["FAKETIME_NO_CACHE", "FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT"] {

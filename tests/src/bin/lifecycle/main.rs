@@ -60,8 +60,8 @@ struct Arguments {
     /// Begin no attempt to shorten a failed sequence after this time
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     shrink: u64,
-    /// The longest wait for a backup or an alarm. The alarms of a killed agent last for 135 s
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// The longest wait for a backup or an alarm
+    #[arg(long, value_name = "SECONDS", default_value_t = 180)]
     deadline: u64,
 }
 
