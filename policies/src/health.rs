@@ -85,6 +85,11 @@ pub fn assess(observations: &[Observation], inventory: &Inventory, now_ms: i64) 
             _ => verdict.problems.push(found.clone()),
         }
     }
+    // The last drill, if it was of an older state, is a warning already.
+    let last = verdict.warnings.iter().find(|found| found.check == Check::LastDrill);
+    verdict
+        .notes
+        .retain(|note| last.is_none_or(|last| !note.check.is_drill() || note.at != last.at));
     let has = |check| verdict.problems.iter().any(|problem| problem.check == check);
     let was_checked =
         |seen: &Observation| (seen.check, seen.outcome) == (Check::NewestState, Outcome::Passed);

@@ -12,7 +12,6 @@ use clap::Args;
 use holdfast_agent::config::Config;
 use holdfast_agent::daemon::socket::notify_of_findings;
 use holdfast_agent::vaults::damage;
-use holdfast_policies::health::{Check, Observation, Subject};
 use holdfast_restore::drill::{
     DrillRequest, History, KubernetesOptions, NO_CHECKSUM, Recorded, drill, page, page_of_error,
 };
@@ -228,10 +227,7 @@ async fn report_damage(
     if let Some(number) = snapshot {
         damaged.extend(damage::search(vault, number).await.unwrap_or_default());
     }
-    // From here on the damage belongs to these objects.
-    let searched = snapshot.zip(damaged.first()).map(|(number, one)| {
-        Observation::passed(Check::Integrity, Subject::Snapshot(number), one.found)
-    });
+    let searched = snapshot.and_then(|number| damage::located(number, &damaged));
     if let Ok(points) = Points::find(vault.chain()).await {
         // Selecting it reads its log.
         drop(points.newest().await);

@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// Column in which the values begin.
 const INDENT: usize = 16;
+const ROUND_ADVICE: &str = "What a round has found ends with the next round that does not find it. \
+                            `holdfast agent --once` on that node runs one.";
 
 /// Arguments of `holdfast status`.
 #[derive(Args)]
@@ -258,12 +260,11 @@ fn summary(out: &mut Screen, verdict: &Verdict, age: &str) {
             Check::ControlPlane | Check::Decryption | Check::KeyFile | Check::ApiServer
         )
     });
-    let end = if notes.is_empty() { "." } else { ". Not covered:" };
     let headline = match verdict.recoverable {
         Outcome::Failed => "NOT RECOVERABLE:".to_owned(),
         Outcome::Unknown => format!("NOT KNOWN whether a restore works, and {things} attention:"),
         _ if count == 0 => {
-            format!("RECOVERABLE: the newest snapshot is {age} old, nothing needs attention{end}")
+            format!("RECOVERABLE: the newest snapshot is {age} old, nothing needs attention.")
         }
         _ if is_data_only => format!(
             "ONLY THE DATA can be recovered, to a snapshot {age} old, and {things} attention:"
@@ -277,6 +278,12 @@ fn summary(out: &mut Screen, verdict: &Verdict, age: &str) {
             since => format!(" (since {})", text::time(since)),
         };
         out.paragraph(2, &format!("- {problem}{since}"));
+    }
+    if verdict.failures().any(|found| Check::OF_ROUND.contains(&found.check)) {
+        out.paragraph(0, ROUND_ADVICE);
+    }
+    if !notes.is_empty() {
+        out.paragraph(0, "Not covered:");
     }
     notes.iter().for_each(|note| out.paragraph(2, &format!("- note: {note}")));
 }

@@ -20,7 +20,6 @@ use crate::log::LogLink;
 use crate::report::notes;
 use crate::snapshot::audit::Checksums;
 use crate::stores::{findings, replica};
-use holdfast_policies::health::{Check, Observation, Subject};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -228,11 +227,7 @@ impl Worker {
                     snapshot, damaged = ?found,
                     "Checked every object of the snapshot for damage."
                 );
-                // From here on the damage belongs to these objects.
-                let searched = |one: &DamagedObject| {
-                    Observation::passed(Check::Integrity, Subject::Snapshot(snapshot), one.found)
-                };
-                self.context.observe(found.first().map(searched));
+                self.context.observe(damage::located(snapshot, &found));
                 self.add_damage(found);
             }
             Err(error) => tracing::warn!(

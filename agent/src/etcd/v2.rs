@@ -61,13 +61,17 @@ pub(crate) async fn find(config: &EtcdConfig, client: &Client, version: &str) ->
     join_all(asked).await.into_iter().max().unwrap_or(V2Keys::None)
 }
 
-/// The warning of a round.
-pub(crate) async fn warning(config: &EtcdConfig, client: &Client, version: &str) -> Option<String> {
-    let found = find(config, client, version).await;
-    if let V2Keys::Unknown(endpoint) = &found {
-        tracing::info!(endpoint, "Cannot tell whether this member serves keys of the v2 API.");
+/// The warning of a round. A member that gives no answer does not end an `earlier` one.
+pub(crate) fn warning(found: V2Keys, earlier: &[String]) -> Option<String> {
+    let text = format!("{LEFT_OUT}; {ADVICE}");
+    match found {
+        V2Keys::None => None,
+        V2Keys::Present => Some(text),
+        V2Keys::Unknown(endpoint) => {
+            tracing::info!(endpoint, "Cannot tell whether this member serves keys of the v2 API.");
+            earlier.contains(&text).then_some(text)
+        }
     }
-    (found == V2Keys::Present).then(|| format!("{LEFT_OUT}; {ADVICE}"))
 }
 
 async fn ask(config: &EtcdConfig, endpoint: &str) -> V2Keys {
@@ -129,4 +133,18 @@ async fn request(config: &EtcdConfig, endpoint: &str) -> Result<Response, Error>
         http = http.resolve_to_addrs(url.domain().ok_or("no DNS name")?, &addresses);
     }
     Ok(http.build()?.get(url.join("/v2/keys/?recursive=true")?).send().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_answer_begins_or_ends_the_warning() {
+        let (unknown, raised) = (V2Keys::Unknown(String::new()), warning(V2Keys::Present, &[]));
+        assert!(raised.is_some());
+        assert_eq!(warning(unknown.clone(), &[]), None);
+        assert_eq!(warning(unknown, raised.as_slice()), raised);
+        assert_eq!(warning(V2Keys::None, raised.as_slice()), None);
+    }
 }

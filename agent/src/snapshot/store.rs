@@ -62,8 +62,8 @@ impl Round<'_> {
             );
             alarms.push(Alarm::new(AlarmId::ClockSkew, text));
         }
-        let left_out =
-            v2::warning(&self.config.etcd, &taken.client, &taken.choice.status.version).await;
+        let v2_keys =
+            v2::find(&self.config.etcd, &taken.client, &taken.choice.status.version).await;
         let state = &mut self.context.shared.lock().state;
         let damaged = state.failed_members.iter().filter_map(FailedMember::alarm);
         alarms.extend(damaged.map(|text| Alarm::new(AlarmId::DamagedMember, text)));
@@ -79,7 +79,7 @@ impl Round<'_> {
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
             alarms,
-            warnings: Vec::from_iter(left_out),
+            warnings: Vec::from_iter(v2::warning(v2_keys, &state.round_warnings)),
             verdicts,
             lost: lost.unwrap_or_default(),
         };

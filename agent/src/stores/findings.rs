@@ -33,8 +33,13 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
     if seen.covered.is_none_or(|(known, at)| known != head || at.elapsed() > poll * SLOWER) {
         match control_plane(context, chain, &seen.evidence).await {
             Ok(found) => (seen.control_plane, seen.covered) = (found, Some((head, began))),
-            // What was known stays. The store's monitor reports a snapshot that does not open.
-            Err(error) => tracing::debug!(%error, "Cannot check the control plane's files."),
+            // The failures stay. The store's monitor reports a snapshot that does not open.
+            Err(error) => {
+                let text = format!("it is not known whether the control plane recovers: {error}");
+                let unknown = Observation::unknown(Check::ControlPlane, Subject::Cluster, text);
+                seen.control_plane.retain(|found| found.outcome == Outcome::Failed);
+                seen.control_plane.push(unknown);
+            }
         }
     }
     seen.read = Some((head, began));
@@ -110,6 +115,9 @@ pub(crate) async fn examine(
     from: u64,
 ) -> Result<Verdict, ChainError> {
     let verdict = learn(context, vault.chain()).await?;
+    if verdict.damage.is_empty() {
+        return Ok(verdict);
+    }
     context.observe(damage::examine(vault, &verdict, from).await);
     Ok(judge(context, vault.chain()))
 }

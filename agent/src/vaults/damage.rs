@@ -113,6 +113,11 @@ pub async fn search(vault: &mut Vault, number: u64) -> Result<Vec<DamagedObject>
     Ok(of_findings(vault.chain(), &report.findings))
 }
 
+/// Ends the failure of a snapshot if a [`search`] has `found` the objects that it belongs to.
+pub fn located(snapshot: u64, found: &[DamagedObject]) -> Option<Observation> {
+    Some(Observation::passed(Check::Integrity, Subject::Snapshot(snapshot), found.first()?.found))
+}
+
 /// Their ids.
 pub fn ids(damaged: &[DamagedObject]) -> BTreeSet<ObjectId> {
     damaged.iter().filter_map(|one| one.id.parse().ok()).collect()

@@ -46,6 +46,15 @@ fn what_was_not_checked_is_not_good() {
 }
 
 #[test]
+fn a_failed_drill_of_an_older_snapshot_is_listed_once() {
+    let older = failed(Check::Drill, Subject::Snapshot(3), 1);
+    let mut all = vec![older, failed(Check::LastDrill, Subject::Cluster, 1)];
+    assert_eq!((judged(&all).warnings.len(), judged(&all).notes.len()), (1, 0));
+    all.push(passed(Check::LastDrill, Subject::Cluster, 2));
+    assert_eq!((judged(&all).warnings.len(), judged(&all).notes.len()), (0, 1));
+}
+
+#[test]
 fn a_wrong_clock_ends_no_failure() {
     let stands = |failure: (u64, i64), pass: (u64, i64)| {
         let stamp = |(commit, time_ms)| Stamp { commit, time_ms };

@@ -92,10 +92,11 @@ pub fn of_record(record: &AgentRecord, now_ms: i64) -> Vec<Observation> {
     let Status { host, observations, overdue_ms, .. } = match &record.content {
         Ok(content) => content,
         Err(error) => {
-            return vec![unknown(format!(
-                "the findings in {} are not known: {error}",
-                record.object.name
-            ))];
+            let lost = format!("the findings in {} are not known: {error}", record.object.name);
+            let text = "findings that cannot be read may name damage; the next backup or drill \
+                        checks the newest snapshot";
+            let damage = Observation::unknown(Check::Integrity, Subject::Cluster, text);
+            return vec![unknown(lost), Observation { at: Stamp::time(written_ms), ..damage }];
         }
     };
     let mut all = Vec::from_iter(observations.iter().map(|seen| seen.read(host, written_ms)));

@@ -173,7 +173,7 @@ async fn every_output_shows_each_fault_whoever_finds_it() {
 
 #[tokio::test]
 async fn damage_that_was_found_elsewhere_spares_the_sound_snapshot_and_is_stored_again() {
-    for finder in ["drill", "vault check", "a drill of an earlier version"] {
+    for finder in ["drill", "vault check", "a drill of an earlier version", "lost findings"] {
         let (etcd, site) = cluster().await;
         let sound = site.snapshots().await[0]["number"].to_string();
         let _damaged = damage_a_new_segment(&etcd, &site).await;
@@ -184,6 +184,12 @@ async fn damage_that_was_found_elsewhere_spares_the_sound_snapshot_and_is_stored
         site.back_up().await;
         if finder.starts_with("a ") {
             vault.report(&Report { snapshot, ..Report::default() }).await.unwrap();
+        } else if finder == "lost findings" {
+            assert!(!on_vault(&site, "vault check").await.succeeded);
+            for (file, _) in files(&site.path("vault"), "/agents/") {
+                std::fs::write(file, "no findings").unwrap();
+            }
+            assert_eq!(json(&site, "status").await["verdict"], "unknown");
         } else {
             assert!(!on_vault(&site, finder).await.succeeded);
             assert_eq!(json(&site, "status").await["recoverable"], false, "{finder}");
@@ -200,6 +206,21 @@ async fn damage_that_was_found_elsewhere_spares_the_sound_snapshot_and_is_stored
         site.back_up().await;
         assert!(restores(&sound).await && restores("latest").await, "{finder}");
     }
+}
+
+#[tokio::test]
+async fn a_prune_by_hand_does_not_count_a_snapshot_that_lacks_an_object() {
+    let (etcd, site) = cluster().await;
+    let before = files(&site.path("vault"), "/seg/");
+    write(&etcd.client(), [put("later", "", 0)]).await;
+    site.back_up().await;
+    for (file, _) in files(&site.path("vault"), "/seg/") {
+        if !before.contains_key(&file) {
+            std::fs::remove_file(file).unwrap();
+        }
+    }
+    let plan = printed(&site, "vault prune --keep-last 1 --dry-run").await;
+    assert!(plan.contains("Broken, so not counted") && !plan.contains("forget"), "{plan}");
 }
 
 #[tokio::test]
