@@ -96,8 +96,8 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
                 chain.catalogue().get(selected.number).map_or(0, CatalogueEntry::moment_ms);
             Ok(selected.with_warnings(Vec::from_iter(shortfall(known_ms, time_ms))))
         }
-        Some(own @ Selector::Revision(revision)) if chain.head().log_epochs().is_empty() => {
-            Ok(with_history_warning(chain, &[], select_in(chain, own)?, revision))
+        Some(Selector::Revision(revision)) => {
+            Points::find(chain).await?.at_revision(revision, None).await
         }
         _ if chain.head().log_epochs().is_empty() => {
             Ok(select_in(chain, selector.unwrap_or_default())?)
@@ -106,9 +106,6 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
             Ok(select_in(chain, snapshot)?)
         }
         None => Points::find(chain).await?.newest().await,
-        Some(Selector::Revision(revision)) => {
-            Points::find(chain).await?.at_revision(revision, None).await
-        }
         Some(Selector::Time(time_ms)) => Points::find(chain).await?.at_time(time_ms).await,
     }
 }
@@ -257,6 +254,7 @@ impl<'a> Points<'a> {
                 lineage.iter().any(|entry| fetch::candidate(entry).contains(revision));
             if let Some(base) = lineage.iter().find(|entry| entry.revision <= revision)
                 && base.revision < revision
+                && !chain.head().log_epochs().is_empty()
                 && !(is_contained
                     && chain.head().has_failed_audit(&base.lineage_id, base.revision, revision))
             {

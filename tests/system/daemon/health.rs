@@ -209,10 +209,10 @@ async fn damage_that_was_found_elsewhere_spares_the_sound_snapshot_and_is_stored
 }
 
 #[tokio::test]
-async fn a_prune_by_hand_does_not_count_a_snapshot_that_lacks_an_object() {
+async fn neither_a_prune_nor_a_revision_counts_on_a_snapshot_that_lacks_an_object() {
     let (etcd, site) = cluster().await;
     let before = files(&site.path("vault"), "/seg/");
-    write(&etcd.client(), [put("later", "", 0)]).await;
+    let revision = write(&etcd.client(), [put("later", "value", 0)]).await;
     site.back_up().await;
     for (file, _) in files(&site.path("vault"), "/seg/") {
         if !before.contains_key(&file) {
@@ -221,6 +221,10 @@ async fn a_prune_by_hand_does_not_count_a_snapshot_that_lacks_an_object() {
     }
     let plan = printed(&site, "vault prune --keep-last 1 --dry-run").await;
     assert!(plan.contains("Broken, so not counted") && !plan.contains("forget"), "{plan}");
+    assert!(!on_vault(&site, "vault check").await.succeeded);
+    write(&etcd.client(), [delete("later")]).await;
+    site.back_up().await;
+    assert_eq!(printed(&site, &format!("get later --revision {revision}")).await, "value");
 }
 
 #[tokio::test]
