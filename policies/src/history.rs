@@ -79,8 +79,6 @@ pub struct Evidence {
     pub difference: Option<String>,
     /// The revisions that created the base's keys, or an even sample of them.
     pub created: Vec<i64>,
-    /// The number of keys in a sample.
-    pub compared: u64,
     /// A revision up to which another comparison has found a shared past.
     pub shared_through: i64,
     /// The revision of the vault's first snapshot that has records.
@@ -112,7 +110,7 @@ pub enum Relation {
 
 /// The relation and, unless it is `Same`, the reason.
 pub fn compare(evidence: &Evidence) -> (Relation, String) {
-    let Evidence { base, source, created, .. } = evidence;
+    let Evidence { base, source, .. } = evidence;
     let Some(reason) = difference(base, source).or_else(|| evidence.difference.clone()) else {
         return if source.raft_index < base.raft_index || source.revision < base.revision {
             (Relation::Behind, positions(base, source))
@@ -122,15 +120,14 @@ pub fn compare(evidence: &Evidence) -> (Relation, String) {
             (Relation::Same, String::new())
         };
     };
-    let fork = source.fork().max(evidence.shared_through);
-    let kept = created.iter().filter(|created| **created <= fork).count() as u64;
+    let (fork, (kept, lost)) = (evidence.fork(), evidence.kept_and_lost());
     let holds_snapshot = evidence.first_snapshot.is_some_and(|revision| revision <= fork);
     let may_lack = if holds_snapshot { kept.max(MINORITY) } else { kept };
     let relation = match () {
         () if evidence.is_vault_empty || evidence.is_copy => Relation::Forked,
         () if evidence.is_empty => Relation::Empty,
         () if fork == 0 && source.common == 0 => Relation::Foreign,
-        () if created.len() as u64 - kept > may_lack => Relation::Empty,
+        () if lost > may_lack => Relation::Empty,
         () => Relation::Forked,
     };
     (relation, reason)
@@ -139,12 +136,14 @@ pub fn compare(evidence: &Evidence) -> (Relation, String) {
 /// Why an unknown relation may hide a loss of data.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Doubts {
-    /// The source was refused, and has not been backed up since.
+    /// This agent has seen the source differ, and has not backed it up since.
+    pub has_differed: bool,
+    /// An agent has refused a cluster with the source's id since the last backup.
     pub was_refused: bool,
-    /// It has fewer than half of the base's keys, and has compacted what would explain that.
+    /// The source has fewer than half as many keys as the base.
     pub has_shrunk: bool,
-    /// It is known to have been given its data, so it has not begun anew.
-    pub was_restored: bool,
+    /// It cannot have begun anew without a difference that shows.
+    pub has_old_data: bool,
 }
 
 /// What a backup does with a relation.
@@ -160,20 +159,18 @@ pub enum Admission {
     Differs(String),
 }
 
-/// An unknown relation stops no backups, and ends a refusal only beside signs of the same data.
+/// An unknown relation is measured like a difference, by the keys from the shared past. Too few of
+/// them keep a refusal up. They begin none, since an application may replace most of its keys.
 pub fn admit(evidence: &Evidence, doubts: Doubts) -> Admission {
-    let Doubts { was_refused, has_shrunk, was_restored } = doubts;
-    let shares_nothing =
-        evidence.source.common == 0 && evidence.created.len() as u64 > 2 * MINORITY;
-    let shares_most = !has_shrunk && evidence.source.common * 2 > evidence.compared;
-    match compare(evidence) {
-        (Relation::Same, _) => Admission::Continue,
-        (Relation::Unknown, _) if !was_refused && has_shrunk && shares_nothing => {
-            Admission::Suspect
-        }
-        (Relation::Unknown | Relation::Behind, _) if !was_refused => Admission::Continue,
-        (Relation::Unknown, reason) if !was_restored && !shares_most => Admission::Refuse(reason),
-        (_, reason) => Admission::Differs(reason),
+    let Doubts { has_differed, was_refused, has_shrunk, has_old_data } = doubts;
+    let ((relation, reason), (kept, lost)) = (compare(evidence), evidence.kept_and_lost());
+    let may_be_new = relation == Relation::Unknown && lost > kept && !has_old_data;
+    match relation {
+        Relation::Same => Admission::Continue,
+        _ if may_be_new && (has_differed || was_refused) => Admission::Refuse(reason),
+        _ if may_be_new && has_shrunk && lost > 2 * MINORITY => Admission::Suspect,
+        Relation::Unknown | Relation::Behind if !has_differed => Admission::Continue,
+        _ => Admission::Differs(reason),
     }
 }
 
@@ -218,6 +215,18 @@ fn positions(base: &BaseFacts, source: &SourceFacts) -> String {
     };
     let now = text(source.revision, source.raft_index, source.raft_term);
     format!("it is at {now} and was at {}", text(base.revision, base.raft_index, base.raft_term))
+}
+
+impl Evidence {
+    fn fork(&self) -> i64 {
+        self.source.fork().max(self.shared_through)
+    }
+
+    /// How many of the base's keys stem from the shared past, and how many do not.
+    fn kept_and_lost(&self) -> (u64, u64) {
+        let kept = self.created.iter().filter(|created| **created <= self.fork()).count();
+        (kept as u64, (self.created.len() - kept) as u64)
+    }
 }
 
 impl SourceFacts {

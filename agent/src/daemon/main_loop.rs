@@ -188,17 +188,17 @@ impl Daemon {
             self.publish(now);
             event = self.next_event(signals, &mut requests, watchdog).await;
         }
-        let role = self.link.role();
+        let was_active = self.link.role() == Role::Active;
         // Before the threads end, and their outages with them.
         outage::remember(&self.context.shared);
         background.stop().await;
         self.save_state();
-        if role == Role::Active || role == Role::Standby && self.is_stopping {
+        if was_active {
             // With the last log object, so that its loss would show.
             self.log_end = None;
             self.status.suspend();
-            let (is_standby, rounds) = (role == Role::Standby, self.context.rounds());
-            let plan = Plan { has_stopped: true, is_standby, ..self.plan(Timestamp::now()) };
+            let plan = Plan { has_stopped: true, is_standby: false, ..self.plan(Timestamp::now()) };
+            let rounds = self.context.rounds();
             let writing = status::write_once(&self.context.shared, &rounds, plan);
             let _ = tokio::time::timeout(LAST_STATUS_LIMIT, writing).await;
         }
@@ -451,7 +451,10 @@ impl Daemon {
         if is_settled || !*self.link.is_in_round.borrow() {
             self.save_state();
             let plan = self.plan(now);
-            if self.link.role() == Role::Undecided && self.link.is_outsider() {
+            if self.link.role() == Role::Undecided
+                && self.link.is_outsider()
+                && !self.context.shared.lock().state.has_lost_data()
+            {
                 self.status.suspend();
             } else if has_looked {
                 self.status.update(

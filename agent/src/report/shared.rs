@@ -4,7 +4,7 @@ use super::health::Health;
 use super::outage::Part;
 use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
-use holdfast_policies::health::{Check, Observation, Outcome, standing};
+use holdfast_policies::health::{Check, Observation, Outcome, Subject};
 use holdfast_restore::evidence::{Evidence, of_record};
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::Chain;
@@ -36,13 +36,23 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// The checks with a failure that stands in the object of any agent.
-    pub(crate) fn failed_checks(&self, now_ms: i64) -> Vec<Check> {
+    /// The failures that stand in the object of any agent.
+    pub(crate) fn failures(&self, now_ms: i64) -> Vec<Observation> {
         let all =
             Vec::from_iter(self.evidence.records.iter().flat_map(|one| of_record(one, now_ms)));
-        let failed =
-            standing(&all, now_ms).into_iter().filter(|one| one.outcome == Outcome::Failed);
-        failed.map(|found| found.check).collect()
+        let stands =
+            |one: &&Observation| one.outcome == Outcome::Failed && one.stands(&all, now_ms);
+        all.iter().filter(stands).cloned().collect()
+    }
+
+    /// Whether an agent has refused a cluster with this id, and none has completed a round since.
+    pub(crate) fn is_refused(&self, cluster_id: &str, now_ms: i64) -> bool {
+        let mut failures = self.failures(now_ms);
+        failures.retain(|one| one.check == Check::History && one.subject == Subject::Cluster);
+        self.evidence.records.iter().flat_map(|record| &record.content).any(|record| {
+            record.refused_cluster == cluster_id
+                && failures.iter().any(|one| one.agent == record.agent)
+        })
     }
 }
 

@@ -425,6 +425,13 @@ impl AgentState {
         own.is_cluster_of(self.refused.as_ref()) || own.is_cluster_of(self.unrelated.as_ref())
     }
 
+    /// Whether the cluster that it has followed continues no state of the vault any more.
+    pub(crate) fn has_lost_data(&self) -> bool {
+        self.followed.as_ref().is_some_and(|own| {
+            self.unrelated.as_ref().is_some_and(|refused| refused.lineage == own.lineage)
+        })
+    }
+
     /// Records that the cluster may have been given up for lost meanwhile.
     pub fn lose_contact(&mut self) {
         self.followed.iter_mut().for_each(|followed| followed.raft_term = 0);

@@ -125,6 +125,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
             ..LogPosition::default()
         }),
         has_stopped: plan.has_stopped,
+        refused_cluster: state.unrelated.clone().unwrap_or_default().cluster_id,
         locked_stores: plan.locked_stores,
         lock_margin_ms: plan.lock_margin_ms,
         last_round: last_round(current),
@@ -159,9 +160,8 @@ fn observations(current: &CurrentState, rounds: &Schedule, plan: &Plan) -> Vec<p
                     add(&seen, millis(plan.renewal * 2 + LEASE_MARGIN));
                 }
                 // Once this agent is gone, the next round of any other takes the place of its own.
-                let was_in_charge = !plan.is_scheduled || plan.has_stopped && !plan.is_standby;
                 if matches!(seen.check, Check::Round | Check::History)
-                    || was_in_charge && Check::OF_ROUND.contains(&seen.check)
+                    || !is_running && Check::OF_ROUND.contains(&seen.check)
                 {
                     add(&Observation { subject: Subject::Cluster, ..seen }, 0);
                 }
@@ -303,7 +303,7 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
         || !status.problems.is_empty()
         || own.iter().any(|seen| Check::named(&seen.check) == Check::Integrity)
         || records.iter().any(|one| one.agent == status.agent)
-        || !current.seen.failed_checks(now.as_millisecond()).is_empty();
+        || !current.seen.failures(now.as_millisecond()).is_empty();
     Some(Pending {
         access,
         status,

@@ -9,9 +9,10 @@ use crate::log::rival::{self, Rule};
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
-use holdfast_policies::health::Check;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_vault::Vault;
+use holdfast_vault::restorable::Restorable;
+use std::ops::Range;
 
 impl Round<'_> {
     /// Fails unless the cluster may begin a lineage. Gives whether that lineage is confirmed.
@@ -76,29 +77,37 @@ impl Round<'_> {
             return Ok(None);
         };
         let (status, now) = (&taken.choice.status, taken.content.source().facts());
-        let has_shrunk = now.compact_revision > latest.revision
-            && now.key_count * 2 < latest.record_count
-            && now.key_count * 2 < vault.newest_facts().await?.key_count;
-        // The vault remembers a refusal for agents without a state, but not whose it was: a wiped
-        // member has the id of its cluster.
-        let failed = self.context.shared.lock().seen.failed_checks(self.now_ms);
-        let was_refused = self.state.was_refused(&mark(vault, status))
-            || has_shrunk && failed.contains(&Check::History);
-        let number = latest.number;
-        if self.takes_over || !was_refused && !has_shrunk && latest.record_count > 0 {
+        let (own, incident, number) = (mark(vault, status), self.link.incident(), latest.number);
+        let left = incident.as_ref().and_then(|open| open.left_lineage.as_ref());
+        let has_differed = self.state.was_refused(&own) || left == Some(&latest.lineage_id);
+        let was_refused = self.context.shared.lock().seen.is_refused(&own.cluster_id, self.now_ms);
+        let is_compacted = now.compact_revision > latest.revision;
+        let is_far_below = |keys| is_compacted && now.key_count * 2 < keys;
+        let has_shrunk = is_far_below(latest.record_count)
+            && is_far_below(vault.newest_facts().await?.key_count);
+        let is_doubted = has_differed || was_refused || has_shrunk || latest.record_count == 0;
+        // The log may have far more keys than the snapshot.
+        let hidden = latest.revision + 1..now.compact_revision;
+        if self.takes_over || !is_doubted && !log_ends_in(vault, hidden).await {
             return Ok(None);
         }
         let mut found = Recognition::collect(vault, taken).await?;
+        let has_shrunk = has_shrunk || is_far_below(found.evidence.created.len() as u64);
+        if !is_doubted && !has_shrunk {
+            return Ok(None);
+        }
         // Only a cluster with the vault's data is refused beside a living writer.
-        let was_restored = taken.was_restored() || self.state.refused.is_some();
-        let doubts = Doubts { was_refused, has_shrunk, was_restored };
+        let has_old_data =
+            taken.was_restored() || found.is_installed || self.state.refused.is_some();
+        let doubts = Doubts { has_differed, was_refused, has_shrunk, has_old_data };
         found.evidence.difference = match history::admit(&found.evidence, doubts) {
             Admission::Continue => None,
             Admission::Suspect => {
                 let text = format!(
                     "it is not known whether etcd has lost its data: it has fewer than half of the \
-                     keys of snapshot {number}, no compared key is unchanged, and it has compacted \
-                     its history. If that is not intended, restore that snapshot"
+                     keys of revision {}, and has compacted its history. If that is not intended, \
+                     restore that revision; snapshot {number} is kept",
+                    found.evidence.base.revision
                 );
                 let kept_ms = millis(self.config.agent_policy().retention.lineages);
                 let until_ms = self.now_ms.saturating_add(kept_ms);
@@ -107,7 +116,7 @@ impl Round<'_> {
                 None
             }
             Admission::Refuse(reason) => {
-                self.context.shared.lock().state.unrelated = Some(mark(vault, status));
+                self.context.shared.lock().state.unrelated = Some(own);
                 return Err(RoundError::Unrelated {
                     reason: format!("it was refused before, and {reason}"),
                 });
@@ -116,6 +125,16 @@ impl Round<'_> {
         };
         Ok(Some(found))
     }
+}
+
+/// Whether the log after the newest snapshot is known to end in one of these revisions.
+#[holdfast_vault::boxed(?Send)]
+async fn log_ends_in(vault: &Vault, revisions: Range<i64>) -> bool {
+    if revisions.is_empty() || vault.head().log_epochs().is_empty() {
+        return false;
+    }
+    let end = Restorable::find(vault.chain()).await.ok().and_then(|found| found.recovery_point());
+    end.is_some_and(|end| revisions.contains(&end.revision))
 }
 
 /// The cluster, with the vault's lineage.

@@ -21,7 +21,7 @@ pub(super) struct Recognition {
     pub(super) evidence: Evidence,
     stored: Restorable,
     /// The cluster has Kubernetes objects, whose UIDs nobody writes a second time.
-    is_installed: bool,
+    pub(super) is_installed: bool,
 }
 
 impl Recognition {

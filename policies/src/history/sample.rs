@@ -103,7 +103,6 @@ impl Sample {
                 }
             }
         }
-        evidence.compared = marks.len() as u64;
         evidence.created = self.spread.values().map(|(_, mark)| mark.created).collect();
         (evidence.base.revision, evidence.source) = (end, source);
         (evidence, lead.max(0).unsigned_abs())

@@ -115,29 +115,23 @@ proptest! {
 
 #[test]
 fn an_unknown_relation_stops_no_backup_and_ends_no_refusal_by_itself() {
-    let reason = || "it has compacted revision 50".to_owned();
-    for (common, [was_refused, has_shrunk, was_restored], expected) in [
-        (0, [false, false, false], Admission::Continue),
-        (1, [false, true, false], Admission::Continue),
-        (0, [false, true, false], Admission::Suspect),
-        (20, [true, false, false], Admission::Refuse(reason())),
-        (21, [true, true, false], Admission::Refuse(reason())),
-        (21, [true, false, false], Admission::Differs(reason())),
-        (0, [true, true, true], Admission::Differs(reason())),
+    use Admission::{Continue, Differs, Refuse, Suspect};
+    let seeded = Etcd::default().with_keys(0..12, "fixed");
+    let vault = seeded.with_keys(12..72, "ours");
+    let compacted = |past: &Etcd| {
+        let busy = past.after(&[(500, false); 100], "").with_keys(71..72, "later");
+        Etcd { is_compacted: true, ..busy }.beside(&vault)
+    };
+    let (none, reason) = (Doubts::default(), || "it has compacted revision 73".to_owned());
+    let differed = Doubts { has_differed: true, ..none };
+    for (doubts, wiped, intact) in [
+        (none, Continue, Continue),
+        (Doubts { has_shrunk: true, ..none }, Suspect, Continue),
+        (Doubts { was_refused: true, ..none }, Refuse(reason()), Continue),
+        (differed, Refuse(reason()), Differs(reason())),
+        (Doubts { has_old_data: true, ..differed }, Differs(reason()), Differs(reason())),
     ] {
-        let evidence = Evidence {
-            base: BaseFacts { revision: 50, ..BaseFacts::default() },
-            source: SourceFacts {
-                revision: 90,
-                compact_revision: 80,
-                common,
-                ..SourceFacts::default()
-            },
-            created: vec![2; 40],
-            compared: 40,
-            ..Evidence::default()
-        };
-        let doubts = Doubts { was_refused, has_shrunk, was_restored };
-        assert_eq!(admit(&evidence, doubts), expected, "{common} {doubts:?}");
+        assert_eq!(admit(&compacted(&seeded), doubts), wiped, "{doubts:?}");
+        assert_eq!(admit(&compacted(&vault), doubts), intact, "{doubts:?}");
     }
 }

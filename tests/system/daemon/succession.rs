@@ -308,6 +308,40 @@ async fn a_compaction_lets_no_emptied_cluster_pass_an_agent_without_a_state() {
 }
 
 #[tokio::test]
+async fn equal_first_keys_and_a_compaction_hide_no_loss_of_what_only_the_log_has() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    active(&site).await.stored(put_routes(&etcd).await).await;
+    wipe(&mut etcd, &site).await;
+    put_each(&etcd, &["first", "gone"]).await;
+    write(&etcd.client(), [delete("gone")]).await;
+    contents::compact(&etcd.client(), put_each(&etcd, &["alive"; 30]).await).await.unwrap();
+    Agent::start(&site, &[]).logged("whether etcd has lost its data").await;
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_daemon_binds_a_new_agent_however_many_keys_were_written() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut agent = active(&site).await;
+    agent.stored(put_routes(&etcd).await).await;
+    etcd.kill().await;
+    std::fs::remove_dir_all(etcd.data_dir()).unwrap();
+    etcd.boot().await;
+    holdfast_tests::workload::eventually(async || {
+        let status = printed(&site, "status -o json").await;
+        status.contains("etcd is empty").then_some(()).ok_or(status)
+    })
+    .await;
+    drop(agent);
+    put_each(&etcd, &["first"; 30]).await;
+    let others = (0..120).map(|key| put(&format!("other {key}"), "", 0));
+    contents::compact(&etcd.client(), write(&etcd.client(), others).await).await.unwrap();
+    let other = site.neighbour();
+    assert!(other.refuse(&once(&other, &[])).await.contains("it was refused before"));
+}
+
+#[tokio::test]
 async fn the_right_volume_is_followed_again_also_after_a_compaction() {
     let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     put_routes(&etcd).await;
