@@ -161,11 +161,12 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         arguments.which.select(vault.chain()),
         VaultPlace::warn_of_hidden(&vault, LogSearch::Whole)
     );
-    let is_recorded = !arguments.no_record && !is_replica && is_present;
+    let records_damage = !arguments.no_record && is_present;
+    let is_recorded = records_damage && !is_replica;
     let newest = vault.chain().catalogue().latest().map(|newest| newest.number);
     let wanted = newest.filter(|_| arguments.which.is_default());
     if selected.is_err() {
-        report_damage(&mut vault, wanted, agent.as_deref(), is_recorded).await;
+        report_damage(&mut vault, wanted, agent.as_deref(), records_damage).await;
     }
     let selected = selected?;
     let is_newest = arguments.which.is_default()
@@ -185,9 +186,9 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         point::open(&mut vault, &request.selected).await.map_or(0, |reader| reader.fetch_bytes());
     let progress = Progress::reading("Restoring", vault.store(), total);
     let mut report = drill(&mut vault, &request).await?;
-    report.notes.extend(
-        is_replica.then(|| Note::remark("this store is a replica, to which nothing is written")),
-    );
+    report
+        .notes
+        .extend(is_replica.then(|| Note::remark("this store is a replica, which takes no report")));
     report.notes.extend((!has_checksum).then(|| Note::new(NoteKind::NoChecksum, NO_CHECKSUM)));
     drop(progress);
     if is_recorded && !matches!(report.recorded, Recorded::InCommit(_)) {
@@ -196,7 +197,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     if !report.passed() {
         // An earlier snapshot and the log stand in for a broken one.
         let suspect = damage::suspected_by(&report).or(wanted.filter(|newest| *newest != number));
-        report_damage(&mut vault, suspect, agent.as_deref(), is_recorded).await;
+        report_damage(&mut vault, suspect, agent.as_deref(), records_damage).await;
     }
     if let (Some(directory), Recorded::InCommit(_)) = (agent, &report.recorded) {
         // Without this, the agent notices the report a little later.

@@ -8,9 +8,9 @@ use clap::Args;
 use futures::future::join_all;
 use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint};
-use holdfast_restore::text;
-use holdfast_vault::Vault;
+use holdfast_restore::{evidence, text};
 use holdfast_vault::locks::WeakestLock;
+use holdfast_vault::{Vault, agents};
 
 use holdfast_agent::config::VaultConfig;
 use holdfast_policies::duration::millis;
@@ -52,7 +52,11 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         let (suspects, now) = (place.suspects(&vault), now_ms());
         let progress = Progress::reading("Checking", vault.store(), 0);
         let in_replica = async |replica| {
-            let look = async |copy: &Vault| Ok(Holdings::find(copy.chain(), &suspects).await?);
+            let look = async |copy: &Vault| {
+                let recorded =
+                    evidence::suspects(copy.chain(), &agents::read(copy.access()).await?);
+                Ok(Holdings::find(copy.chain(), &[&suspects[..], &recorded].concat()).await?)
+            };
             let holdings = replicas::read(&vault, replica, look).await;
             StorePoint { address: replica.address.to_string(), holdings }
         };

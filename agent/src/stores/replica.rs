@@ -12,9 +12,10 @@ use crate::report::outage::Part;
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_policies::health::Check;
+use holdfast_restore::evidence;
 use holdfast_vault::copy::{CopyError, CopyMode};
 use holdfast_vault::log::store_verified;
-use holdfast_vault::{Store, StoreError, Vault};
+use holdfast_vault::{Store, StoreError, Vault, agents};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -166,7 +167,14 @@ impl Replica<'_> {
             None => vault.insert(self.context.open_vault().await?),
         };
 
-        let suspects = notes::suspects(&self.context.config.state_directory, vault.chain());
+        let mut suspects = notes::suspects(&self.context.config.state_directory, vault.chain());
+        // A store that cannot be listed fails the copy too, with a better message.
+        let mut findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
+        findings.retain(|record| record.content.is_ok());
+        if !findings.is_empty() {
+            vault.refresh().await.map_err(CopyError::from)?;
+            suspects.extend(evidence::suspects(vault.chain(), &findings));
+        }
         let mut report = vault.copy_suspecting(&store, CopyMode::Mirror, &suspects).await?;
         let marker = vault.access().names().replica();
         if !store.exists(&marker).await? {
@@ -178,8 +186,12 @@ impl Replica<'_> {
             copied_bytes = report.copied_bytes,
             "Replica updated."
         );
-        self.ready.send_replace(Some(Copied { store, epoch: vault.head().epoch }));
+        self.ready.send_replace(Some(Copied { store: store.clone(), epoch: vault.head().epoch }));
         report.unavailable.pop().map_or(Ok(()), |name| Err(ReplicaError::Unavailable(name)))?;
+        for healed in findings {
+            // If it stays, the next copy reads its objects again.
+            drop(store.delete(&healed.object.name).await);
+        }
         self.context.checked(Check::Replica, self.address(), None);
         Ok(())
     }

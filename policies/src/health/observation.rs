@@ -40,6 +40,8 @@ pub enum Check {
     KeyFile,
     /// A kube-apiserver serves the data.
     ApiServer,
+    /// A given etcd binary serves the data.
+    Server,
     /// An agent's drill does all that is configured: older states, replicas, the API server.
     ScheduledDrill,
     /// Rounds keep their schedule.

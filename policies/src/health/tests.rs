@@ -79,8 +79,8 @@ fn an_outage_ends_when_its_agent_is_silent() {
 fn stored_names_keep_their_meaning() {
     let names = "NewestState Stores Round History Backup \
                  Service Replica Locks Files ControlPlane Integrity Rebuild \
-                 Drill Decryption KeyFile ApiServer ScheduledDrill Schedule LastRound LastDrill \
-                 Certificates Upkeep";
+                 Drill Decryption KeyFile ApiServer Server ScheduledDrill Schedule LastRound \
+                 LastDrill Certificates Upkeep";
     names.split(' ').for_each(|name| assert_eq!(format!("{:?}", Check::named(name)), name));
     assert_eq!(judged(&[failed(Check::named("Later"), "later/1".into(), 1)]).problems.len(), 1);
     for text in ["cluster", "snapshot/7", "object/c/1/log/2/3", "agent/9", "name/s3://a/b"] {

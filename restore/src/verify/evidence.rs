@@ -106,10 +106,11 @@ pub fn of_record(record: &AgentRecord, now_ms: i64) -> Vec<Observation> {
     let has_expired =
         |seen: &Observation| seen.outcome == Outcome::Failed && !seen.stands([], now_ms);
     if *overdue_ms > 0 && (*overdue_ms < now_ms || all.iter().any(has_expired)) {
-        all.push(unknown(format!(
-            "the agent on {host} has been silent since {}",
-            text::time(written_ms)
-        )));
+        // Other agents repeat its rounds, but may not see its outage.
+        let outage = all.iter().find(|seen| seen.check == Check::Service && has_expired(seen));
+        let last = outage.map(|seen| format!("; its last problem was: {}", seen.text));
+        let (since, last) = (text::time(written_ms), last.unwrap_or_default());
+        all.push(unknown(format!("the agent on {host} has been silent since {since}{last}")));
     }
     all
 }
@@ -157,6 +158,15 @@ pub fn inventory(chain: &Chain, observations: &[Observation]) -> Inventory {
 pub fn object_name(chain: &Chain, id: &str) -> Option<String> {
     let Ok(id) = id.parse() else { return Some(id.to_owned()) };
     Some(chain.access().names().object(chain.state().objects().get(&id)?.object.kind(), id))
+}
+
+/// The names of the objects that these records call damaged.
+pub fn suspects(chain: &Chain, records: &[AgentRecord]) -> Vec<String> {
+    let name = |seen: Observation| match (seen.subject, seen.outcome) {
+        (Subject::Object(id), Outcome::Failed) => object_name(chain, &id),
+        _ => None,
+    };
+    records.iter().flat_map(|record| of_record(record, 0)).filter_map(name).collect()
 }
 
 #[cfg(test)]

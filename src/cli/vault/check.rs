@@ -75,7 +75,7 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     if is_recorded && level > Level::L0 {
         (known, found) = findings::examine(&mut vault, &[]).await.unwrap_or_default();
     }
-    if is_recorded {
+    if !place.is_past() {
         record(&vault, &damaged, found).await;
     }
     if tell_agent(state.as_deref(), &damaged).await? {

@@ -250,6 +250,39 @@ async fn a_failed_drill_outlasts_its_report_and_a_page_without_keys_is_not_green
 }
 
 #[tokio::test]
+async fn damage_that_was_found_in_a_replica_shows_until_an_agent_has_healed_it() {
+    for finder in ["drill", "vault check"] {
+        let ((_etcd, site), replica) = (cluster().await, Site::on_disk());
+        site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+        configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+        site.back_up().await;
+        let (segment, _) = files(&replica.path("vault"), "/seg/").pop_first().unwrap();
+        std::mem::forget(Damage::Flipped.to(&segment));
+        assert!(!on_vault(&replica, finder).await.succeeded);
+        assert!(!on_vault(&replica, "status").await.succeeded, "{finder}");
+        assert!(!configured(&site, "status").await.succeeded, "{finder}");
+        site.back_up().await;
+        assert!(on_vault(&replica, finder).await.succeeded, "{finder}");
+        assert!(configured(&site, "status").await.succeeded, "{finder}");
+    }
+}
+
+#[tokio::test]
+async fn the_bundled_server_proves_nothing_about_another_one() {
+    let (_etcd, site) = cluster().await;
+    let bad = site.script("server", "#!/bin/sh\necho etcd Version: 3.6.0\n");
+    let good = holdfast_peers::program("etcd", any_etcd());
+    for (drill, verdict) in [
+        (format!("drill --server {bad}"), "bad"),
+        ("drill".to_owned(), "unknown"),
+        (format!("drill --server {}", good.display()), "good"),
+    ] {
+        on_vault(&site, &drill).await;
+        assert_eq!(json(&site, "status").await["verdict"], verdict);
+    }
+}
+
+#[tokio::test]
 async fn forgetting_the_last_node_ends_the_claim_on_a_control_plane() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;

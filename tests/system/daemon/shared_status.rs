@@ -2,7 +2,7 @@
 
 use super::logged::*;
 use super::node_files::{save_control_plane, switch_on};
-use super::recorded::on_vault;
+use super::recorded::{json, on_vault};
 use super::running::{Agent, QUICK, configure};
 use super::trust::open;
 use holdfast_peers::any_etcd;
@@ -236,7 +236,7 @@ async fn a_writer_that_returns_names_its_new_epoch() {
 }
 
 #[tokio::test]
-async fn a_standby_that_stops_takes_its_outage_along() {
+async fn the_outage_of_a_standby_that_has_stopped_is_not_called_solved() {
     let (_etcd, site, other) = two_nodes().await;
     let _first = active(&site).await;
     save_control_plane(&other);
@@ -248,8 +248,11 @@ async fn a_standby_that_stops_takes_its_outage_along() {
     until_status(&site, "ca.key", true).await;
     second.signal("TERM");
     second.ended().await;
-    let status = on_vault(&site, "status -o json").await.out;
-    assert!(!status.contains("\"Service\""), "{status}");
+    eventually(async || {
+        let notes = json(&site, "status").await["notes"].to_string();
+        (notes.contains("silent") && notes.contains("ca.key is gone")).then_some(()).ok_or(notes)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use super::status::{STATUS_LIMIT_BYTES, open, put_or_add, seal};
 use crate::chain::ChainError;
 use crate::chain::access::Access;
 use crate::proto::{self, Status};
-use crate::store::{Deletions, ObjectInfo, StoreError};
+use crate::store::{Deletions, ObjectInfo, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_policies::health::{Check, Observation, Outcome, Stamp};
 use std::cmp::Reverse;
@@ -28,20 +28,25 @@ pub struct AgentRecord {
 }
 
 /// All objects, the newest first.
-async fn list(access: &Access) -> Result<Vec<(u64, ObjectInfo)>, StoreError> {
-    let mut listed = access.store().list_all(&access.names().agents(), MAX_NAMES).await?;
+async fn list(access: &Access, store: &Store) -> Result<Vec<(u64, ObjectInfo)>, StoreError> {
+    let mut listed = store.list_all(&access.names().agents(), MAX_NAMES).await?;
     listed.sort_by_key(|one| (Reverse(one.modified_ms), !one.name.contains('-'), one.name.clone()));
     let agent = |name: &str| u64::from_str_radix(name.rsplit('/').next()?.get(..16)?, 16).ok();
     Ok(listed.into_iter().filter_map(|one| Some((agent(&one.name)?, one))).collect())
 }
 
 /// Reads the newest object of each agent.
-#[crate::boxed]
 pub async fn read(access: &Access) -> Result<Vec<AgentRecord>, StoreError> {
-    let (mut listed, mut seen) = (list(access).await?, BTreeSet::new());
+    read_in(access, access.store()).await
+}
+
+/// Like [`read`], in a replica.
+#[crate::boxed]
+pub async fn read_in(access: &Access, store: &Store) -> Result<Vec<AgentRecord>, StoreError> {
+    let (mut listed, mut seen) = (list(access, store).await?, BTreeSet::new());
     listed.retain(|(agent, _)| seen.insert(*agent));
     let reads = listed.into_iter().take(MAX_AGENTS).map(|(agent, object)| async move {
-        let content = match access.store().get(&object.name, STATUS_LIMIT_BYTES).await {
+        let content = match store.get(&object.name, STATUS_LIMIT_BYTES).await {
             Ok(bytes) => open(access, &bytes).await.map_err(|error| error.to_string()),
             Err(error) if error.is_loss() => Err(error.to_string()),
             Err(error) => return Err(error),
@@ -64,7 +69,7 @@ pub async fn sweep(
     mut kept: BTreeSet<u64>,
     before_ms: i64,
 ) -> Result<(), StoreError> {
-    let (mut listed, mut deletions) = (list(access).await?, Deletions::default());
+    let (mut listed, mut deletions) = (list(access, access.store()).await?, Deletions::default());
     listed.retain(|(agent, one)| !kept.remove(agent) && one.modified_ms < before_ms);
     for (_, one) in listed.iter().rev() {
         deletions.delete_listed(access.store(), one).await?;

@@ -39,6 +39,10 @@ impl ServerProgram {
         &self.file
     }
 
+    pub(crate) fn is_bundled(&self) -> bool {
+        self.is_holdfast
+    }
+
     /// The argument before etcd's flags.
     pub(super) fn command(&self) -> Option<&'static str> {
         self.is_holdfast.then_some(COMMAND)

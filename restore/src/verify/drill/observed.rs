@@ -15,6 +15,9 @@ use super::{DrillReport, DrillRequest, Level};
 const UNSEARCHED: &str =
     "it is not known which objects a drill has found damaged; run `holdfast drill`";
 
+const UNSERVED: &str = "it is not known whether your own etcd binary serves the data: its last \
+                        drill failed; run `holdfast drill --server FILE`";
+
 /// The reports that a vault keeps, by their commits; `None`: it cannot be opened.
 #[derive(Debug, Clone, Default)]
 pub struct Reports(BTreeMap<(u64, ObjectId), Option<Report>>);
@@ -106,6 +109,8 @@ fn of_report(report: &Report, chain: &Chain, at: Stamp) -> Vec<Observation> {
         match check {
             _ if report.is_of_older_state => all.push(snapshot),
             _ if report.passed => all.extend([snapshot, on(Subject::Cluster)]),
+            // The path may have been wrong, so a drill with another server ends the failure.
+            Check::Server => all.push(unknown(at, check, UNSERVED)),
             // Later snapshots may need the same objects.
             Check::Integrity if is_gone => all.push(unknown(at, check, UNSEARCHED)),
             Check::Integrity | Check::Rebuild => all.push(snapshot),
@@ -164,7 +169,10 @@ impl DrillReport {
         // The newest state needs all that an earlier one on the same snapshot does.
         let newest = chain.catalogue().latest().map(|entry| entry.number);
         let concerns_newest = !self.passed() && newest == Some(self.snapshot);
-        let checks = self.checks(request.kubernetes.encryption_config.is_some());
+        let mut checks = self.checks(request.kubernetes.encryption_config.is_some());
+        let tells_of_server = self.failure.as_ref().is_none_or(|found| found.level == Level::L6);
+        let is_own_check = !request.server.is_bundled() && !request.is_of_older_state;
+        checks.extend((tells_of_server && is_own_check).then_some(Check::Server));
         let checks = checks.iter().map(|check| format!("{check:?}")).collect();
         Report {
             checks,
