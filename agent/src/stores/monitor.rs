@@ -21,6 +21,9 @@ use tokio::time::Instant;
 /// The pause after a check that did not pass. It doubles up to the usual one.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 
+const GAP_ADVICE: &str =
+    "put it back, for example from a replica with `holdfast vault copy --heal`";
+
 /// What a check has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -38,6 +41,8 @@ pub(super) struct Monitor<'a> {
     /// The log as the last check saw it, so that the next one reads little.
     log: Option<Log>,
     recovery_key: Outage<'a>,
+    /// A running agent has the chain in memory, so only its next start would fail.
+    gap: Outage<'a>,
     pause: Duration,
     /// When the next check is due.
     pub(super) due: Instant,
@@ -82,7 +87,8 @@ impl<'a> Monitor<'a> {
     pub(super) fn new(context: &'a Context, store_number: usize) -> Monitor<'a> {
         let due = Instant::now() + interval(context);
         let recovery_key = context.outage(RECOVERY_KEY);
-        Monitor { context, store_number, log: None, recovery_key, pause: FIRST_PAUSE, due }
+        let gap = context.outage("the vault has lost a part of its chain");
+        Monitor { context, store_number, log: None, recovery_key, gap, pause: FIRST_PAUSE, due }
     }
 
     /// Checks the store, which should have the log up to `newest` (an epoch and a revision), and
@@ -94,8 +100,9 @@ impl<'a> Monitor<'a> {
             Err(error) => Verdict::Problem(error.to_string()),
         };
         let usual = interval(self.context);
-        let pause = if verdict == Verdict::Sound { usual } else { self.pause.min(usual) };
-        self.pause = if verdict == Verdict::Sound { FIRST_PAUSE } else { pause * 2 };
+        let has_passed = verdict == Verdict::Sound && self.gap.lasted().is_zero();
+        let pause = if has_passed { usual } else { self.pause.min(usual) };
+        self.pause = if has_passed { FIRST_PAUSE } else { pause * 2 };
         self.due = Instant::now() + pause;
         verdict
     }
@@ -128,6 +135,10 @@ impl<'a> Monitor<'a> {
             metrics.log.stored(vault.store().address(), point.time_ms);
         }
         if self.store_number == 0 {
+            match vault.chain().gaps().first() {
+                Some(gap) => self.gap.note(&format!("{}: {}; {GAP_ADVICE}", gap.name, gap.detail)),
+                None => self.gap.ended(),
+            }
             self.note_damage(&mut vault, &found).await?;
             match vault.recovery_key_problem(vault.other_recovery_key()).await {
                 Some(text) => self.recovery_key.raise(&text),
@@ -178,7 +189,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let mut outage = context.outage("the vault cannot restore its newest state");
     let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
     loop {
-        let is_open = was_problem || monitor.recovery_key.is_alarm();
+        let is_open = was_problem || monitor.recovery_key.is_alarm() || monitor.gap.is_alarm();
         let is_eager = is_open || context.config.revision_log.is_some();
         tokio::select! {
             _ = commits.changed(), if is_eager => {}

@@ -283,6 +283,30 @@ async fn the_bundled_server_proves_nothing_about_another_one() {
 }
 
 #[tokio::test]
+async fn a_gap_in_the_chain_shows_before_a_restart_fails_on_it() {
+    let (etcd, site) = cluster().await;
+    let mut agent = active(&site).await;
+    let commits = files(&site.path("vault"), "/commit/");
+    let back_up = async || {
+        write(&etcd.client(), [put("later", "", 0)]).await;
+        site.back_up().await;
+    };
+    back_up().await;
+    let mut added = files(&site.path("vault"), "/commit/").into_keys();
+    let commit = added.find(|file| !commits.contains_key(file)).unwrap();
+    back_up().await;
+    let damaged = Damage::Flipped.to(&commit);
+    let page = site.path("page.html");
+    on_vault(&site, &format!("drill --report {}", page.display())).await;
+    assert!(std::fs::read_to_string(page).unwrap().contains("verdict bad"));
+    back_up().await;
+    agent.says(503, "has lost a part of its chain").await;
+    drop(damaged);
+    back_up().await;
+    agent.says(200, "ok").await;
+}
+
+#[tokio::test]
 async fn forgetting_the_last_node_ends_the_claim_on_a_control_plane() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;

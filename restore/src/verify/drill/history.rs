@@ -53,13 +53,12 @@ impl History {
                 vec![Observation::unknown(Check::Stores, Subject::Cluster, error.to_string())]
             }
         };
-        if let Ok(Some(hidden)) = chain.hidden(LogSearch::Missing).await {
-            observations.push(Observation::failed(
-                Check::Stores,
-                Subject::Cluster,
-                hidden.to_string(),
-            ));
-        }
+        let (hidden, lost) = futures::join!(chain.hidden(LogSearch::Missing), chain.lost_head());
+        let gaps =
+            chain.gaps().iter().chain(&lost).map(|gap| format!("{}: {}", gap.name, gap.detail));
+        let texts = gaps.chain(hidden.iter().flatten().map(ToString::to_string));
+        observations
+            .extend(texts.map(|text| Observation::failed(Check::Stores, Subject::Cluster, text)));
         let known = History {
             inventory: inventory(chain, &observations),
             observations,
