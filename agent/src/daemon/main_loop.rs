@@ -453,7 +453,7 @@ impl Daemon {
             let plan = self.plan(now);
             if self.link.role() == Role::Undecided
                 && self.link.is_outsider()
-                && !self.context.shared.lock().state.has_lost_data()
+                && !self.context.shared.lock().state.is_history_settled()
             {
                 self.status.suspend();
             } else if has_looked {

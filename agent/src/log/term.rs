@@ -10,9 +10,10 @@ use crate::etcd::continuity::{Continuity, HistoryEnd};
 use crate::report::outage::Outage;
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
-use holdfast_vault::Vault;
+use holdfast_restore::evidence::is_refused;
 use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
+use holdfast_vault::{Vault, agents};
 use std::time::{Duration, Instant};
 
 enum End {
@@ -72,9 +73,10 @@ impl Log<'_> {
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
         let (end, last) = HistoryEnd::of(vault, &stored).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
-        match end.ask(lease.client.serving().await?.0).await? {
-            Continuity::Continues { header, .. } => {
-                self.link.source.send_replace((header.cluster_id, header.raft_term))
+        let is_unknown = match end.ask(lease.client.serving().await?.0).await? {
+            Continuity::Continues { header, compact_revision } => {
+                self.link.source.send_replace((header.cluster_id, header.raft_term));
+                compact_revision > end.revision.max(latest.revision)
             }
             Continuity::Differs(reason) => {
                 let leaving = async {
@@ -102,7 +104,7 @@ impl Log<'_> {
                 self.link.round_wanted.notify_one();
             }
         }
-        if !self.is_unrivalled(vault, lease, &latest.lineage_id).await? {
+        if !self.is_unrivalled(vault, lease, &latest.lineage_id, is_unknown).await? {
             return Ok(None);
         }
         vault.chain().check_head().await?;
@@ -132,19 +134,27 @@ impl Log<'_> {
     }
 
     /// Fails if this cluster is refused. `false`: the last writer had to be watched first.
+    /// `is_unknown`: etcd has compacted the vault's last revision, so any agent's refusal counts.
     async fn is_unrivalled(
         &self,
         vault: &mut Vault,
         lease: &mut Lease,
         lineage: &[u8],
+        is_unknown: bool,
     ) -> Result<bool, LogError> {
         let (state, epoch) = (self.context.shared.lock().state.clone(), vault.head().epoch);
         let own = ClusterMark::new(lineage, self.link.source.borrow().0, 0);
         let is_doubted = rival::is_possible(vault, &state)
             && self.silent_epoch.take() != epoch
             && !self.renewals.borrow().is_recent();
-        self.link.has_rival.send_replace(is_doubted || state.was_refused(&own));
-        if state.was_refused(&own) {
+        let mut was_refused = state.was_refused(&own);
+        if is_unknown && !was_refused {
+            // The log is worth more than findings that cannot be read; the round asks again.
+            let records = agents::read(vault.access()).await.unwrap_or_default();
+            was_refused = is_refused(&records, &own.cluster_id, vault.access().clock().now_ms());
+        }
+        self.link.has_rival.send_replace(is_doubted || was_refused);
+        if was_refused {
             // Only a round ends a refusal. One that has failed is repeated anyway.
             if state.failures == 0 && !*self.link.is_in_round.borrow() {
                 self.link.round_wanted.notify_one();

@@ -4,8 +4,8 @@ use super::health::Health;
 use super::outage::Part;
 use super::state::{AgentState, Lock, StateError};
 use crate::vaults::damage;
-use holdfast_policies::health::{Check, Observation, Outcome, Subject};
-use holdfast_restore::evidence::{Evidence, of_record};
+use holdfast_policies::health::{Check, Observation};
+use holdfast_restore::evidence::Evidence;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::Chain;
 use jiff::Timestamp;
@@ -33,27 +33,6 @@ pub(crate) struct Seen {
     pub(crate) control_plane: Vec<Observation>,
     /// The commit and the time of `control_plane`.
     pub(crate) covered: Option<(u64, Instant)>,
-}
-
-impl Seen {
-    /// The failures that stand in the object of any agent.
-    pub(crate) fn failures(&self, now_ms: i64) -> Vec<Observation> {
-        let all =
-            Vec::from_iter(self.evidence.records.iter().flat_map(|one| of_record(one, now_ms)));
-        let stands =
-            |one: &&Observation| one.outcome == Outcome::Failed && one.stands(&all, now_ms);
-        all.iter().filter(stands).cloned().collect()
-    }
-
-    /// Whether an agent has refused a cluster with this id, and none has completed a round since.
-    pub(crate) fn is_refused(&self, cluster_id: &str, now_ms: i64) -> bool {
-        let mut failures = self.failures(now_ms);
-        failures.retain(|one| one.check == Check::History && one.subject == Subject::Cluster);
-        self.evidence.records.iter().flat_map(|record| &record.content).any(|record| {
-            record.refused_cluster == cluster_id
-                && failures.iter().any(|one| one.agent == record.agent)
-        })
-    }
 }
 
 /// Carries what the log has to say of large deletions to the hooks.

@@ -425,11 +425,11 @@ impl AgentState {
         own.is_cluster_of(self.refused.as_ref()) || own.is_cluster_of(self.unrelated.as_ref())
     }
 
-    /// Whether the cluster that it has followed continues no state of the vault any more.
-    pub(crate) fn has_lost_data(&self) -> bool {
-        self.followed.as_ref().is_some_and(|own| {
-            self.unrelated.as_ref().is_some_and(|refused| refused.lineage == own.lineage)
-        })
+    /// Whether a round has found that its cluster is not the vault's, or is the vault's and has lost
+    /// its data.
+    pub(crate) fn is_history_settled(&self) -> bool {
+        let marks = self.followed.as_ref().zip(self.unrelated.as_ref());
+        self.refused.is_some() || marks.is_some_and(|(own, emptied)| own.lineage == emptied.lineage)
     }
 
     /// Records that the cluster may have been given up for lost meanwhile.

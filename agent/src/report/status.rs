@@ -14,7 +14,7 @@ use futures::future::OptionFuture;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::{Check, Observation, Outcome, Subject};
 use holdfast_policies::schedule::Schedule;
-use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, of_problem};
+use holdfast_restore::evidence::{DRILL_LEASE_MS, REPEATED, failures, of_problem};
 use holdfast_restore::readiness::DEFAULT_AGE;
 use holdfast_vault::access::{Access, AccessError};
 use holdfast_vault::agents;
@@ -206,6 +206,7 @@ struct Pending {
     /// The results that can end the problems of earlier versions.
     observed: Vec<Observation>,
     plan: Plan,
+    is_suspended: bool,
 }
 
 /// Writes the status of a running agent, in a task of its own.
@@ -230,7 +231,8 @@ impl StatusWriter {
                     Some(()) = OptionFuture::from(due.map(tokio::time::sleep_until)) => {}
                     () = check.notified() => {}
                 }
-                let Some(pending): Option<Pending> = latest.borrow_and_update().clone() else {
+                let pending: Option<Pending> = latest.borrow_and_update().clone();
+                let Some(pending) = pending.filter(|pending| !pending.is_suspended) else {
                     due = None;
                     continue;
                 };
@@ -249,10 +251,11 @@ impl StatusWriter {
 
     /// Writes the current status if it has changed; `in_job`: only if it has other problems.
     pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan, in_job: bool) {
-        let Some(new) = pending(shared, rounds, plan) else { return self.suspend() };
+        let Some(new) = pending(shared, rounds, plan) else { return self.withdraw() };
         self.pending.send_if_modified(|known| {
             let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
                 != new.findings()
+                || known.as_ref().is_some_and(|known| known.is_suspended)
                 || !in_job
                     && known.as_ref().is_none_or(|known| {
                         (&known.status, &known.plan) != (&new.status, &new.plan)
@@ -266,7 +269,24 @@ impl StatusWriter {
 
     /// Renews nothing until the next update, since the vault may belong to another cluster.
     pub(crate) fn suspend(&self) {
-        self.pending.send_if_modified(|known| known.take().is_some());
+        self.pending.send_if_modified(|known| {
+            known.as_mut().is_some_and(|known| !std::mem::replace(&mut known.is_suspended, true))
+        });
+    }
+
+    /// Takes back what was written about a cluster that has been refused since.
+    fn withdraw(&self) {
+        self.pending.send_if_modified(|known| {
+            let Some(known) = known.as_mut().filter(|known| known.plan.is_scheduled) else {
+                return false;
+            };
+            if let Some(own) = &mut known.observations {
+                own.retain(|seen| seen.agent == 0 || seen.passed == Some(true));
+            }
+            known.plan = Plan { is_standby: true, ..Plan::default() };
+            (known.status.overdue_ms, known.is_suspended) = (0, false);
+            true
+        });
     }
 
     /// Writes the last status again.
@@ -303,13 +323,14 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
         || !status.problems.is_empty()
         || own.iter().any(|seen| Check::named(&seen.check) == Check::Integrity)
         || records.iter().any(|one| one.agent == status.agent)
-        || !current.seen.failures(now.as_millisecond()).is_empty();
+        || !failures(records, now.as_millisecond()).is_empty();
     Some(Pending {
         access,
         status,
         observations: is_needed.then_some(own),
         observed: current.state.observed.clone(),
         plan,
+        is_suspended: false,
     })
 }
 

@@ -10,6 +10,7 @@ use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
+use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::Restorable;
 use std::ops::Range;
@@ -80,7 +81,8 @@ impl Round<'_> {
         let (own, incident, number) = (mark(vault, status), self.link.incident(), latest.number);
         let left = incident.as_ref().and_then(|open| open.left_lineage.as_ref());
         let has_differed = self.state.was_refused(&own) || left == Some(&latest.lineage_id);
-        let was_refused = self.context.shared.lock().seen.is_refused(&own.cluster_id, self.now_ms);
+        let records = self.context.shared.lock().seen.evidence.records.clone();
+        let was_refused = is_refused(&records, &own.cluster_id, self.now_ms);
         let is_compacted = now.compact_revision > latest.revision;
         let is_far_below = |keys| is_compacted && now.key_count * 2 < keys;
         let has_shrunk = is_far_below(latest.record_count)

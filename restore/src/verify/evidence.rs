@@ -115,6 +115,23 @@ pub fn of_record(record: &AgentRecord, now_ms: i64) -> Vec<Observation> {
     all
 }
 
+/// The failures that stand in the objects of the agents.
+pub fn failures(records: &[AgentRecord], now_ms: i64) -> Vec<Observation> {
+    let all = Vec::from_iter(records.iter().flat_map(|record| of_record(record, now_ms)));
+    let stands = |seen: &&Observation| seen.outcome == Outcome::Failed && seen.stands(&all, now_ms);
+    all.iter().filter(stands).cloned().collect()
+}
+
+/// Whether an agent has refused a cluster with this id, and none has completed a round since.
+pub fn is_refused(records: &[AgentRecord], cluster_id: &str, now_ms: i64) -> bool {
+    let mut refusals = failures(records, now_ms);
+    refusals.retain(|found| found.check == Check::History && found.subject == Subject::Cluster);
+    records.iter().flat_map(|record| &record.content).any(|record| {
+        record.refused_cluster == cluster_id
+            && refusals.iter().any(|found| found.agent == record.agent)
+    })
+}
+
 /// A problem of the status as an observation. `epoch` is the newest of the log.
 pub fn of_problem(problem: &Problem, status: &Status, epoch: u64) -> Observation {
     let origin = problem.origin.clone().unwrap_or_default();

@@ -256,7 +256,7 @@ async fn the_outage_of_a_standby_that_has_stopped_is_not_called_solved() {
 }
 
 #[tokio::test]
-async fn a_displaced_writer_does_not_renew_its_outage() {
+async fn a_displaced_writer_takes_its_problems_back() {
     let (etcd, site, other) = two_nodes().await;
     let chosen = Etcd::start(any_etcd()).await;
     write(&chosen.client(), [put("chosen", "", 0)]).await;
@@ -271,7 +271,7 @@ async fn a_displaced_writer_does_not_renew_its_outage() {
     eventually(async || {
         other.back_up().await;
         let status = on_vault(&other, "status").await;
-        status.succeeded.then_some(()).ok_or(status.out)
+        (status.succeeded && !status.out.contains("is away")).then_some(()).ok_or(status.out)
     })
     .await;
 }

@@ -338,7 +338,10 @@ async fn the_refusal_of_a_daemon_binds_a_new_agent_however_many_keys_were_writte
     let others = (0..120).map(|key| put(&format!("other {key}"), "", 0));
     contents::compact(&etcd.client(), write(&etcd.client(), others).await).await.unwrap();
     let other = site.neighbour();
-    assert!(other.refuse(&once(&other, &[])).await.contains("it was refused before"));
+    let mut second = Agent::start(&other, &[]);
+    second.says(503, "it was refused before").await;
+    second.logged("this cluster was refused").await;
+    assert!(!second.log().contains("Took over"));
 }
 
 #[tokio::test]
