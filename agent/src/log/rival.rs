@@ -16,7 +16,7 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::hex;
 use holdfast_vault::log::Log;
-use holdfast_vault::proto::{Lineage, LogEpoch};
+use holdfast_vault::proto::{Lineage, LogEpoch, LogObject};
 use holdfast_vault::{Vault, status};
 use std::time::{Duration, Instant};
 
@@ -188,7 +188,7 @@ async fn watch(
     let (end, host) = (Instant::now() + watch, epoch.host.escape_debug());
     while Instant::now() < end {
         match vault.access().read_log(epoch.epoch, number + 1).await {
-            Ok(next) if next.message.complete_ms > last_ms.max(now_ms - SKEW_MS) => {
+            Ok(next) if is_sign_of_life(&next.message, last_ms, now_ms) => {
                 let (revision, time) =
                     (next.position.through_revision, text::time(next.message.complete_ms));
                 return Ok(Some(format!(
@@ -210,9 +210,23 @@ async fn watch(
     Ok(None)
 }
 
+/// Whether an object is new, and not late from a spool. `last_ms`: when the last one before the
+/// watch was sealed. If the writer's clock was set back since, nothing shows that it is late.
+fn is_sign_of_life(next: &LogObject, last_ms: i64, watched_ms: i64) -> bool {
+    next.complete_ms > last_ms.max(watched_ms - SKEW_MS) || next.sealed_ms < last_ms - SKEW_MS
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clock_that_is_set_back_does_not_hide_a_living_writer() {
+        for (sealed_ms, lives) in [(201_000, true), (105_000, false), (5_000, true)] {
+            let next = LogObject { sealed_ms, complete_ms: sealed_ms, ..LogObject::default() };
+            assert_eq!(is_sign_of_life(&next, 100_000, 200_000), lives);
+        }
+    }
 
     #[test]
     fn only_a_cluster_that_was_never_lost_wins_the_vault_back() {
