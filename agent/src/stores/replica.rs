@@ -187,7 +187,13 @@ impl Replica<'_> {
             "Replica updated."
         );
         self.ready.send_replace(Some(Copied { store: store.clone(), epoch: vault.head().epoch }));
-        report.unavailable.pop().map_or(Ok(()), |name| Err(ReplicaError::Unavailable(name)))?;
+        match report.unavailable.pop() {
+            Some(name) if report.lacks_newest => return Err(ReplicaError::Unavailable(name)),
+            Some(name) => {
+                tracing::warn!(name, "Both stores have lost an object of an older state.")
+            }
+            None => {}
+        }
         for healed in findings {
             // If it stays, the next copy reads its objects again.
             drop(store.delete(&healed.object.name).await);

@@ -268,6 +268,26 @@ async fn damage_that_was_found_in_a_replica_shows_until_an_agent_has_healed_it()
 }
 
 #[tokio::test]
+async fn the_loss_of_an_object_in_both_stores_ends_with_the_next_backup() {
+    for folder in ["/seg/", "/log/"] {
+        let (mut log, replica) = (Recorded::start().await, Site::on_disk());
+        for key in ["lost", "kept"] {
+            log.write([put(key, "", 0)]).await;
+        }
+        let site = &log.site;
+        std::fs::write(files(&site.path("vault"), folder).pop_first().unwrap().0, "").unwrap();
+        assert!(!on_vault(site, &format!("vault copy --to {}", replica.url())).await.succeeded);
+        configure(site, "", &format!("  replicas: {}\n", replica.url()));
+        // The first one reports the loss.
+        site.back_up().await;
+        site.back_up().await;
+        let status = configured(site, "status").await;
+        assert!(status.succeeded, "{folder}: {}", status.out);
+        assert!(on_vault(&replica, "drill").await.succeeded);
+    }
+}
+
+#[tokio::test]
 async fn the_bundled_server_proves_nothing_about_another_one() {
     let (_etcd, site) = cluster().await;
     let bad = site.script("server", "#!/bin/sh\necho etcd Version: 3.6.0\n");

@@ -9,6 +9,7 @@ mod transfer;
 use crate::chain::inventory::{Item, commits, objects};
 use crate::chain::{Chain, ChainError};
 use crate::data::log::Log;
+use crate::data::restorable::{KINDS, Restorable};
 use crate::data::status;
 use crate::data::vault::Vault;
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
@@ -45,6 +46,8 @@ pub struct CopyReport {
     pub deleted: usize,
     /// Objects that the target needs, and that are lost or damaged in the source.
     pub unavailable: Vec<String>,
+    /// Whether the newest state may need one of them. If not, only older states are lost.
+    pub lacks_newest: bool,
 }
 
 /// Why a copy failed.
@@ -133,7 +136,8 @@ impl Vault {
                 return Err(transfer::not_returned(target, ROOT_NAME).into());
             }
         }
-        if mode == CopyMode::Mirror && report.unavailable.is_empty() {
+        report.lacks_newest = may_need(chain, &report.unavailable).await;
+        if mode == CopyMode::Mirror && !report.lacks_newest {
             // In the vault an agent may be writing. A replica knows neither its uploads nor its
             // newest status.
             let marker = chain.access().names().replica();
@@ -147,6 +151,21 @@ impl Vault {
         }
         Ok(report)
     }
+}
+
+/// Whether the newest state may need one of these lost objects.
+#[crate::boxed(?Send)]
+async fn may_need(chain: &Chain, lost: &[String]) -> bool {
+    let names = chain.access().names();
+    let is_data = |name: &String| {
+        names.parse_log(name).is_some()
+            || names.parse_object(name).is_some_and(|(kind, _)| KINDS.contains(&kind))
+    };
+    if lost.is_empty() {
+        return false;
+    }
+    let found = Restorable::suspecting(chain, Log::list(chain), lost).await;
+    !(lost.iter().all(is_data) && found.is_ok_and(|found| found.problem.is_none()))
 }
 
 /// The source's root, if the target has no sound one.

@@ -36,7 +36,7 @@ const WORDS: [(Cause, &[&str]); 12] = [
     (Cause::Promotion, &["rolled back or lost writes", "the chain was replaced"]),
     (Cause::FailedDrill, &["the last drill"]),
     (Cause::Loss, &["is missing", "are missing", "damaged", "lost", "is broken", "incomplete"]),
-    (Cause::Loss, &["does not exist in the store", "is empty", "but should have"]),
+    (Cause::Loss, &["does not exist in the store", "is empty", "but should have", ", not to "]),
     (Cause::Gap, &["are missing in the revision log", "compacted"]),
     (
         Cause::NewHistory,
