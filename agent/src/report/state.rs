@@ -425,8 +425,8 @@ impl AgentState {
         own.is_cluster_of(self.refused.as_ref()) || own.is_cluster_of(self.unrelated.as_ref())
     }
 
-    /// Whether a round has found that its cluster is not the vault's, or is the vault's and has lost
-    /// its data.
+    /// Whether a round has found that its cluster is not the vault's, or is the vault's and has
+    /// lost its data.
     pub(crate) fn is_history_settled(&self) -> bool {
         let marks = self.followed.as_ref().zip(self.unrelated.as_ref());
         self.refused.is_some() || marks.is_some_and(|(own, emptied)| own.lineage == emptied.lineage)

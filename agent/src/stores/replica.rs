@@ -190,7 +190,7 @@ impl Replica<'_> {
         match report.unavailable.pop() {
             Some(name) if report.lacks_newest => return Err(ReplicaError::Unavailable(name)),
             Some(name) => {
-                tracing::warn!(name, "Both stores have lost an object of an older state.")
+                tracing::warn!(name, "Both stores have lost an object of an older state.");
             }
             None => {}
         }
