@@ -159,8 +159,9 @@ pub enum Admission {
     Differs(String),
 }
 
-/// An unknown relation is measured like a difference, by the keys from the shared past. Too few of
-/// them keep a refusal up. They begin none, since an application may replace most of its keys.
+/// Decides what a backup does with a cluster. If the relation is unknown, the keys from the shared
+/// past are counted: a refused cluster that has too few of them stays refused. Any other cluster is
+/// backed up, since an application may replace most of its keys.
 pub fn admit(evidence: &Evidence, doubts: Doubts) -> Admission {
     let Doubts { has_differed, was_refused, has_shrunk, has_old_data } = doubts;
     let ((relation, reason), (kept, lost)) = (compare(evidence), evidence.kept_and_lost());

@@ -331,7 +331,7 @@ impl VaultPlace {
             Err(error) => return Err(self.explain(&store, error).await),
         };
         for gap in vault.chain().gaps() {
-            eprintln!("Warning: {}: {}", gap.name, gap.detail);
+            eprintln!("Warning: {gap}");
         }
         if !vault.chain().gaps().is_empty() {
             eprintln!(

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 /// Column in which the values begin.
 const INDENT: usize = 16;
-const ROUND_ADVICE: &str = "What a round has found ends with the next round that does not find it. \
-                            `holdfast agent --once` on that node runs one.";
+const ROUND_ADVICE: &str = "An alarm ends with the next backup that does not find its cause. To \
+                            take one, run `holdfast agent --once` on that node.";
 
 /// Arguments of `holdfast status`.
 #[derive(Args)]
@@ -53,8 +53,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         let progress = Progress::reading("Checking", vault.store(), 0);
         let in_replica = async |replica| {
             let look = async |copy: &Vault| {
-                let recorded =
-                    evidence::suspects(copy.chain(), &agents::read(copy.access()).await?);
+                let records = agents::read(copy.access()).await?;
+                if let Some(error) = records.iter().find_map(|record| record.content.as_ref().err())
+                {
+                    anyhow::bail!("cannot read what checks have found in it: {error}");
+                }
+                let recorded = evidence::suspects(copy.chain(), &records);
                 Ok(Holdings::find(copy.chain(), &[&suspects[..], &recorded].concat()).await?)
             };
             let holdings = replicas::read(&vault, replica, look).await;

@@ -206,6 +206,8 @@ struct Pending {
     /// The results that can end the problems of earlier versions.
     observed: Vec<Observation>,
     plan: Plan,
+    /// Whether the vault holds the history of another cluster.
+    is_refused: bool,
     is_suspended: bool,
 }
 
@@ -251,8 +253,13 @@ impl StatusWriter {
 
     /// Writes the current status if it has changed; `in_job`: only if it has other problems.
     pub fn update(&self, shared: &Shared, rounds: &Schedule, plan: Plan, in_job: bool) {
-        let Some(new) = pending(shared, rounds, plan) else { return self.withdraw() };
+        let Some(new) = pending(shared, rounds, plan) else { return };
         self.pending.send_if_modified(|known| {
+            // A refused agent only corrects what this process has written: on the clone of a
+            // machine, the object with its id belongs to production.
+            if new.is_refused && known.is_none() {
+                return false;
+            }
             let is_due = known.as_ref().map(Pending::findings).unwrap_or_default()
                 != new.findings()
                 || known.as_ref().is_some_and(|known| known.is_suspended)
@@ -274,21 +281,6 @@ impl StatusWriter {
         });
     }
 
-    /// Takes back what was written about a cluster that has been refused since.
-    fn withdraw(&self) {
-        self.pending.send_if_modified(|known| {
-            let Some(known) = known.as_mut().filter(|known| known.plan.is_scheduled) else {
-                return false;
-            };
-            if let Some(own) = &mut known.observations {
-                own.retain(|seen| seen.agent == 0 || seen.passed == Some(true));
-            }
-            known.plan = Plan { is_standby: true, ..Plan::default() };
-            (known.status.overdue_ms, known.is_suspended) = (0, false);
-            true
-        });
-    }
-
     /// Writes the last status again.
     pub fn check(&self) {
         self.check_wanted.notify_one();
@@ -303,19 +295,29 @@ impl Drop for StatusWriter {
 
 /// Writes the status of a process that is about to end.
 pub async fn write_once(shared: &Shared, rounds: &Schedule, plan: Plan) {
-    let Some(pending) = pending(shared, rounds, plan) else { return };
-    pending.store(WRITE_TIMEOUT_ONCE).await;
+    if let Some(pending) = pending(shared, rounds, plan).filter(|pending| !pending.is_refused) {
+        pending.store(WRITE_TIMEOUT_ONCE).await;
+    }
 }
 
-fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
+fn pending(shared: &Shared, rounds: &Schedule, mut plan: Plan) -> Option<Pending> {
     // The status belongs to the cluster whose history the vault holds. If that one has lost its
     // data, its own agent must say so.
     let (current, now) = (shared.lock(), Timestamp::now());
     let is_refused = current.state.refused.is_some()
         || current.state.unrelated.is_some() && current.has_other_writer(now);
-    let access = current.access.clone().filter(|_| !is_refused)?;
-    let own = observations(&current, rounds, &plan);
-    let status = status(&current, rounds, plan.clone(), now);
+    let access = current.access.clone()?;
+    let mut own = observations(&current, rounds, &plan);
+    let mut status = status(&current, rounds, plan.clone(), now);
+    if is_refused {
+        // Damage and drills are about the vault, whoever has found them.
+        own.retain(|seen| {
+            let check = Check::named(&seen.check);
+            seen.passed == Some(true) || check == Check::Integrity || check.is_drill()
+        });
+        status = Status { agent: status.agent, host: status.host, ..Status::default() };
+        plan = Plan { is_standby: true, is_scheduled: plan.is_scheduled, ..Plan::default() };
+    }
     // Pods of a CronJob have a new id each time, and would fill the folder.
     let records = &current.seen.evidence.records;
     let is_needed = plan.is_scheduled
@@ -330,6 +332,7 @@ fn pending(shared: &Shared, rounds: &Schedule, plan: Plan) -> Option<Pending> {
         observations: is_needed.then_some(own),
         observed: current.state.observed.clone(),
         plan,
+        is_refused,
         is_suspended: false,
     })
 }

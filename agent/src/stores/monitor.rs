@@ -136,7 +136,7 @@ impl<'a> Monitor<'a> {
         }
         if self.store_number == 0 {
             match vault.chain().gaps().first() {
-                Some(gap) => self.gap.note(&format!("{}: {}; {GAP_ADVICE}", gap.name, gap.detail)),
+                Some(gap) => self.gap.note(&format!("{gap}; {GAP_ADVICE}")),
                 None => self.gap.ended(),
             }
             self.note_damage(&mut vault, &found).await?;

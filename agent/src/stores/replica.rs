@@ -13,9 +13,10 @@ use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_policies::health::Check;
 use holdfast_restore::evidence;
-use holdfast_vault::copy::{CopyError, CopyMode};
+use holdfast_vault::agents::{self, AgentRecord};
+use holdfast_vault::copy::{CopyError, CopyMode, newest_may_need};
 use holdfast_vault::log::store_verified;
-use holdfast_vault::{Store, StoreError, Vault, agents};
+use holdfast_vault::{Store, StoreError, Vault};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -169,13 +170,16 @@ impl Replica<'_> {
 
         let mut suspects = notes::suspects(&self.context.config.state_directory, vault.chain());
         // A store that cannot be listed fails the copy too, with a better message.
-        let mut findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
-        findings.retain(|record| record.content.is_ok());
+        let findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
         if !findings.is_empty() {
             vault.refresh().await.map_err(CopyError::from)?;
             suspects.extend(evidence::suspects(vault.chain(), &findings));
         }
         let mut report = vault.copy_suspecting(&store, CopyMode::Mirror, &suspects).await?;
+        if findings.iter().any(|record| record.content.is_err()) {
+            // They may have named any object.
+            report.unavailable = vault.copy_to(&store, CopyMode::Heal).await?.unavailable;
+        }
         let marker = vault.access().names().replica();
         if !store.exists(&marker).await? {
             store.put(&marker, MARKER.into()).await?;
@@ -187,17 +191,13 @@ impl Replica<'_> {
             "Replica updated."
         );
         self.ready.send_replace(Some(Copied { store: store.clone(), epoch: vault.head().epoch }));
-        match report.unavailable.pop() {
-            Some(name) if report.lacks_newest => return Err(ReplicaError::Unavailable(name)),
-            Some(name) => {
-                tracing::warn!(name, "Both stores have lost an object of an older state.");
+        if let Some(name) = report.unavailable.last() {
+            if newest_may_need(vault.chain(), &report.unavailable).await {
+                return Err(ReplicaError::Unavailable(name.clone()));
             }
-            None => {}
+            tracing::warn!(name, "Both stores have lost an object of an older state.");
         }
-        for healed in findings {
-            // If it stays, the next copy reads its objects again.
-            drop(store.delete(&healed.object.name).await);
-        }
+        delete_healed(vault, &store, &findings, &report.unavailable).await;
         self.context.checked(Check::Replica, self.address(), None);
         Ok(())
     }
@@ -265,6 +265,22 @@ impl Replica<'_> {
                 _ = ready.changed() => is_fresh = true,
                 () = tokio::time::sleep_until(monitor.due) => {}
             }
+        }
+    }
+}
+
+/// Deletes the findings in a replica that a copy has dealt with. Those stay that name a `lost`
+/// object, or that a check has written again meanwhile; the next copy reads their objects.
+async fn delete_healed(vault: &Vault, store: &Store, handled: &[AgentRecord], lost: &[String]) {
+    if handled.is_empty() {
+        return;
+    }
+    for record in agents::read_in(vault.access(), store).await.unwrap_or_default() {
+        let named = evidence::suspects(vault.chain(), std::slice::from_ref(&record));
+        if handled.iter().any(|old| (old.agent, &old.content) == (record.agent, &record.content))
+            && !named.iter().any(|name| lost.contains(name))
+        {
+            drop(store.delete(&record.object.name).await);
         }
     }
 }

@@ -11,7 +11,7 @@ use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::has_digest;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::Log;
-use holdfast_vault::proto::ObjectKind;
+use holdfast_vault::restorable::KINDS;
 use holdfast_vault::vault::Vault;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -77,8 +77,7 @@ pub fn stamp(chain: &Chain) -> Stamp {
 pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObject> {
     let object = |finding: &CheckFinding| {
         let (kind, id) = chain.access().names().parse_object(&finding.object)?;
-        let kinds = [ObjectKind::Segment, ObjectKind::Spill, ObjectKind::Body];
-        kinds.contains(&kind).then(|| DamagedObject {
+        KINDS.contains(&kind).then(|| DamagedObject {
             found: stamp(chain),
             ..DamagedObject::new(id, &finding.detail)
         })

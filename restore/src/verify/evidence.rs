@@ -93,8 +93,8 @@ pub fn of_record(record: &AgentRecord, now_ms: i64) -> Vec<Observation> {
         Ok(content) => content,
         Err(error) => {
             let lost = format!("the findings in {} are not known: {error}", record.object.name);
-            let text = "findings that cannot be read may name damage; the next backup or drill \
-                        checks the newest snapshot";
+            let text = "a report of damage may have been lost; the next backup or drill checks \
+                        the newest snapshot";
             let damage = Observation::unknown(Check::Integrity, Subject::Cluster, text);
             return vec![unknown(lost), Observation { at: Stamp::time(written_ms), ..damage }];
         }
@@ -179,11 +179,16 @@ pub fn object_name(chain: &Chain, id: &str) -> Option<String> {
 
 /// The names of the objects that these records call damaged.
 pub fn suspects(chain: &Chain, records: &[AgentRecord]) -> Vec<String> {
-    let name = |seen: Observation| match (seen.subject, seen.outcome) {
-        (Subject::Object(id), Outcome::Failed) => object_name(chain, &id),
+    let all = records.iter().flat_map(|record| of_record(record, 0));
+    all.filter_map(|seen| damaged_object(chain, &seen)).collect()
+}
+
+/// The name of the object that an observation calls damaged.
+pub(super) fn damaged_object(chain: &Chain, seen: &Observation) -> Option<String> {
+    match &seen.subject {
+        Subject::Object(id) if seen.outcome != Outcome::Passed => object_name(chain, id),
         _ => None,
-    };
-    records.iter().flat_map(|record| of_record(record, 0)).filter_map(name).collect()
+    }
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::status::AgentStatus;
 
 use super::drill::{Reports, stored_reports};
-use super::evidence::{Evidence, inventory, object_name};
+use super::evidence::{Evidence, damaged_object, inventory};
 use crate::node::control_plane::coverage::Coverage;
 use crate::read::fetch::candidate;
 use crate::support::text;
@@ -207,7 +207,7 @@ impl Findings {
         let mut findings = Findings {
             snapshots: chain.catalogue().len(),
             space_bytes: objects.values().map(|extant| extant.object.size_bytes).sum(),
-            gaps: chain.gaps().iter().map(|gap| format!("{}: {}", gap.name, gap.detail)).collect(),
+            gaps: chain.gaps().iter().map(ToString::to_string).collect(),
             recovery_key_problem: vault.recovery_key_problem(None).await,
             ..Findings::default()
         };
@@ -231,7 +231,7 @@ impl Findings {
                 snapshots.range(needed_by.clone()).all(|number| broken.contains(number))
             });
         }
-        findings.gaps.extend(lost.map(|gap| format!("{}: {}", gap.name, gap.detail)));
+        findings.gaps.extend(lost.map(|gap| gap.to_string()));
         let has_problem = holdings.as_ref().is_ok_and(|found| found.problem.is_some());
         let hidden = if has_problem { chain.hidden(LogSearch::Whole).await } else { hidden };
         match hidden {
@@ -281,11 +281,7 @@ impl Findings {
         self.failed = reports.iter().find(stands).cloned();
         self.proven = reports.iter().find(|report| report.passed).cloned();
         self.newest_passed_ms = reports.newest_passed().map_or(0, |report| report.finished_ms);
-        let name = |found: &Observation| match &found.subject {
-            Subject::Object(id) => object_name(chain, id),
-            _ => None,
-        };
-        (evidence, verdict.damage.iter().filter_map(name).collect())
+        (evidence, verdict.damage.iter().filter_map(|found| damaged_object(chain, found)).collect())
     }
 
     /// Tries to open every seed that a stored object uses.

@@ -251,7 +251,7 @@ async fn a_failed_drill_outlasts_its_report_and_a_page_without_keys_is_not_green
 
 #[tokio::test]
 async fn damage_that_was_found_in_a_replica_shows_until_an_agent_has_healed_it() {
-    for finder in ["drill", "vault check"] {
+    for (finder, is_readable) in [("drill", true), ("vault check", true), ("vault check", false)] {
         let ((_etcd, site), replica) = (cluster().await, Site::on_disk());
         site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
         configure(&site, "", &format!("  replicas: {}\n", replica.url()));
@@ -260,6 +260,10 @@ async fn damage_that_was_found_in_a_replica_shows_until_an_agent_has_healed_it()
         std::mem::forget(Damage::Flipped.to(&segment));
         assert!(!on_vault(&replica, finder).await.succeeded);
         assert!(!on_vault(&replica, "status").await.succeeded, "{finder}");
+        if !is_readable {
+            let (findings, _) = files(&replica.path("vault"), "/agents/").pop_first().unwrap();
+            std::fs::write(findings, "").unwrap();
+        }
         assert!(!configured(&site, "status").await.succeeded, "{finder}");
         site.back_up().await;
         assert!(on_vault(&replica, finder).await.succeeded, "{finder}");

@@ -29,7 +29,8 @@ const HINT_LIMIT_BYTES: u64 = 64;
 const WINDOW: usize = 16;
 
 /// An object of the chain that cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{name}: {detail}")]
 pub struct Gap {
     /// Its name in the store.
     pub name: String,

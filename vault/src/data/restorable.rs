@@ -303,8 +303,7 @@ fn is_of_snapshot(stored: &StoredObject, number: u64) -> bool {
 }
 
 /// The objects that snapshots consist of.
-pub(crate) const KINDS: [ObjectKind; 3] =
-    [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];
+pub const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];
 
 /// The snapshots that need an object which is missing or has the wrong length.
 #[crate::boxed]

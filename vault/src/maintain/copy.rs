@@ -46,8 +46,6 @@ pub struct CopyReport {
     pub deleted: usize,
     /// Objects that the target needs, and that are lost or damaged in the source.
     pub unavailable: Vec<String>,
-    /// Whether the newest state may need one of them. If not, only older states are lost.
-    pub lacks_newest: bool,
 }
 
 /// Why a copy failed.
@@ -136,8 +134,7 @@ impl Vault {
                 return Err(transfer::not_returned(target, ROOT_NAME).into());
             }
         }
-        report.lacks_newest = may_need(chain, &report.unavailable).await;
-        if mode == CopyMode::Mirror && !report.lacks_newest {
+        if mode == CopyMode::Mirror && !newest_may_need(chain, &report.unavailable).await {
             // In the vault an agent may be writing. A replica knows neither its uploads nor its
             // newest status.
             let marker = chain.access().names().replica();
@@ -155,7 +152,7 @@ impl Vault {
 
 /// Whether the newest state may need one of these lost objects.
 #[crate::boxed(?Send)]
-async fn may_need(chain: &Chain, lost: &[String]) -> bool {
+pub async fn newest_may_need(chain: &Chain, lost: &[String]) -> bool {
     let names = chain.access().names();
     let is_data = |name: &String| {
         names.parse_log(name).is_some()

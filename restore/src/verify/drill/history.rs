@@ -54,8 +54,7 @@ impl History {
             }
         };
         let (hidden, lost) = futures::join!(chain.hidden(LogSearch::Missing), chain.lost_head());
-        let gaps =
-            chain.gaps().iter().chain(&lost).map(|gap| format!("{}: {}", gap.name, gap.detail));
+        let gaps = chain.gaps().iter().chain(&lost).map(ToString::to_string);
         let texts = gaps.chain(hidden.iter().flatten().map(ToString::to_string));
         observations
             .extend(texts.map(|text| Observation::failed(Check::Stores, Subject::Cluster, text)));
