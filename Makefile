@@ -25,6 +25,7 @@
 #   make recovery    `holdfast recover` on real kubeadm, in every scenario or in those of T; needs root, cgroup v1, micromamba
 #   make installing  the Debian package in a clean root, the container image, the Helm chart, cargo install
 #   make fuzz    every reader under libFuzzer, FUZZ_SECONDS (60) each; needs a C++ compiler
+#   make reference   writes the generated pages of docs/reference
 #   make format  cargo fmt
 
 SHELL := /bin/bash
@@ -34,7 +35,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery
+	lifecycle upgrade recovery reference
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -160,3 +161,7 @@ robustness:
 
 format:
 	$(CARGO) fmt --all
+
+reference:
+	$(BUILD)
+	"$(TARGET)/debug/holdfast" generate --reference docs/reference

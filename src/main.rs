@@ -4,13 +4,13 @@
 //! standard error that says what failed, where, and what to do next; 2 for a wrong command line
 //! (from clap); 3 if `recover` has done its part, but the node does not work yet.
 
+#[macro_use]
 mod cli;
 
 /// The system's allocator is slow with many small allocations from many threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -26,11 +26,11 @@ fn main() -> ExitCode {
     if let Some(code) = holdfast_restore::drill::run_probe_if_requested() {
         return code;
     }
-    let arguments = cli::Arguments::parse();
+    let arguments = cli::help::parse();
     match cli::dispatch(arguments) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("holdfast: {}", cli::describe(&error));
+            errln!("holdfast: {}", cli::describe(&error));
             ExitCode::FAILURE
         }
     }

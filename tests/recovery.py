@@ -339,7 +339,7 @@ def installed_anew():
     replace({node: address(node) for node in NODES})
     rig("init", "cp1")
     on("cp1", f"holdfast setup s3://backups/prod {KEYS_FOR_VAULT} || holdfast agent --once --take-over")
-    refuses("cp1", "another certificate authority", f"--revision {revision} --lost cp2,cp3")
+    refuses("cp1", "another CA", f"--revision {revision} --lost cp2,cp3")
     # As the refusal says. kubelet keeps its certificate of that cluster.
     on("cp1", "holdfast recover --stop --yes; systemctl stop holdfast-agent; mv /etc/kubernetes /var/lib/etcd /root/")
     on("w1", f"ip route delete unreachable {first}")

@@ -5,17 +5,19 @@
 //! - Relative paths are resolved against the file's directory. A program's name without a slash is
 //!   looked up in PATH.
 //! - The file holds no secrets: passwords and keys are read from files of their own.
-//! - `etc/` holds an example of every field, which a test parses.
+//! - `fields.rs` lists every field, for the messages and for the manual.
 
 mod check;
 mod control_plane;
 pub mod credentials;
 pub mod detect;
+pub mod draft;
 mod explain;
 mod fields;
 mod hooks;
 pub mod machine;
 mod object_lock;
+mod reference;
 mod revision_log;
 mod sections;
 mod size;
@@ -25,6 +27,7 @@ mod values;
 pub use control_plane::ControlPlaneConfig;
 pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
+pub use reference::reference;
 pub use revision_log::RevisionLogConfig;
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
@@ -92,7 +95,7 @@ impl ConfigError {
 fn unreadable(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            "there is no such file; etc/agent.yaml in the release shows every field".to_owned()
+            "there is no such file; `holdfast config init` writes a new one".to_owned()
         }
         io::ErrorKind::PermissionDenied => {
             "permission denied; use sudo, or join the file's group".to_owned()
@@ -188,6 +191,12 @@ impl Config {
         path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
         Ok(config)
+    }
+
+    /// Whether it comes from a file. One that is made of flags is for a single backup, and leaves
+    /// the retention policy and the schedule in the vault to the cluster's agent.
+    pub fn has_file(&self) -> bool {
+        !self.path.as_os_str().is_empty()
     }
 
     /// The spool's directory.

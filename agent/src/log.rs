@@ -56,12 +56,12 @@ enum LogError {
     #[error(
         "another cluster still writes the vault's history ({0}). If this is a rehearsal or an \
          old node, stop its agent or give it another vault. To back up this cluster instead, run \
-         `holdfast agent --once --take-over`"
+         `holdfast backup --take-over`"
     )]
     Rival(String),
     #[error(
-        "this cluster was refused, and no round has found it to be the vault's since. To back it \
-         up all the same, run `holdfast agent --once --take-over`"
+        "this cluster was refused, and no backup has found it to be the vault's since. To back it \
+         up all the same, run `holdfast backup --take-over`"
     )]
     Refused,
 }

@@ -139,7 +139,7 @@ impl<'a> Round<'a> {
                 Role::Standby | Role::Undecided => LogState::NotWritten,
             },
         });
-        tracing::debug!(reading = ?plan.reading, reason = plan.reason, "Planned the round.");
+        tracing::debug!(reading = ?plan.reading, reason = plan.reason, "Planned the backup.");
         plan
     }
 

@@ -362,8 +362,10 @@ pub async fn open(
              even if data was lost between them. Add `last: 24` to keep the newest ones."
         );
     }
-    let options =
-        VaultOptions { agent_policy: Some(policy), ..with_witness(place.options(), witness)? };
+    let options = VaultOptions {
+        agent_policy: config.has_file().then_some(policy),
+        ..with_witness(place.options(), witness)?
+    };
     let address = place.address.to_string();
     let vault = match (place.open(options).await, witness) {
         (Err(OpenError::Vault(VaultError::Chain(ChainError::Empty { .. }))), Some(witness)) => {
@@ -381,7 +383,7 @@ pub async fn open(
             let cluster = relief.cluster;
             tracing::warn!(
                 %cluster,
-                "Snapshots from a time without the key service lie in a relief chain; list them \
+                "Snapshots from a time without the KMS lie in a fallback chain; list them \
                  with `holdfast snapshots --cluster`."
             );
         }

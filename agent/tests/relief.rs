@@ -166,7 +166,7 @@ async fn restarts_without_the_key_service_begin_one_relief_chain_an_hour() {
     place.once().await.unwrap();
     place.service.0.store(true, Ordering::Relaxed);
     let alarms = place.once().await.unwrap();
-    assert!(alarms.iter().any(|alarm| alarm.contains("lies in the relief chain")), "{alarms:?}");
+    assert!(alarms.iter().any(|alarm| alarm.contains("lies in the fallback chain")), "{alarms:?}");
     let (first, streams) = (place.chains(), place.fake.streams.load(Ordering::SeqCst));
     assert_eq!(first.len(), 1);
     let stored = files(&place.site.path("vault"));
@@ -213,7 +213,7 @@ async fn locked_relief_chains_are_an_alarm_until_a_rewrap() {
     place.service.0.store(false, Ordering::Relaxed);
     let alarms = place.once().await.unwrap();
     let locked = locked_chains(&alarms);
-    assert!(locked.len() == 1 && locked[0].starts_with("2 relief chains are"), "{alarms:?}");
+    assert!(locked.len() == 1 && locked[0].starts_with("2 fallback chains are"), "{alarms:?}");
     assert!(locked[0].contains("vault rewrap --cluster"), "{locked:?}");
     let state = AgentState::load(&place.site.path("state")).unwrap();
     assert_eq!(locked_chains(&texts(&state)), locked);
@@ -235,7 +235,7 @@ async fn locked_relief_chains_are_an_alarm_until_a_rewrap() {
     std::fs::rename(&elsewhere, &folder).unwrap();
 
     // A rewrap with the recovery key.
-    for (left, says) in [(1, "1 relief chain is"), (0, "")] {
+    for (left, says) in [(1, "1 fallback chain is"), (0, "")] {
         let relief = reliefs(&place.store()).await.unwrap()[left].cluster;
         let recovery_key = RecoveryKey::parse(&place.recovery_key.to_text()).unwrap();
         let options = VaultOptions::new(place.providers().with_recovery_key(recovery_key));

@@ -11,6 +11,7 @@ pub mod duration;
 pub mod gaps;
 pub mod health;
 pub mod history;
+pub mod level;
 pub mod merge;
 pub mod moment;
 pub mod providers;

@@ -182,7 +182,7 @@ async fn missing_data_key_fails_at_l2() {
             let report = drill(&mut vault, &request).await.unwrap();
             let failure = report.failure.clone().expect("nothing opens it");
             assert_eq!(failure.level, Level::L2, "{report}");
-            assert!(failure.reason.contains("seed"), "{report}");
+            assert!(failure.reason.contains("data key"), "{report}");
             refused += 1;
         }
         fs::write(wrap, &sealed).unwrap();

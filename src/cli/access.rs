@@ -183,14 +183,14 @@ impl KeyArguments {
         if let Some(missing) = files.encryption_config.take_if(|configured| {
             self.recovery_key_file.is_some() && self.keys.is_none() && !configured.exists()
         }) {
-            eprintln!("{} does not exist: using only the recovery key.", missing.display());
+            errln!("{} does not exist: using only the recovery key.", missing.display());
         }
         let files = KeyFiles {
             encryption_config: self.keys.clone().or(files.encryption_config.take()),
             recovery_key: self.recovery_key_file.clone(),
             ..files
         };
-        files.exposures().for_each(|text| eprintln!("Warning: {text}"));
+        files.exposures().for_each(|text| errln!("Warning: {text}"));
         let usual = vault.as_ref().map(|vault| vault.credentials.clone()).unwrap_or_default();
         let configured = config.as_ref().and_then(|config| config.vault.cluster_id.clone());
         let place = vaults::VaultPlace {
@@ -259,14 +259,14 @@ impl VaultPlace {
         let (hidden, removed) =
             tokio::join!(vault.chain().hidden(search), vault.removed_clusters());
         for other in removed.unwrap_or_default() {
-            eprintln!(
+            errln!(
                 "Note: this vault had another chain, whose commits are gone. If that is not intended: holdfast vault check --cluster {other}"
             );
         }
         match hidden {
-            Ok(hidden) => hidden.inspect(|hidden| eprintln!("Warning: {hidden}")).is_some(),
+            Ok(hidden) => hidden.inspect(|hidden| errln!("Warning: {hidden}")).is_some(),
             Err(error) => {
-                eprintln!("Warning: cannot search for deleted objects: {error}");
+                errln!("Warning: cannot search for deleted objects: {error}");
                 true
             }
         }
@@ -323,7 +323,7 @@ impl VaultPlace {
         let mut store = self.place.store(false).map_err(|error| self.with_source(error.into()))?;
         if let Some(time) = self.as_of {
             store = store.as_of(time.as_millisecond()).await?;
-            eprintln!("Reading {} as it was at {time}.", store.address());
+            errln!("Reading {} as it was at {time}.", store.address());
         }
         let (opened, reliefs) = tokio::join!(Vault::open(store.clone(), options), reliefs(&store));
         let vault = match opened {
@@ -331,14 +331,14 @@ impl VaultPlace {
             Err(error) => return Err(self.explain(&store, error).await),
         };
         for gap in vault.chain().gaps() {
-            eprintln!("Warning: {gap}");
+            errln!("Warning: {gap}");
         }
         if !vault.chain().gaps().is_empty() {
-            eprintln!(
+            errln!(
                 "The vault's chain of commits has a gap. Holdfast reads what is left and does not \
                  write to this vault. `holdfast vault check` lists the snapshots that are sound."
             );
-            self.place.hidden(&store).await.inspect(|hidden| eprintln!("Warning: {hidden}"));
+            self.place.hidden(&store).await.inspect(|hidden| errln!("Warning: {hidden}"));
         }
         if self.place.cluster.is_none() {
             print_relief_chains(&vault, &reliefs?);
@@ -377,13 +377,13 @@ impl VaultPlace {
     }
 }
 
-/// Mentions relief chains of this cluster, because the newest snapshot may be in one of them.
+/// Mentions fallback chains of this cluster, because the newest snapshot may be in one of them.
 fn print_relief_chains(vault: &Vault, reliefs: &[Relief]) {
     for relief in reliefs {
         if relief.stands_for == vault.access().cluster() {
-            eprintln!(
-                "Snapshots that were taken while the key service was unavailable are in a separate \
-                 relief chain: read them with --cluster {}",
+            errln!(
+                "Snapshots that were taken while the KMS was unavailable are in a separate \
+                 fallback chain: read them with --cluster {}",
                 relief.cluster
             );
         }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// Arguments of `holdfast agent`.
 #[derive(Args)]
 pub(crate) struct AgentArguments {
-    /// The agent's configuration; etc/agent.yaml is an example
+    /// The agent's configuration
     #[arg(
         long,
         value_name = "FILE",
@@ -29,12 +29,10 @@ pub(crate) struct AgentArguments {
         default_value = super::access::DEFAULT_CONFIG
     )]
     config: PathBuf,
-    /// Take one snapshot and exit, with 0 if it was saved. If the agent runs as a daemon, the
-    /// daemon takes it
+    /// Take one backup and exit, as `holdfast backup` does
     #[arg(long)]
     once: bool,
-    /// With --once: back up this cluster from now on, although the vault holds the history of
-    /// another one, or another one still writes it. The old history stays restorable
+    /// With --once: see `holdfast backup --help`
     #[arg(long, requires = "once")]
     take_over: bool,
     /// Send a test message to the webhooks and the command in `hooks:` and exit, with 0 if all
@@ -74,7 +72,7 @@ fn reload(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
     match super::runtime()?
         .block_on(socket::ask(directory, &Request::Reload { file: std::path::absolute(file)? }))
     {
-        Ok(Answer::Noted) => println!("The agent runs with the new configuration."),
+        Ok(Answer::Noted) => outln!("The agent runs with the new configuration."),
         Ok(Answer::Refused(reason)) => bail!("the agent has refused the reload: {reason}"),
         Ok(_) => bail!("the agent gave an answer that is none to this request"),
         Err(error @ AskError::NoAgent(_)) => {
@@ -98,21 +96,25 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
     if arguments.test_hooks {
         return test_hooks(&config, &arguments.config);
     }
-    let mode = match (arguments.once, arguments.take_over) {
-        (false, _) => Mode::Daemon,
-        (true, false) => Mode::Once,
-        (true, true) => Mode::TakeOver,
-    };
+    if arguments.once {
+        return once(config, arguments.take_over).map(|()| ExitCode::SUCCESS);
+    }
     let file = ConfigFile { path: arguments.config.clone(), log: log.clone() };
     let parts = Parts { reload: Some(Arc::new(file)), ..Parts::new(super::access::connect()) };
-    let progress = arguments.once.then(|| Progress::start("Receiving", stream_progress));
-    let outcome = holdfast_agent::run(config, mode, parts);
-    drop(progress);
-    match outcome? {
-        Outcome::Stopped => {}
-        Outcome::Round(report) => print(&report),
-    }
+    holdfast_agent::run(config, Mode::Daemon, parts)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Takes one backup, and prints its result.
+pub(super) fn once(config: Config, takes_over: bool) -> anyhow::Result<()> {
+    let mode = if takes_over { Mode::TakeOver } else { Mode::Once };
+    let directory = config.state_directory.clone();
+    let progress = Progress::start("Receiving", stream_progress);
+    let outcome = holdfast_agent::run(config, mode, Parts::new(super::access::connect()));
+    drop(progress);
+    let Outcome::Round(report) = outcome? else { bail!("stopped by a signal") };
+    print(&report, &AgentState::load(&directory).unwrap_or_default().cluster_name);
+    Ok(())
 }
 
 fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
@@ -126,49 +128,42 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
         let milliseconds = result.took.as_millis();
         match &result.answer {
             Ok(answer) => {
-                println!(
-                    "{}: accepted the test message ({answer}, {milliseconds} ms)",
-                    result.hook
-                );
+                outln!("{}: accepted the test message ({answer}, {milliseconds} ms)", result.hook);
             }
-            Err(error) => println!("{}: FAILED: {error}", result.hook),
+            Err(error) => outln!("{}: FAILED: {error}", result.hook),
         }
     }
     if config.hooks.as_ref().is_some_and(|hooks| hooks.heartbeat().is_some()) {
-        println!("heartbeat: not tested, because a call means that the cluster is protected");
+        outln!("heartbeat: not tested, because a call means that the cluster is protected");
     }
     let all_accepted = results.iter().all(|result| result.answer.is_ok());
     Ok(if all_accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-pub(super) fn print(report: &RoundReport) {
+fn print(report: &RoundReport, cluster: &str) {
     let entry = &report.entry;
     let (records, size) =
         (text::count(entry.record_count, "record"), text::bytes(entry.live_bytes));
     if report.stored {
         let (added, number) = (text::bytes(entry.uploaded_bytes), entry.number);
         // Scripts look for a line that begins with "snapshot".
-        println!(
-            "snapshot {number}: revision {}, {records}, {size}; added {added}",
-            entry.revision
-        );
+        outln!("snapshot {number}: revision {}, {records}, {size}; added {added}", entry.revision);
     } else {
-        println!("Nothing to save: snapshot {} of another agent is as new", entry.number);
+        outln!("Nothing to save: snapshot {} of another agent is as new", entry.number);
     }
     let hash = match report.hash_equal {
         Some(true) => "HashKV equals the member's",
         Some(false) => "HashKV DIFFERS from the member's",
         None => "no member returned a HashKV to compare with",
     };
-    println!(
-        "  taken from {}, stream {}; {hash}",
-        report.endpoint,
-        text::bytes(report.stream_bytes)
-    );
+    outln!("  taken from {}, stream {}; {hash}", report.endpoint, text::bytes(report.stream_bytes));
+    if !cluster.is_empty() {
+        outln!("  cluster {cluster}");
+    }
     for alarm in &report.alarms {
-        println!("  ALARM: {alarm}");
+        outln!("  ALARM: {alarm}");
     }
     for warning in &report.warnings {
-        eprintln!("Warning: the snapshot was saved, but {warning}");
+        errln!("Warning: the snapshot was saved, but {warning}");
     }
 }

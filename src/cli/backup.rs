@@ -1,107 +1,144 @@
-//! The options that name a backup: a vault, or a snapshot file that another tool wrote.
-//!
-//! A file is imported into a temporary vault, so that a command reads both in the same way.
+//! `holdfast backup`: one run of the agent, with its configuration or with one made of flags.
 
-use super::access::{VaultArguments, VaultPlace};
-use anyhow::bail;
+use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
+use super::logging::{self, LogArguments};
+use super::target::{TargetArguments, path_in, user_state_directory};
+use super::{agent, creation, runtime};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
-use holdfast_agent::snapshot::import::{Import, import};
-use holdfast_restore::text;
-use holdfast_vault::Vault;
-use std::path::{Path, PathBuf};
+use holdfast_agent::Config;
+use holdfast_agent::config::LogConfig;
+use holdfast_agent::vaults::{self, VaultPlace};
+use holdfast_vault::ownership::create_private_folders;
+use holdfast_vault::{Vault, VaultOptions};
+use std::path::PathBuf;
+use std::process::ExitCode;
 
-/// A vault with its keys, or a snapshot file.
+/// The log filter. It leaves out the result, which the command prints itself.
+const QUIET: &str = "warn,holdfast_agent::daemon::jobs::round=off";
+
+/// Arguments of `holdfast backup`.
 #[derive(Args)]
+#[command(
+    after_help = "Without --to, this is `holdfast agent --once`: it uses the configuration, \
+    and asks the agent if that runs. With --to, it uses neither, keeps its state in \
+    ~/.local/state/holdfast, and leaves old snapshots to `holdfast vault prune`."
+)]
 pub(crate) struct BackupArguments {
+    /// Create the vault if there is none, and for a new vault a missing key file
+    #[arg(long)]
+    init: bool,
+    /// With --init: a name for the cluster
+    #[arg(long, requires = "init", value_parser = creation::parse_name)]
+    name: Option<String>,
+    /// Back up this cluster although the vault holds the history of another one. The old history
+    /// stays restorable
+    #[arg(long)]
+    take_over: bool,
+    /// The agent's configuration [default: /etc/holdfast/agent.yaml] [env: HOLDFAST_CONFIG]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "keys", "cluster", "EtcdArguments"])]
+    config: Option<PathBuf>,
     #[command(flatten)]
-    vault: VaultArguments,
+    credentials: CredentialsArgument,
     #[command(flatten)]
-    file: FileArgument,
+    target: TargetArguments,
 }
 
-/// `--file`, for a command that has [`VaultArguments`].
-#[derive(Args)]
-pub(crate) struct FileArgument {
-    /// Read this snapshot of etcd instead of a vault, without keys or a configuration. It may be
-    /// in gzip, zlib, zstd, zip or tar, as k3s, RKE, k0s, kops and OpenShift write it
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["as_of", "recovery_key_file", "cluster", "unsealed"])]
-    file: Option<PathBuf>,
-}
-
-/// An open backup.
-pub(crate) struct Backup {
-    /// The vault. That of a file is temporary, and goes away with its last reader.
-    pub(crate) vault: Vault,
-    /// Where it is; `None` for a file.
-    pub(crate) place: Option<VaultPlace>,
-    /// Only a file may lack one.
-    pub(crate) has_checksum: bool,
+pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
+    let mut config = arguments.config()?;
+    config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
+    logging::start(log, Some(&LogConfig { level: QUIET.to_owned(), ..config.log }));
+    if arguments.init || !config.has_file() {
+        let vault = runtime()?.block_on(arguments.open(&config))?;
+        if !config.has_file() {
+            config.state_directory.push(vault.access().cluster().to_string());
+        }
+    }
+    agent::once(config, arguments.take_over)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 impl BackupArguments {
-    /// Opens the vault, or imports the file.
-    pub(crate) async fn open(&self) -> anyhow::Result<Backup> {
-        self.open_in(&std::env::temp_dir()).await
-    }
-
-    /// The same, with the temporary files in `directory`.
-    pub(crate) async fn open_in(&self, directory: &Path) -> anyhow::Result<Backup> {
-        if let Some(Import { vault, has_checksum, .. }) =
-            self.file.import(&self.vault, directory).await?
-        {
-            return Ok(Backup { vault, place: None, has_checksum });
+    fn config(&self) -> anyhow::Result<Config> {
+        if self.target.to.is_none() {
+            let named = self.config.clone().or_else(|| path_in("HOLDFAST_CONFIG"));
+            return match Config::load(named.as_deref().unwrap_or(DEFAULT_CONFIG.as_ref())) {
+                Err(error) if error.is_missing() && named.is_none() => bail!(
+                    "{DEFAULT_CONFIG} does not exist. Give --config, or name the vault as in \
+                     `holdfast backup --to ./vault --keys keys.yaml --init`"
+                ),
+                loaded => Ok(loaded?),
+            };
         }
-        let place = self.vault.resolve()?;
-        Ok(Backup { vault: place.open().await?, place: Some(place), has_checksum: true })
+        let (draft, login) = self.target.draft()?;
+        let mut config = draft.for_one_backup()?;
+        config.etcd.login = login;
+        config.state_directory = user_state_directory(&config.vault.url)?;
+        let parent = config.state_directory.with_file_name("");
+        create_private_folders(&parent).with_context(|| {
+            format!("cannot create {} (XDG_STATE_HOME chooses another place)", parent.display())
+        })?;
+        Ok(config)
     }
 
-    /// The flags that name the same backup in another command.
-    pub(crate) fn flags(&self) -> Vec<String> {
-        self.file.flags().unwrap_or_else(|| self.vault.flags())
-    }
-}
-
-impl FileArgument {
-    /// Imports the file if one is given, and prints what it holds.
-    pub(crate) async fn import(
-        &self,
-        vault: &VaultArguments,
-        directory: &Path,
-    ) -> anyhow::Result<Option<Import>> {
-        let Some(path) = &self.file else { return Ok(None) };
-        if let Some(flag) = vault.typed_flag() {
-            bail!("--file is read without a vault: leave out {flag}");
+    /// Opens the vault, or with `--init` creates it.
+    async fn open(&self, config: &Config) -> anyhow::Result<Vault> {
+        let address = config.vault.address()?;
+        if creation::lacks_vault(config).await? {
+            let was_used = !config.has_file() && config.state_directory.exists();
+            let loss = format!("the vault that earlier backups used is no longer at {address}");
+            match (self.init, was_used) {
+                (false, false) => bail!("{address} has no vault; add --init to create one"),
+                (false, true) => bail!(
+                    "{loss}. Check that its disk is mounted, and run `holdfast vault check` on it. \
+                     To create an empty vault instead, add --init"
+                ),
+                (true, true) => errln!("Warning: {loss}."),
+                (true, false) => {}
+            }
+            return self.create(config).await;
         }
-        let imported = import(path, directory).await?;
-        eprintln!("{}", summary(path, &imported));
-        Ok(Some(imported))
+        if let Some(file) = config.vault.encryption_config.as_ref().filter(|_| self.init) {
+            ensure!(
+                file.try_exists().unwrap_or(true),
+                "{address} has a vault already, which no new key would open, and {} does not \
+                 exist; give the key file of that vault",
+                file.display()
+            );
+        }
+        let vault = vaults::open(config, &connect(), None).await?;
+        ensure!(
+            config.has_file() || !vault.store().exists(&vault.access().names().replica()).await?,
+            "{address} is a replica, and a backup to it would end its updates; give the vault itself"
+        );
+        if let Some(name) = self.name.as_ref().filter(|name| *name != vault.cluster_name()) {
+            bail!(
+                "{address} has a vault already, for the cluster {} and not for {name}; choose \
+                 another address",
+                vault.cluster_label()
+            );
+        }
+        Ok(vault)
     }
 
-    /// The option as flags again, for any working directory; `None` if it is not given.
-    pub(crate) fn flags(&self) -> Option<Vec<String>> {
-        let path = self.file.as_ref()?;
-        let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-        Some(vec!["--file".to_owned(), path.display().to_string()])
+    async fn create(&self, config: &Config) -> anyhow::Result<Vault> {
+        let name = creation::cluster_name(self.name.as_deref(), config)?;
+        let keys = config.vault.encryption_config.as_deref();
+        if let Some(file) = keys.filter(|file| !file.exists()) {
+            creation::write_new(file, &creation::new_keys()?)?;
+            outln!("Wrote a new key to {}", file.display());
+        }
+        let place = VaultPlace::configured(&config.vault, &connect())?;
+        place.providers.check_wraps(place.providers.unsealed())?;
+        let vault = creation::create(&place, VaultOptions { name, ..place.options() }).await?;
+        outln!("Created a vault at {}", place.address);
+        match vault.is_unsealed() {
+            true => outln!("This vault is NOT ENCRYPTED."),
+            false => outln!(
+                "Keep a copy of the key file elsewhere, away from this machine and from the vault. \
+                 Without the key, nobody can read the backups."
+            ),
+        }
+        Ok(vault)
     }
-
-    /// Whether a file is given.
-    pub(crate) fn is_given(&self) -> bool {
-        self.file.is_some()
-    }
-}
-
-fn summary(path: &Path, Import { vault, packing, has_checksum }: &Import) -> String {
-    let entry = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-    let name = packing.name.as_ref().map(|name| format!("{name} in ")).unwrap_or_default();
-    let checksum = match has_checksum {
-        true => "its SHA-256 is right",
-        false => "it has no SHA-256, so a damaged value would not be noticed",
-    };
-    format!(
-        "Read {name}{}: revisions {} to {}; {checksum}. The file was last modified {}.",
-        path.display(),
-        entry.compact_revision.max(1),
-        entry.revision,
-        text::time(entry.taken_ms)
-    )
 }

@@ -1,10 +1,11 @@
-//! `holdfast config …`: checks the agent's configuration.
+//! `holdfast config …`: writes and checks the agent's configuration.
+
+mod init;
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
 use super::store::Output;
-use super::{runtime, table::table};
+use super::{runtime, table::Table};
 use clap::{Args, Subcommand};
-use comfy_table::Cell;
 use holdfast_agent::Config;
 use holdfast_agent::daemon::preflight::{Finding, on_this_machine, over_the_network};
 use holdfast_vault::store::doctor::Verdict;
@@ -15,6 +16,8 @@ use std::process::ExitCode;
 /// Commands for the configuration.
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
+    /// Write a short agent.yaml for hourly snapshots, the revision log and a daily drill
+    Init(Box<init::InitArguments>),
     /// Check agent.yaml and the files and directories it names; exits with 1 if a check fails
     Check(CheckArguments),
 }
@@ -24,7 +27,10 @@ pub(crate) struct CheckArguments {
     /// The agent's configuration
     #[arg(value_name = "FILE", env = "HOLDFAST_CONFIG", default_value = DEFAULT_CONFIG)]
     file: PathBuf,
-    /// Also connect to each etcd member, the key services and the store; writes and removes a few
+    /// The same file as an option
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Also connect to each etcd member, the KMS and the store; writes and removes a few
     /// objects below doctor/
     #[arg(long)]
     connect: bool,
@@ -36,8 +42,14 @@ pub(crate) struct CheckArguments {
 }
 
 pub(crate) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
-    let ConfigCommand::Check(arguments) = command;
-    let mut config = Config::load(&arguments.file)?;
+    match command {
+        ConfigCommand::Init(arguments) => init::run(&arguments),
+        ConfigCommand::Check(arguments) => check(&arguments),
+    }
+}
+
+fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
+    let mut config = Config::load(arguments.config.as_ref().unwrap_or(&arguments.file))?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     let token = super::random_token()?;
     let findings = runtime()?.block_on(async {
@@ -47,7 +59,7 @@ pub(crate) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         }
         findings
     });
-    let file = arguments.file.display().to_string();
+    let file = config.path.display().to_string();
     match arguments.output {
         Output::Json => {
             println!(
@@ -62,18 +74,18 @@ pub(crate) fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
 }
 
 fn print(file: &str, findings: &[Finding], connected: bool) {
-    let mut table = table(&["check", "result", "details", "what to do"]);
+    let mut table = Table::new(&["check", "result", "details", "what to do"]);
     for finding in findings {
         let verdict = match finding.verdict {
             Verdict::Pass => "pass",
             Verdict::Warn => "warn",
             Verdict::Fail => "FAIL",
         };
-        table.add_row([&finding.check, verdict, &finding.detail, &finding.advice].map(Cell::new));
+        table.add_row([&finding.check, verdict, &finding.detail, &finding.advice]);
     }
-    println!("{file}\n{table}");
+    outln!("{file}\n{table}");
     if !connected {
-        println!(
+        outln!(
             "Network connections were not tested; --connect also tests etcd, the store and the keys."
         );
     }

@@ -1,14 +1,14 @@
 //! `holdfast diff`: the keys that differ between two snapshots. Exit codes are those of diff(1).
 
-use super::access::VaultArguments;
 use super::browse::{key_json, output, printable, put, revision, written};
+use super::input::InputArguments;
+use super::point::PointArguments;
 use super::progress::Progress;
 use super::store::Output;
 use super::{describe, runtime};
 use clap::Args;
 use holdfast_restore::browse::diff::{Change, diff};
-use holdfast_restore::point;
-use holdfast_restore::select::{Selected, Selector};
+use holdfast_restore::select::Selected;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,17 +20,17 @@ use std::process::ExitCode;
 #[derive(Args)]
 #[command(after_help = "Exit code 0: no difference, 1: differences found, 2: error.")]
 pub(crate) struct DiffArguments {
-    /// The first snapshot: a number from `holdfast snapshots`, `latest`, or `@REVISION`
-    #[arg(value_name = "A", value_parser = selector)]
-    first: Selector,
-    /// The second snapshot
-    #[arg(value_name = "B", value_parser = selector)]
-    second: Selector,
+    /// The first state: a snapshot's number, `latest`, `@REVISION`, a time, or `now`
+    #[arg(value_name = "A", value_parser = PointArguments::parse)]
+    first: PointArguments,
+    /// The second state
+    #[arg(value_name = "B", value_parser = PointArguments::parse)]
+    second: PointArguments,
     /// Only compare keys with this prefix
     #[arg(default_value = "")]
     prefix: OsString,
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: InputArguments,
     /// Print keys to a terminal unescaped; control characters in them can change the display
     #[arg(long)]
     raw: bool,
@@ -39,27 +39,12 @@ pub(crate) struct DiffArguments {
     output: Output,
 }
 
-fn selector(text: &str) -> Result<Selector, String> {
-    if let Some(revision) = text.strip_prefix('@') {
-        let wrong = |_| {
-            format!("`{revision}` is not a revision: write @1200 for the state at revision 1200")
-        };
-        return revision.parse().map(Selector::Revision).map_err(wrong);
-    }
-    text.parse().map_err(|_| {
-        format!(
-            "`{text}` is not a snapshot: give a number from `holdfast snapshots`, `latest`, or @1200 \
-             for the state at revision 1200"
-        )
-    })
-}
-
 pub(crate) fn run(arguments: &DiffArguments) -> ExitCode {
     match compare(arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
-            eprintln!("holdfast: {}", describe(&error));
+            errln!("holdfast: {}", describe(&error));
             ExitCode::from(2)
         }
     }
@@ -68,14 +53,13 @@ pub(crate) fn run(arguments: &DiffArguments) -> ExitCode {
 /// Prints the differences; true if there are none.
 fn compare(arguments: &DiffArguments) -> anyhow::Result<bool> {
     runtime()?.block_on(async {
-        let vault = arguments.vault.resolve()?.open().await?;
-        let select = async |selector| -> anyhow::Result<(Selected, i64)> {
-            let selected = point::select(vault.chain(), Some(selector)).await?;
-super::point::print_warnings(&selected);
+        let vault = arguments.backup.open().await?.vault;
+        let select = async |point: &PointArguments| -> anyhow::Result<(Selected, i64)> {
+            let selected = point.select(vault.chain()).await?;
             let revision = revision(&vault, &selected);
             Ok((selected, revision))
         };
-        let (first, second) = (select(arguments.first).await?, select(arguments.second).await?);
+        let (first, second) = (select(&arguments.first).await?, select(&arguments.second).await?);
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let mut chain = vault.into_chain();
         let prefix = arguments.prefix.clone().into_vec();

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// Documents and sample files, with all below the folders.
 const PLACES: [&str; 4] = ["README.md", "docs", "etc", "systemd"];
 /// Their arguments are in upstream's notation; tests/runbooks.py runs them.
-const TOOLS: [&str; 3] = ["ctl", "utl", "server"];
+pub(super) const TOOLS: [&str; 3] = ["ctl", "utl", "server"];
 
 fn files(path: &Path, found: &mut Vec<PathBuf>) {
     if path.is_dir() {
@@ -23,7 +23,7 @@ fn files(path: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// The words of a command that begins at `text`, as a shell splits them, up to what ends it.
-fn words(text: &str) -> Vec<String> {
+pub(super) fn words(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {

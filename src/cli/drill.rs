@@ -1,7 +1,7 @@
 //! `holdfast drill`: tests a snapshot by restoring it.
 
 use super::access::VaultPlace;
-use super::backup::{Backup, BackupArguments};
+use super::input::{Backup, InputArguments};
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
@@ -30,7 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Args)]
 pub(crate) struct DrillArguments {
     #[command(flatten)]
-    backup: BackupArguments,
+    backup: InputArguments,
     #[command(flatten)]
     which: PointArguments,
     /// The etcd binary to start instead of the bundled server; a name without a slash is looked up
@@ -55,10 +55,10 @@ pub(crate) struct DrillArguments {
     /// Number of records to read from the server and compare one by one
     #[arg(long, default_value_t = 500)]
     sample: usize,
-    /// Time limit in seconds for the server's first linearizable read, and for the API server's
+    /// Time limit for the server's first linearizable read, and for the API server's
     /// first answer
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    boot_deadline: u64,
+    #[arg(long, value_name = "DURATION", default_value = "300s", value_parser = super::duration_or_number::<1>)]
+    boot_deadline: Duration,
     /// Do not write the report into the vault (for read-only access)
     #[arg(long)]
     no_record: bool,
@@ -176,7 +176,7 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let request = DrillRequest {
         selected,
         sample: arguments.sample,
-        boot_deadline: Duration::from_secs(arguments.boot_deadline),
+        boot_deadline: arguments.boot_deadline,
         record: is_recorded && !is_hiding,
         is_of_older_state: !is_newest,
         kubernetes: arguments.kubernetes(config),
@@ -204,8 +204,13 @@ async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
         notify_of_findings(&directory).await;
     }
     match arguments.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
-        Output::Table => println!("{report}"),
+        Output::Json => {
+            let mut fields = serde_json::to_value(&report)?;
+            fields["cluster_name"] = vault.cluster_name().into();
+            println!("{fields:#}");
+        }
+        Output::Table if vault.cluster_name().is_empty() => outln!("{report}"),
+        Output::Table => outln!("{report}\n  cluster {}", vault.cluster_name()),
     }
     if arguments.report.is_some() {
         arguments.write_page(&page(&report, &History::read(&vault).await))?;
@@ -238,6 +243,6 @@ async fn report_damage(
         record(vault, &damaged, Vec::from_iter(searched)).await;
     }
     if let Err(error) = tell_agent(state, &damaged).await {
-        eprintln!("Warning: {error:#}");
+        errln!("Warning: {error:#}");
     }
 }

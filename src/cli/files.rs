@@ -3,7 +3,7 @@
 use super::access::VaultArguments;
 use super::point::parse_past_time;
 use super::store::Output;
-use super::{runtime, table::table};
+use super::{runtime, table::Table};
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use holdfast_policies::moment::Moment;
@@ -77,7 +77,7 @@ impl Which {
         nodes.retain(|it| is_wanted(&it.node));
         unreadable.retain(|it| is_wanted(&it.0) || self.time.is_some());
         for (name, error) in &unreadable {
-            eprintln!("DAMAGED: the files of {name} cannot be read: {error}");
+            errln!("DAMAGED: the files of {name} cannot be read: {error}");
         }
         match (nodes.is_empty() && unreadable.is_empty(), names.is_empty()) {
             (false, _) => Ok((nodes, u8::from(!unreadable.is_empty()).into())),
@@ -106,16 +106,14 @@ pub(crate) fn run(command: FilesCommand) -> anyhow::Result<ExitCode> {
                 extract(&nodes, &directory)?;
                 let count =
                     text::count(nodes.iter().map(|it| it.files.len()).sum::<usize>(), "file");
-                println!("Wrote {count} to {}. They hold the cluster's keys.", directory.display());
+                outln!("Wrote {count} to {}. They hold the cluster's keys.", directory.display());
                 Ok(code)
             }
             FilesCommand::Forget { node, vault } => {
                 let commit = vault.resolve()?.open_to_write().await?.forget_files(&node).await?;
                 let commit =
                     commit.with_context(|| format!("the vault has no files of {node:?}"))?;
-                println!(
-                    "Forgot {node} (commit {commit}). If its agent runs, it stores them again."
-                );
+                outln!("Forgot {node} (commit {commit}). If its agent runs, it stores them again.");
                 Ok(ExitCode::SUCCESS)
             }
         }
@@ -144,13 +142,13 @@ fn as_json(node: &NodeFiles) -> Value {
 }
 
 fn print(node: &NodeFiles) {
-    let mut table = table(&["path", "bytes", "mode", "owner"]);
+    let mut table = Table::new(&["path", "bytes", "mode", "owner"]);
     for file in &node.files {
         let (bytes, mode) = (file.content.len().to_string(), format!("{:04o}", file.mode));
         table.add_row([file.path.clone(), bytes, mode, owner(file)]);
     }
-    println!("{}, unchanged since {}\n{table}", node.node, text::time(node.taken_ms));
-    node.omitted.iter().for_each(|it| println!("Not stored: {}: {}", it.path, it.reason));
+    outln!("{}, unchanged since {}\n{table}", node.node, text::time(node.taken_ms));
+    node.omitted.iter().for_each(|it| outln!("Not stored: {}: {}", it.path, it.reason));
     println!();
 }
 

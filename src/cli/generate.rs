@@ -1,9 +1,9 @@
 //! `holdfast generate`: man pages and shell completions, made from the definition of the command
 //! line.
 
-use super::Arguments;
+use super::{help, reference};
 use anyhow::Context;
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,6 +15,9 @@ pub(crate) struct GenerateArguments {
     /// Write a man page for each command into this directory
     #[arg(long, value_name = "DIRECTORY")]
     man: Option<PathBuf>,
+    /// Write the reference of commands, configuration and metrics into this directory
+    #[arg(long, value_name = "DIRECTORY")]
+    reference: Option<PathBuf>,
     /// Write completions for bash into this file
     #[arg(long, value_name = "FILE")]
     bash_completion: Option<PathBuf>,
@@ -30,8 +33,15 @@ pub(crate) struct GenerateArguments {
 pub(crate) fn run(arguments: &GenerateArguments) -> anyhow::Result<ExitCode> {
     if let Some(directory) = &arguments.man {
         std::fs::create_dir_all(directory)
-            .and_then(|()| clap_mangen::generate_to(Arguments::command(), directory))
+            .and_then(|()| clap_mangen::generate_to(help::command(), directory))
             .with_context(|| format!("cannot write man pages into {}", directory.display()))?;
+    }
+    if let Some(directory) = &arguments.reference {
+        for (name, text) in reference::pages() {
+            std::fs::create_dir_all(directory)
+                .and_then(|()| std::fs::write(directory.join(name), text))
+                .with_context(|| format!("cannot write {name} into {}", directory.display()))?;
+        }
     }
     let files = [
         (Shell::Bash, &arguments.bash_completion),
@@ -48,6 +58,6 @@ pub(crate) fn run(arguments: &GenerateArguments) -> anyhow::Result<ExitCode> {
 
 fn write_completion(shell: Shell, file: &Path) -> anyhow::Result<()> {
     let mut text = Vec::new();
-    clap_complete::generate(shell, &mut Arguments::command(), "holdfast", &mut text);
+    clap_complete::generate(shell, &mut help::command(), "holdfast", &mut text);
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }

@@ -1,7 +1,7 @@
 //! `holdfast get`: prints a key's value from a snapshot, without a restore.
 
-use super::access::VaultArguments;
 use super::browse::{etcdctl_json, output, printable, put, revision, written};
+use super::input::InputArguments;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
@@ -20,7 +20,7 @@ pub(crate) struct GetArguments {
     /// The key, or with --prefix the beginning of the keys
     key: OsString,
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: InputArguments,
     #[command(flatten)]
     which: PointArguments,
     /// Print all keys that begin with KEY; reads the whole snapshot
@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     let format = arguments.output.unwrap_or(default);
     let format = if arguments.print_value_only { OutputFormat::Value } else { format };
     runtime()?.block_on(async {
-        let mut vault = arguments.vault.resolve()?.open().await?;
+        let mut vault = arguments.backup.open().await?.vault;
         let selected = arguments.which.select(vault.chain()).await?;
         let revision = revision(&vault, &selected);
         let count = if arguments.prefix {
@@ -81,7 +81,7 @@ pub(crate) fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         }
         let what = if arguments.prefix { "no key begins with" } else { "no such key:" };
         let (number, key) = (selected.number, printable(&key));
-        eprintln!("holdfast: {what} {key} in snapshot {number} (revision {revision})");
+        errln!("holdfast: {what} {key} in snapshot {number} (revision {revision})");
         Ok(ExitCode::FAILURE)
     })
 }

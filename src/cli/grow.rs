@@ -26,11 +26,11 @@ pub(crate) struct GrowArguments {
     /// the member
     #[arg(long = "client-url", value_name = "NAME=CLIENT_URL")]
     client_urls: Vec<String>,
-    /// Minutes to wait for each member to start after its command was printed
-    #[arg(long, value_name = "MINUTES", default_value_t = 60)]
-    wait: u64,
+    /// How long to wait for each member to start; a plain number means minutes
+    #[arg(long, value_name = "DURATION", default_value = "60m", value_parser = super::duration_or_number::<60>)]
+    wait: Duration,
     /// Print the plan without changing anything
-    #[arg(long, visible_alias = "dry-run")]
+    #[arg(long = "dry-run", alias = "plan-only")]
     plan_only: bool,
     #[command(flatten)]
     tls: TlsArguments,
@@ -41,29 +41,29 @@ pub(crate) struct GrowArguments {
 pub(crate) struct EtcdArguments {
     /// Client URL of a running member; can be repeated
     #[arg(
-        long = "endpoint",
-        visible_alias = "endpoints",
+        long,
+        alias = "endpoint",
         value_name = "URL",
         required = true,
         value_delimiter = ',',
         env = "ETCDCTL_ENDPOINTS"
     )]
-    endpoints: Vec<String>,
+    pub(super) endpoints: Vec<String>,
     /// CA certificate that verifies the servers' certificates
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
-    cacert: Option<PathBuf>,
+    pub(super) cacert: Option<PathBuf>,
     /// Client certificate
     #[arg(long, value_name = "FILE", requires = "key", env = "ETCDCTL_CERT")]
-    cert: Option<PathBuf>,
+    pub(super) cert: Option<PathBuf>,
     /// Private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert", env = "ETCDCTL_KEY")]
-    key: Option<PathBuf>,
+    pub(super) key: Option<PathBuf>,
     /// User name, if authentication is enabled
     #[arg(long, requires = "password_file")]
-    user: Option<String>,
+    pub(super) user: Option<String>,
     /// File with the user's password
     #[arg(long, value_name = "FILE", requires = "user")]
-    password_file: Option<PathBuf>,
+    pub(super) password_file: Option<PathBuf>,
 }
 
 impl EtcdArguments {
@@ -75,10 +75,7 @@ impl EtcdArguments {
         let named = self.cacert.is_some() || self.cert.is_some();
         let kubeadm = Node::inspect(Path::new("/")).client_files().filter(|_| https && !named);
         if let Some([ca, cert, key]) = kubeadm {
-            eprintln!(
-                "No --cacert was given: using kubeadm's client certificate {}.",
-                cert.display()
-            );
+            errln!("No --cacert was given: using kubeadm's client certificate {}.", cert.display());
             config = config.with_tls(Tls::from_files(&ca, &cert, &key));
         } else if let Some(ca) = &self.cacert {
             let mut tls = Tls::new(Pem::File(ca.clone()));
@@ -104,14 +101,11 @@ pub(crate) fn run(arguments: &GrowArguments) -> anyhow::Result<ExitCode> {
     let request = GrowRequest {
         client: arguments.etcd.config()?,
         members: members(arguments)?,
-        deadlines: GrowDeadlines {
-            appear: Duration::from_secs(arguments.wait.saturating_mul(60)),
-            ..GrowDeadlines::default()
-        },
+        deadlines: GrowDeadlines { appear: arguments.wait, ..GrowDeadlines::default() },
     };
     runtime()?.block_on(async {
-        let report = &mut |event| println!("  {event}");
-        println!("{}\n", grow::plan(&request, report).await?);
+        let report = &mut |event| outln!("  {event}");
+        outln!("{}\n", grow::plan(&request, report).await?);
         if arguments.plan_only {
             return Ok(ExitCode::SUCCESS);
         }
@@ -119,7 +113,7 @@ pub(crate) fn run(arguments: &GrowArguments) -> anyhow::Result<ExitCode> {
         let mut starter =
             AskOperator(|start: &MemberStart| println!("\n{}\n", start.instructions(&tls)));
         let report = grow::grow(&request, &mut starter, report).await?;
-        println!("\n{report}");
+        outln!("\n{report}");
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -138,7 +138,7 @@ impl Launch<'_> {
             ServerTls::new(tls)?;
         }
         for (name, value) in self.variables.overridden(&command) {
-            eprintln!("warning: {name} is not used; the value is {value}");
+            errln!("warning: {name} is not used; the value is {value}");
         }
         Ok(config)
     }
@@ -146,15 +146,15 @@ impl Launch<'_> {
     /// Warns of a quota that is not the cluster's, and of a unit that would start another member.
     fn warn(&self, config: &Config, quota: &ClusterQuota) {
         let given = Some(config.quota_backend_bytes).filter(|bytes| *bytes != 0);
-        quota.warning(given).iter().for_each(|warning| eprintln!("warning: {warning}"));
+        quota.warning(given).iter().for_each(|warning| errln!("warning: {warning}"));
         let Some(unit) = &self.unit else { return };
         if (&unit.data_dir, &unit.wal_dir) != (&config.data_dir, &config.wal_dir) {
-            eprintln!("warning: {UNIT_SETTINGS} gives the unit other directories than these");
+            errln!("warning: {UNIT_SETTINGS} gives the unit other directories than these");
         }
         if let Some(bytes) =
             given.or(quota.flag_value()).filter(|it| *it != unit.quota_backend_bytes)
         {
-            eprintln!("warning: {UNIT_SETTINGS} lacks ETCD_QUOTA_BACKEND_BYTES={bytes}");
+            errln!("warning: {UNIT_SETTINGS} lacks ETCD_QUOTA_BACKEND_BYTES={bytes}");
         }
     }
 }
@@ -174,7 +174,7 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     let config = launch.check(&MemberStart::of(&member, 0, &[]))?;
     let dirs = MemberDirs::new(&config.data_dir, config.wal_dir.as_deref());
     let (runtime, has_quota) = (runtime()?, config.quota_backend_bytes != 0);
-    let report = &mut |event| println!("  {event}");
+    let report = &mut |event| outln!("  {event}");
     let client = arguments.etcd.config()?;
     if client.tls.is_none()
         && config.advertise_client_urls.iter().all(|url| url.to_string().starts_with("https:"))
@@ -184,7 +184,7 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     let plan = Join::plan(client, member, (&dirs, has_quota), now_ms(), report);
     let join = Arc::new(runtime.block_on(plan)?);
     runtime.block_on(check_ports(&config)).context("the member could not open its ports")?;
-    println!("{join}\n  data directory: {}\n", dirs.data().display());
+    outln!("{join}\n  data directory: {}\n", dirs.data().display());
     launch.warn(&config, &join.quota);
     if arguments.dry_run {
         return Ok(ExitCode::SUCCESS);
@@ -213,8 +213,8 @@ pub(crate) fn run(arguments: &JoinArguments) -> anyhow::Result<ExitCode> {
     };
     progress::hide();
     match runtime.block_on(join.withdraw(report)) {
-        Ok(outcome) => outcome.iter().for_each(|sentence| println!("{sentence}")),
-        Err(error) => eprintln!(
+        Ok(outcome) => outcome.iter().for_each(|sentence| outln!("{sentence}")),
+        Err(error) => errln!(
             "cannot take the join back: {error}\nIf `holdfast ctl member list` shows the learner, \
              remove it, or run this again."
         ),
@@ -242,10 +242,10 @@ fn serve(
         let outcome = finishing.run(member).await;
         joined.store(outcome.is_ok(), Ordering::Relaxed);
         match outcome {
-            Ok(()) if !then_stop => println!("It serves until this process is stopped."),
+            Ok(()) if !then_stop => outln!("It serves until this process is stopped."),
             // Once it has a vote, stopping it could cost the cluster its quorum.
             Err(error) if !then_stop && !finishing.join.has_no_vote(finishing.id).await => {
-                eprintln!("error: {error}\nThe server keeps running.");
+                errln!("error: {error}\nThe server keeps running.");
             }
             outcome => drop(done.send(outcome)),
         }
@@ -314,18 +314,18 @@ impl Finishing {
                 bar.take();
             }
             progress::hide();
-            println!("  {event}");
+            outln!("  {event}");
         };
         let outcome =
             self.join.finish(self.id, |voter| member.is_dialled_by(voter), &mut report).await;
         if self.join.has_vote() {
             let state = if outcome.is_ok() { "has joined" } else { "has its vote" };
-            println!("\nThe member {state}. From now on, start it with:");
-            println!("  holdfast {}", shell_line(&self.printed));
+            outln!("\nThe member {state}. From now on, start it with:");
+            outln!("  holdfast {}", shell_line(&self.printed));
             if self.has_variables {
-                println!("  (without the ETCD_… variables of this shell: the flags repeat them)");
+                outln!("  (without the ETCD_… variables of this shell: the flags repeat them)");
             }
-            println!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
+            outln!("or as holdfast-server.service, with these lines in {UNIT_SETTINGS}:");
             as_variables(&self.printed).lines().for_each(|line| println!("  {line}"));
         }
         outcome

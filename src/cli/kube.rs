@@ -8,7 +8,7 @@ mod serve;
 mod undelete;
 
 use super::access::connect;
-use super::backup::BackupArguments;
+use super::input::InputArguments;
 use super::progress::Progress;
 use super::{describe, given_flags, runtime};
 use anyhow::ensure;
@@ -59,7 +59,7 @@ pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
             KubeCommand::Get(arguments) => Box::pin(get::run(arguments)).await,
             KubeCommand::Log(arguments) => Box::pin(log::run(arguments)).await,
             KubeCommand::Diff(arguments) => Box::pin(diff::run(arguments)).await.or_else(|error| {
-                eprintln!("holdfast: {}", describe(&error));
+                errln!("holdfast: {}", describe(&error));
                 Ok(ExitCode::from(2))
             }),
             KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments)).await,
@@ -83,7 +83,7 @@ struct SourceArguments {
     #[arg(long, value_name = "PREFIX")]
     etcd_prefix: Option<String>,
     #[command(flatten)]
-    backup: BackupArguments,
+    backup: InputArguments,
 }
 
 /// An open backup.
@@ -124,7 +124,7 @@ impl Source {
 
     fn warn_if_old(&self, time_ms: i64) {
         if let Some(warning) = self.age_warning(time_ms) {
-            eprintln!("WARNING: {warning}");
+            errln!("WARNING: {warning}");
         }
     }
 
@@ -200,7 +200,7 @@ impl Problems {
             Ok(object) => {
                 for unknown in object.unknown.iter().map(ToString::to_string) {
                     if self.unknown.len() < MOST_PRINTED && self.unknown.insert(unknown.clone()) {
-                        eprintln!("WARNING: {}: {unknown}", title(place));
+                        errln!("WARNING: {}: {unknown}", title(place));
                     }
                 }
             }
@@ -209,7 +209,7 @@ impl Problems {
                 self.lacks_key |=
                     matches!(error, ReadError::Unopened(it) if it.reason == Reason::Missing);
                 if self.unreadable <= MOST_PRINTED {
-                    eprintln!("holdfast: {}: {error}", title(place));
+                    errln!("holdfast: {}: {error}", title(place));
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! `holdfast log`: lists the changes of a key, newest first.
 
-use super::access::VaultArguments;
 use super::browse::{printable, written};
+use super::input::InputArguments;
 use super::runtime;
 use super::store::Output;
 use clap::Args;
@@ -22,7 +22,7 @@ pub(crate) struct KeyLogArguments {
     /// The key
     key: OsString,
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: InputArguments,
     /// Stop after this many changes; older parts of the vault are then not read
     #[arg(short = 'n', long, value_name = "N")]
     limit: Option<NonZeroU64>,
@@ -33,8 +33,7 @@ pub(crate) struct KeyLogArguments {
 
 pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let (vault, key) =
-            (arguments.vault.resolve()?.open().await?, arguments.key.as_encoded_bytes());
+        let (vault, key) = (arguments.backup.open().await?.vault, arguments.key.as_encoded_bytes());
         let restorable = Points::find(vault.chain()).await?.restorable;
         let mut history = KeyHistory::new(vault.chain(), &restorable, Keys::Exact(key.to_vec()));
         let mut previous = None;
@@ -50,7 +49,7 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
         if previous.is_some() {
             return Ok(ExitCode::SUCCESS);
         }
-        eprintln!("holdfast: the vault holds no change of {}", printable(key));
+        errln!("holdfast: the vault holds no change of {}", printable(key));
         Ok(ExitCode::FAILURE)
     })
 }
@@ -58,10 +57,10 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
 /// Says where changes may be missing.
 pub(super) fn print_gaps(history: &KeyHistory<'_>) {
     for obstacle in BTreeSet::from_iter(history.obstacles()) {
-        eprintln!("WARNING: changes may be missing: {obstacle}");
+        errln!("WARNING: changes may be missing: {obstacle}");
     }
     if let Some(last) = history.unknown().first().map(|range| range.last) {
-        eprintln!(
+        errln!(
             "Changes up to revision {last} may be missing: the vault has only snapshots \
              of that time."
         );

@@ -1,7 +1,7 @@
 //! `holdfast ls`: lists the keys of a snapshot, without a restore.
 
-use super::access::VaultArguments;
 use super::browse::{key_json, output, printable, put, written};
+use super::input::InputArguments;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::runtime;
@@ -23,7 +23,7 @@ pub(crate) struct LsArguments {
     #[arg(default_value = "")]
     prefix: OsString,
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: InputArguments,
     #[command(flatten)]
     which: PointArguments,
     /// Also show the revision, size and type of each value
@@ -42,7 +42,7 @@ pub(crate) struct LsArguments {
 
 pub(crate) fn run(arguments: &LsArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let mut vault = arguments.vault.resolve()?.open().await?;
+        let mut vault = arguments.backup.open().await?.vault;
         let selected = arguments.which.select(vault.chain()).await?;
         let reader = point::open(&mut vault, &selected).await?;
         let prefix = arguments.prefix.clone().into_vec();

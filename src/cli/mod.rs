@@ -1,21 +1,29 @@
 //! The commands of the command line, one file each.
 //!
 //! A command parses its arguments, calls one library function and prints the result; decisions are
-//! made in the libraries. Secrets are read from files, never from arguments.
+//! made in the libraries. Secrets are read from files; only etcdctl's flags for a password are an
+//! exception.
+
+#[macro_use]
+pub(crate) mod terminal;
 
 pub(crate) mod access;
 mod agent;
 mod backup;
 mod browse;
 mod config;
+mod creation;
 mod diff;
 #[cfg(test)]
 mod documents;
 mod drill;
+mod etcdctl;
 mod files;
 mod generate;
 mod get;
 mod grow;
+pub(crate) mod help;
+mod input;
 mod intervals;
 mod join;
 mod kube;
@@ -26,6 +34,7 @@ mod newer;
 mod point;
 mod progress;
 mod recover;
+mod reference;
 mod replicas;
 mod restore;
 pub(crate) mod server;
@@ -35,6 +44,7 @@ mod source;
 mod status;
 mod store;
 mod table;
+mod target;
 pub(crate) mod tools;
 mod vault;
 
@@ -56,50 +66,52 @@ pub(crate) struct Arguments {
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Set up backups on this control-plane node: configuration, key, vault, first snapshot, agent
+    /// Take a backup now
+    Backup(Box<backup::BackupArguments>),
+    /// Set up backups on this control-plane node, and start the agent
     Setup(setup::SetupArguments),
-    /// Bring this control-plane node back, from the vault and from what is left of its cluster
+    /// Bring this control-plane node back after a disaster
     Recover(Box<recover::RecoverArguments>),
-    /// Run the backup agent on a control-plane node, or take one snapshot with --once
+    /// Run the daemon that takes backups and runs drills
     Agent(agent::AgentArguments),
     /// List the snapshots in a vault, and how far each was verified
     Snapshots(snapshots::SnapshotsArguments),
     /// Show whether a recovery would work now, also by the exit code
     Status(status::StatusArguments),
-    /// Print the value of a key from a snapshot, without a restore
+    /// Print the value of a key, without a restore
     Get(get::GetArguments),
-    /// List the keys of a snapshot
+    /// List the keys in a backup
     Ls(ls::LsArguments),
-    /// Compare two snapshots: list the keys that were added, removed or changed
+    /// List the keys that differ between two points in time
     Diff(diff::DiffArguments),
     /// List the changes of a key, with revision and time
     Log(log::KeyLogArguments),
-    /// Read the Kubernetes objects in a backup, and bring deleted ones back
+    /// Read Kubernetes objects in a backup, and bring deleted ones back
     #[command(subcommand)]
     Kube(Box<kube::KubeCommand>),
     /// List and extract the stored files of control-plane nodes
     #[command(subcommand)]
     Files(files::FilesCommand),
-    /// Restore a snapshot into the data directory of a new single-member cluster
+    /// Restore a backup as the data directory of a new etcd cluster
     Restore(Box<restore::RestoreArguments>),
-    /// Undo this node's last recovery, or the last restore of a data directory
+    /// Undo the last recovery of this node, or the last restore
     Undo(restore::UndoArguments),
     /// Add members to a running cluster, one learner at a time
     Grow(grow::GrowArguments),
-    /// Add this machine to a running cluster, and run the bundled server as its member
+    /// Add this machine to a cluster, and run the bundled server on it
     Join(join::JoinArguments),
-    /// Test a snapshot: restore it into a sandbox, start etcd on it and compare the data
+    /// Test a backup: restore it in a sandbox and start etcd on it
     Drill(drill::DrillArguments),
     /// Create, check, prune and inspect a vault
     #[command(subcommand)]
     Vault(vault::VaultCommand),
-    /// Check the agent's configuration, with --connect also the services it names
+    /// Write or check the agent's configuration
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Check whether an object store can hold a vault
     #[command(subcommand)]
     Store(store::StoreCommand),
-    /// Write man pages and shell completions
+    /// Write man pages, shell completions and the reference
     Generate(generate::GenerateArguments),
     /// Run the bundled etcd server: see `holdfast server --help`
     #[command(disable_help_flag = true)]
@@ -116,10 +128,11 @@ pub(crate) enum Command {
 pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { log, command } = arguments;
     // The agent starts logging itself, because its configuration says how.
-    if !matches!(command, Command::Agent(_)) {
+    if !matches!(command, Command::Agent(_) | Command::Backup(_)) {
         logging::start(&log, None);
     }
     match command {
+        Command::Backup(arguments) => backup::run(&arguments, &log),
         Command::Setup(arguments) => setup::run(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
         Command::Kube(command) => kube::run(&command),
@@ -168,6 +181,14 @@ fn given_flags<const N: usize>(flags: [(&str, Option<String>); N]) -> Vec<String
         .collect()
 }
 
+/// A duration such as `90s`, or a plain number of units that have `SECONDS` each.
+fn duration_or_number<const SECONDS: u64>(text: &str) -> anyhow::Result<std::time::Duration> {
+    Ok(match text.parse::<u64>() {
+        Ok(number) => std::time::Duration::from_secs(number.saturating_mul(SECONDS)),
+        Err(_) => holdfast_policies::duration::parse(text)?,
+    })
+}
+
 /// 16 random hex digits.
 pub(crate) fn random_token() -> anyhow::Result<String> {
     let mut bytes = [0; 8];
@@ -194,11 +215,10 @@ pub(crate) fn describe(error: &anyhow::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn command_line_definition_is_valid() {
-        Arguments::command().debug_assert();
+        help::command().debug_assert();
     }
 
     #[test]

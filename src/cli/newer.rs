@@ -102,7 +102,7 @@ impl Elsewhere {
             ));
         }
         let warnings: Vec<Note> = warnings.into_iter().map(Note::warning).collect();
-        warnings.iter().for_each(|warning| eprintln!("{warning}"));
+        warnings.iter().for_each(|warning| errln!("{warning}"));
         Newer { warnings, certain }
     }
 }

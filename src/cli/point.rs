@@ -1,7 +1,7 @@
 //! The options that choose a point in a cluster's history.
 
 use super::progress::Progress;
-use anyhow::ensure;
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_restore::Origin;
@@ -47,10 +47,10 @@ impl PointArguments {
     pub(crate) fn parse(word: &str) -> anyhow::Result<PointArguments> {
         let mut point = PointArguments::default();
         match word.strip_prefix('@') {
-            Some(revision) => point.revision = Some(revision.parse()?),
+            Some(revision) => point.revision = Some(revision.parse().with_context(|| format!("`{revision}` is not a revision: write @1200 for the state at revision 1200"))?),
             None if word == "now" => {}
             None if word.parse::<Selector>().is_ok() => point.snapshot = Some(word.to_owned()),
-            None => point.time = Some(parse_past_time(word)?),
+            None => point.time = Some(parse_past_time(word).map_err(|error| anyhow!("`{word}` is not a snapshot's number, `latest`, a revision such as @1200, or a time: {error}"))?),
         }
         Ok(point)
     }
@@ -60,8 +60,8 @@ impl PointArguments {
         Ok(match (self.revision, &self.time) {
             (Some(revision), _) => Some(Selector::Revision(revision)),
             (_, Some(time)) => {
-                eprintln!("--time is {time}");
-                time.notes.iter().for_each(|note| eprintln!("  {note}"));
+                errln!("--time is {time}");
+                time.notes.iter().for_each(|note| errln!("  {note}"));
                 Some(Selector::Time(time.timestamp().as_millisecond()))
             }
             _ => self.snapshot.as_deref().map(str::parse).transpose()?,
@@ -122,7 +122,7 @@ impl PointArguments {
         drop(progress);
         print_warnings(&selected);
         if self.time.is_some() || self.deleted_keys().is_some() {
-            eprintln!("  selected snapshot {}: {}", selected.number, selected.reason);
+            errln!("  selected snapshot {}: {}", selected.number, selected.reason);
             warn_of_earlier_history(chain, &selected);
         } else if self.revision.is_some() && self.snapshot.is_some() {
             warn_of_earlier_history(chain, &selected);
@@ -133,13 +133,13 @@ impl PointArguments {
 
 /// Prints what is wrong with the selected part of the log.
 pub(crate) fn print_warnings(selected: &Selected) {
-    selected.warnings().for_each(|text| eprintln!("{}{text}", point::WARNING));
+    selected.warnings().for_each(|text| errln!("{}{text}", point::WARNING));
 }
 
 /// Warns if the cluster was restored since a state.
 pub(crate) fn warn_of_earlier_history(chain: &Chain, selected: &Selected) {
     if selected.is_from_earlier_history(chain) {
-        eprintln!("{}this state is from before the cluster's history was replaced", point::WARNING);
+        errln!("{}this state is from before the cluster's history was replaced", point::WARNING);
     }
 }
 

@@ -1,7 +1,6 @@
 //! `holdfast recover`, and `holdfast undo` of a recovery.
 
 use super::access::VaultPlace;
-use super::backup::FileArgument;
 use super::source::SourceArguments;
 use super::store::Output;
 use super::{describe, now_ms, runtime};
@@ -40,7 +39,6 @@ const UNFINISHED: u8 = 3;
 #[command(
     after_help = "Exit code 0: the node works. 3: this command has done its part, and says what remains. 1: it has failed or refused."
 )]
-#[command(mut_arg("file", |file| file.conflicts_with_all(["fingerprint", "at_least"])))]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct RecoverArguments {
     /// Join the cluster that this node has recovered: its name, address or client URL
@@ -56,7 +54,7 @@ pub(crate) struct RecoverArguments {
     #[arg(short, long)]
     yes: bool,
     /// Look, check and print the plan, and change nothing
-    #[arg(long, visible_alias = "plan-only")]
+    #[arg(long, alias = "plan-only")]
     dry_run: bool,
     /// Only stop kubelet, the API server and etcd on this node, so that another can go back in time
     #[arg(long, conflicts_with_all = ["join", "lost", "survivor"])]
@@ -68,7 +66,7 @@ pub(crate) struct RecoverArguments {
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
     /// Restore although the API server will lack the key of some encrypted objects, or has
-    /// another certificate authority than the data
+    /// another CA than the data
     #[arg(long)]
     accept_missing_keys: bool,
     /// Output format
@@ -76,8 +74,6 @@ pub(crate) struct RecoverArguments {
     output: Output,
     #[command(flatten)]
     source: SourceArguments,
-    #[command(flatten)]
-    file: FileArgument,
 }
 
 /// One run, and the JSON document that it prints at its end, however that comes.
@@ -105,7 +101,7 @@ fn ask(question: &str) -> anyhow::Result<String> {
         std::io::stdin().is_terminal(),
         "nothing was changed: there is no terminal to ask on; give --yes"
     );
-    eprint!("\n{question} ");
+    eprint!("\n{} ", super::terminal::fit(std::io::stderr(), question.to_owned()));
     let mut line = String::new();
     std::io::stdin().lock().take(4096).read_line(&mut line)?;
     Ok(line.trim().to_owned())
@@ -119,9 +115,9 @@ pub(super) fn confirm(question: &str, yes: bool) -> anyhow::Result<()> {
 
 pub(super) fn undo(yes: bool) -> anyhow::Result<ExitCode> {
     let (_lock, last) = (journal::lock()?, undo::Undo::last()?);
-    println!("{last}");
+    outln!("{last}");
     confirm("Go on?", yes)?;
-    runtime()?.block_on(last.execute(now_ms()))?.iter().for_each(|line| println!("{line}"));
+    runtime()?.block_on(last.execute(now_ms()))?.iter().for_each(|line| outln!("{line}"));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -129,8 +125,8 @@ impl Run<'_> {
     /// Standard output belongs to the JSON document, if there is one.
     fn say(&self, text: impl Display) {
         match self.arguments.output {
-            Output::Json => eprintln!("{text}"),
-            Output::Table => println!("{text}"),
+            Output::Json => errln!("{text}"),
+            Output::Table => outln!("{text}"),
         }
     }
 
@@ -155,12 +151,12 @@ impl Run<'_> {
             return self.stop().await;
         }
         let (source, directory) = (&arguments.source, std::env::temp_dir());
-        let Some(file) = arguments.file.import(&source.vault, &directory).await? else {
+        let Some(file) = source.file.import(&source.vault, &directory).await? else {
             let (place, vault) = source.open().await?;
             return self.recover_from(vault, Some(place)).await;
         };
         if file.packing.others > 0 {
-            eprintln!(
+            errln!(
                 "The archive also has {}. These are not used: unpack what this node lacks yourself.",
                 file.packing.list_of_others()
             );
@@ -251,14 +247,13 @@ impl Run<'_> {
         let lacking = recovery.survey.no_backups().map(str::to_owned);
         self.report["changed"] = json!(true);
         eprintln!();
-        let progress =
-            |step: &str, _| eprintln!("{:>9}  {step}", text::seconds(now_ms() - began_ms));
+        let progress = |step: &str, _| errln!("{:>9}  {step}", text::seconds(now_ms() - began_ms));
         let outcome = recovery.execute(&progress).await.map_err(|error| {
             let error = describe(&error.into());
             anyhow!("{error}. Run this again to go on, or `holdfast undo` to put the node back")
         })?;
         let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
-        let RecoverArguments { source, file, .. } = self.arguments;
+        let source @ SourceArguments { file, .. } = &self.arguments.source;
         let flags = file.flags().unwrap_or_else(|| source.flags());
         let words = words.chain(flags).chain(["--join".to_owned(), own]);
         let next =

@@ -45,8 +45,8 @@ pub(crate) struct RestoreArguments {
     /// Do not compare HashKV of the restored database with the source's
     #[arg(long)]
     skip_hash: bool,
-    /// Print the plan without restoring anything
-    #[arg(long, visible_alias = "dry-run")]
+    /// Print the plan without changing anything
+    #[arg(long = "dry-run", alias = "plan-only")]
     plan_only: bool,
 }
 
@@ -69,17 +69,24 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         Ok(member) => member,
         Err(missing) => {
             // clap's exit code for an incomplete command line.
-            eprintln!("holdfast: {missing:#}");
+            errln!("holdfast: {missing:#}");
             return Ok(ExitCode::from(2));
         }
     };
     if let Some(manifest) = member.manifest.as_ref().filter(|_| !member.from_manifest.is_empty()) {
-        eprintln!("Taken from {}: {}", manifest.path.display(), member.from_manifest.join(" "));
+        errln!("Taken from {}: {}", manifest.path.display(), member.from_manifest.join(" "));
     }
-    member.warnings.iter().for_each(|warning| eprintln!("{warning}"));
+    member.warnings.iter().for_each(|warning| errln!("{warning}"));
     runtime()?.block_on(async {
-        let (source, mut vault) = arguments.source.open().await?;
-        let (mut selected, _) = arguments.source.select(&source, &vault).await?;
+        let source = &arguments.source;
+        let file = source.file.import(&source.vault, &std::env::temp_dir()).await?;
+        let (mut selected, mut vault) = match file {
+            Some(file) => (source.which.select(file.vault.chain()).await?, file.vault),
+            None => {
+                let (place, vault) = source.open().await?;
+                (source.select(&place, &vault).await?.0, vault)
+            }
+        };
         selected.notes.extend(member.warnings.iter().cloned());
         let state = StateReader::open(&mut vault, &selected).await?;
         let mut place = Place::inspect(&member.data_dir)?;
@@ -97,14 +104,14 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         };
         let plan =
             RestorePlan::make(&snapshot, &request(arguments, member, &selected).await?, &host)?;
-        println!("{plan}\n");
+        outln!("{plan}\n");
         if arguments.plan_only {
             return Ok(ExitCode::SUCCESS);
         }
         let progress = Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());
         let report = restore(&state, &plan, ReadOptions::default(), host.now_ms).await?;
         drop(progress);
-        println!("{report}");
+        outln!("{report}");
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -115,6 +122,7 @@ async fn request(
     selected: &Selected,
 ) -> anyhow::Result<RestoreRequest> {
     let mut export_flags = arguments.source.which.flags(selected);
+    export_flags.extend(arguments.source.file.flags().unwrap_or_default());
     export_flags.extend(["--bump".to_owned(), arguments.bump.to_string()]);
     let image_version = member.manifest.as_ref().and_then(|it| it.version());
     let image_version = image_version.filter(|version| version.check_target().is_ok());
@@ -142,6 +150,6 @@ pub(crate) fn undo(arguments: &UndoArguments) -> anyhow::Result<ExitCode> {
     let Some(data_dir) = &arguments.data_dir else { return super::recover::undo(arguments.yes) };
     let place = Place::inspect(data_dir)?;
     let undone = swap::undo(&place, &mut DurableOps, now_ms())?;
-    println!("{undone}");
+    outln!("{undone}");
     Ok(ExitCode::SUCCESS)
 }

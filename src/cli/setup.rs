@@ -6,15 +6,14 @@
 mod sheet;
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
-use super::{now_ms, random_token, runtime};
+use super::{creation, now_ms, random_token, runtime};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use holdfast_agent::Config;
 use holdfast_agent::config::detect::{detect, quoted};
 use holdfast_agent::config::{credentials, machine};
 use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
-use holdfast_agent::report::state::AgentState;
 use holdfast_agent::vaults::VaultPlace;
-use holdfast_agent::{Config, Mode, Outcome, Parts};
 use holdfast_kube::encryption::keys_in;
 use holdfast_restore::control_plane::files::{
     Disk, FileSet, Files, Planned, absolute, private_file, resolve,
@@ -24,11 +23,11 @@ use holdfast_restore::point;
 use holdfast_restore::recover::installation::Agent;
 use holdfast_restore::recover::journal::{self, destination};
 use holdfast_restore::server::ServerProgram;
-use holdfast_vault::Vault;
 use holdfast_vault::access::sha256;
-use holdfast_vault::format::{ROOT_NAME, hex};
+use holdfast_vault::format::hex;
 use holdfast_vault::store::Address;
 use holdfast_vault::store::doctor::Verdict;
+use holdfast_vault::{Vault, VaultOptions};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -36,7 +35,7 @@ use std::process::ExitCode;
 /// The folder of the file that lets the agent's unit write to a vault in a directory.
 const DROP_INS: &str = "/etc/systemd/system/holdfast-agent.service.d";
 /// What that unit does not see.
-const HIDDEN: [&str; 5] = ["/root", "/home", "/run/user", "/tmp", "/var/tmp"];
+pub(super) const HIDDEN: [&str; 5] = ["/root", "/home", "/run/user", "/tmp", "/var/tmp"];
 
 /// Arguments of `holdfast setup`.
 #[derive(Args)]
@@ -44,6 +43,9 @@ pub(crate) struct SetupArguments {
     /// The vault's address: s3://bucket/prefix, az://container/prefix, gs://bucket/prefix or
     /// file:///path [default: from /etc/holdfast/agent.yaml]
     url: Option<OsString>,
+    /// The same address as an option
+    #[arg(long, alias = "from", value_name = "URL", conflicts_with = "url")]
+    to: Option<OsString>,
     /// The recovery sheet of the first node, or your own EncryptionConfiguration [default: a new
     /// key]
     #[arg(long, value_name = "FILE", env = "HOLDFAST_KEYS")]
@@ -51,6 +53,9 @@ pub(crate) struct SetupArguments {
     /// The cluster, if the vault holds several
     #[arg(long)]
     cluster: Option<String>,
+    /// A name for the cluster, if the vault is new
+    #[arg(long, value_parser = creation::parse_name)]
+    name: Option<String>,
     /// Where to write the recovery sheet [default: holdfast-recovery.yaml, unless --keys opens an
     /// existing vault]
     #[arg(long, value_name = "FILE")]
@@ -64,7 +69,7 @@ fn write(files: &mut Planned) -> anyhow::Result<()> {
     for file in std::mem::take(&mut files.writes.0).values().filter(|it| !files.disk.has(&it.path))
     {
         journal::write(&files.disk, file, &destination(&files.disk, &file.path)?)?;
-        println!("Wrote {}", file.path);
+        outln!("Wrote {}", file.path);
     }
     Ok(())
 }
@@ -72,7 +77,8 @@ fn write(files: &mut Planned) -> anyhow::Result<()> {
 impl SetupArguments {
     /// The node's configuration; a new one is planned in `files`.
     fn config(&self, files: &mut Planned) -> anyhow::Result<Config> {
-        let address = self.url.as_deref().map(given).transpose()?;
+        let word = self.url.as_deref().or(self.to.as_deref());
+        let address = word.map(given).transpose()?;
         if let Some(config) = super::access::default_config()? {
             let own = config.vault.address()?;
             if let Some(other) = address.filter(|it| *it != own) {
@@ -82,11 +88,11 @@ impl SetupArguments {
                 self.cluster.is_none() || self.cluster == config.vault.cluster_id,
                 "{DEFAULT_CONFIG} does not name that cluster: set vault.clusterId there, or leave out --cluster"
             );
-            println!("Using {DEFAULT_CONFIG} as it is.");
+            outln!("Using {DEFAULT_CONFIG} as it is.");
             return Ok(config);
         }
         let address = address.context("give the vault's address, such as s3://backups/prod")?;
-        if let (Address::Local(path), Some(word)) = (&address, &self.url) {
+        if let (Address::Local(path), Some(word)) = (&address, word) {
             let word = word.to_string_lossy();
             ensure!(
                 word.starts_with('/') || word.starts_with("file:"),
@@ -102,7 +108,7 @@ impl SetupArguments {
         let found = detect(&files.disk, &machine::host(), (&url, self.cluster.as_deref()));
         let found = found
             .map_err(|why| anyhow!("{why}; write {DEFAULT_CONFIG} by hand, and run this again"))?;
-        println!("Found {}.", found.kind);
+        outln!("Found {}.", found.kind);
         files.put(private_file(DEFAULT_CONFIG, found.text.as_str()));
         Ok(Config::parse(found.text, Path::new(DEFAULT_CONFIG))?)
     }
@@ -116,17 +122,7 @@ impl SetupArguments {
     ) -> anyhow::Result<(Vault, bool)> {
         let own =
             config.vault.encryption_config.clone().context("setup needs an encrypted vault")?;
-        let place = VaultPlace::keyless(&config.vault, &connect())?;
-        let is_new =
-            place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?;
-        let has_backed_up =
-            AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
-        ensure!(
-            !is_new || !has_backed_up,
-            "{} has no vault, but this node has backed up before: see docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",
-            place.address,
-            config.state_directory.display()
-        );
+        let is_new = creation::lacks_vault(config).await?;
         match &self.keys {
             Some(path) => {
                 let keys = Disk::own()
@@ -149,21 +145,24 @@ impl SetupArguments {
             None if own.exists() => {}
             None if is_new => {
                 let mut key = Planned { disk: Disk::own(), writes: FileSet::default() };
-                key.put(private_file(&absolute(&own), sheet::new_keys()?.as_bytes()));
+                key.put(private_file(&absolute(&own), creation::new_keys()?.as_bytes()));
                 write(&mut key)?;
             }
             None => bail!(
                 "{} has a vault: give the recovery sheet of the first node as --keys",
-                place.address
+                config.vault.address()?
             ),
         }
         check(config).await?;
         let place = VaultPlace::configured(&config.vault, &connect())?;
         let vault = match is_new {
-            true => super::vault::create(&place, place.options()).await?,
+            true => {
+                let name = creation::cluster_name(self.name.as_deref(), config)?;
+                creation::create(&place, VaultOptions { name, ..place.options() }).await?
+            }
             false => Vault::open(place.store(false)?, place.options()).await?,
         };
-        println!("{} the vault at {}", if is_new { "Created" } else { "Opened" }, place.address);
+        outln!("{} the vault at {}", if is_new { "Created" } else { "Opened" }, place.address);
         Ok((vault, is_new))
     }
 }
@@ -174,7 +173,7 @@ async fn check(config: &Config) -> anyhow::Result<()> {
     findings.retain(|it| it.verdict != Verdict::Pass && !it.lacks_vault());
     for it in &findings {
         let word = if it.verdict == Verdict::Fail { "FAIL" } else { "Warning" };
-        eprintln!("{word}: {}: {}; {}", it.check, it.detail, it.advice);
+        errln!("{word}: {}: {}; {}", it.check, it.detail, it.advice);
     }
     ensure!(findings.iter().all(|it| it.verdict != Verdict::Fail), "a check has failed");
     Ok(())
@@ -185,7 +184,7 @@ fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
     let variables = config.vault.credentials.environment().as_file();
     match config.vault.address()? {
         Address::Local(path) => {
-            eprintln!(
+            errln!(
                 "Warning: a vault in a directory is lost with this machine, unless that is mounted from elsewhere."
             );
             let path = quoted(&format!("-{}", path.display())).replace('%', "%%");
@@ -209,7 +208,7 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
     let kubernetes = super::drill::configured(Some(config));
     let report =
         drill(vault, &DrillRequest { selected, record: true, kubernetes, ..request }).await?;
-    println!("{report}");
+    outln!("{report}");
     ensure!(report.passed(), "the snapshot does not restore");
     Ok(())
 }
@@ -224,22 +223,19 @@ pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
     write(&mut files)?;
     if let Some(path) = &agent.binary {
         agent.install_binary(&destination(&files.disk, path)?)?;
-        println!("Wrote {path}");
+        outln!("Wrote {path}");
     }
     let default = (is_new || arguments.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
     let sheet = arguments.sheet.clone().or(default).map(|path| absolute(&path));
     let sheet = sheet.map(|path| sheet::write(&path, &config, &vault, now_ms())).transpose()?;
 
-    match holdfast_agent::run(config.clone(), Mode::Once, Parts::new(connect()))? {
-        Outcome::Round(report) => super::agent::print(&report),
-        Outcome::Stopped => bail!("stopped by a signal"),
-    }
+    super::agent::once(config.clone(), false)?;
     runtime.block_on(async {
         prove(&config, &mut vault).await?;
         agent.start().await?;
         agent.back_up(false).await.context("the agent is enabled, but takes no backups")
     })?;
-    println!("The agent runs, and has taken a snapshot of its own.");
-    sheet.iter().for_each(|text| println!("\n{text}"));
+    outln!("The agent runs, and has taken a snapshot of its own.");
+    sheet.iter().for_each(|text| outln!("\n{text}"));
     Ok(ExitCode::SUCCESS)
 }

@@ -1,10 +1,10 @@
 //! `holdfast snapshots`: lists the snapshots of a vault and how far each was verified.
 
-use super::access::VaultArguments;
+use super::input::{Backup, InputArguments};
 use super::store::Output;
-use super::{intervals, runtime, table::table};
+use super::{intervals, runtime, table::Table};
 use clap::Args;
-use comfy_table::{Cell, CellAlignment};
+use holdfast_policies::level;
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::log::Log;
@@ -12,13 +12,14 @@ use holdfast_vault::proto::CatalogueEntry;
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 /// Arguments of `holdfast snapshots`.
 #[derive(Args)]
 pub(crate) struct SnapshotsArguments {
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: InputArguments,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -26,20 +27,19 @@ pub(crate) struct SnapshotsArguments {
 
 pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
-        let place = arguments.vault.resolve()?;
-        let vault = place.open().await?;
+        let Backup { vault, place, .. } = arguments.backup.open().await?;
         match arguments.output {
             Output::Json => println!("{}", serde_json::to_string_pretty(&as_json(&vault))?),
             Output::Table => {
                 print(&vault);
-                if !vault.head().log_epochs().is_empty() {
+                if let Some(place) = place.filter(|_| !vault.head().log_epochs().is_empty()) {
                     let (chain, suspects) = (vault.chain(), place.suspects(&vault));
                     let found = Restorable::suspecting(chain, Log::list(chain), &suspects).await;
                     let lines = found.map_or_else(
                         |error| vec![format!("unknown: {error}")],
                         |found| intervals::lines(&found.intervals()),
                     );
-                    lines.iter().for_each(|line| println!("Restorable: {line}"));
+                    lines.iter().for_each(|line| outln!("Restorable: {line}"));
                 }
             }
         }
@@ -52,6 +52,7 @@ fn as_json(vault: &Vault) -> Value {
     let entry = |entry: CatalogueEntry| {
         let pin = pins.iter().find(|pin| pin.snapshot == entry.number);
         json!({
+            "cluster_name": vault.cluster_name(),
             "number": entry.number,
             "revision": entry.revision,
             "compact_revision": entry.compact_revision,
@@ -75,12 +76,9 @@ fn print(vault: &Vault) {
     let now = super::now_ms();
     let header =
         ["snapshot", "taken", "age", "revision", "records", "size", "added", "proven", "etcd", ""];
-    let mut table = table(&header);
-    for column in [0, 2, 3, 4, 5, 6] {
-        if let Some(column) = table.column_mut(column) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
+    let mut table = Table::new(&header)
+        .with_numeric(&["snapshot", "age", "revision", "records", "size", "added"])
+        .with_optional(&["etcd", "records", "age", "added"]);
     let pins = &vault.head().pins;
     let snapshots = vault.snapshots();
     for entry in &snapshots {
@@ -90,33 +88,33 @@ fn print(vault: &Vault) {
             None if entry.contested => "members had different data".to_owned(),
             None => String::new(),
         };
-        table.add_row(
-            [
-                entry.number.to_string(),
-                text::time(candidate(entry).taken_ms),
-                text::span(now - entry.taken_ms),
-                entry.revision.to_string(),
-                entry.record_count.to_string(),
-                text::bytes(entry.live_bytes),
-                text::bytes(entry.uploaded_bytes),
-                proven(entry),
-                entry.source_version.clone(),
-                remark,
-            ]
-            .map(Cell::new),
-        );
+        table.add_row([
+            entry.number.to_string(),
+            text::time(candidate(entry).taken_ms),
+            text::span(now - entry.taken_ms),
+            entry.revision.to_string(),
+            entry.record_count.to_string(),
+            text::bytes(entry.live_bytes),
+            text::bytes(entry.uploaded_bytes),
+            proven(entry),
+            entry.source_version.clone(),
+            remark,
+        ]);
     }
     if snapshots.is_empty() {
-        println!(
-            "{} has no snapshot yet; `holdfast agent --once` takes one",
-            vault.store().address()
-        );
+        outln!("{} has no snapshot yet; `holdfast backup` takes one", vault.store().address());
     } else {
-        println!("{table}");
-        println!("{}", super::source::head(vault, now));
+        outln!("{table}");
+        let levels = snapshots.iter().filter_map(|entry| entry.proven_level.checked_sub(1));
+        for level in BTreeSet::from_iter(levels) {
+            outln!("L{level}: a drill has proven \"{}\".", level::meaning(level));
+        }
+        if !vault.store().is_temporary() {
+            outln!("Cluster {}\n{}", vault.cluster_label(), super::source::head(vault, now));
+        }
     }
-    if vault.is_unsealed() {
-        println!(
+    if vault.is_unsealed() && !vault.store().is_temporary() {
+        outln!(
             "This vault is NOT ENCRYPTED: anyone who can read the store can read the cluster's secrets."
         );
     }

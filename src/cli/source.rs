@@ -1,6 +1,7 @@
 //! The state that `restore` and `recover` put in place, and the proofs that it is the right one.
 
 use super::access::{VaultArguments, VaultPlace};
+use super::input::FileArgument;
 use super::newer::Elsewhere;
 use super::now_ms;
 use super::point::PointArguments;
@@ -14,9 +15,12 @@ use holdfast_vault::hidden::LogSearch;
 
 /// The options that name a vault and a state in it.
 #[derive(Args)]
+#[command(mut_arg("file", |file| file.conflicts_with_all(["fingerprint", "at_least"])))]
 pub(super) struct SourceArguments {
     #[command(flatten)]
     pub(super) vault: VaultArguments,
+    #[command(flatten)]
+    pub(super) file: FileArgument,
     #[command(flatten)]
     pub(super) which: PointArguments,
     /// The vault's fingerprint as printed by `vault init`; the restore stops if it differs
@@ -38,7 +42,8 @@ impl SourceArguments {
         if let Some(at_least) = &self.at_least {
             at_least.check(vault.chain()).await?;
         }
-        eprintln!("{}", head(&vault, now_ms()));
+        errln!("Cluster {}", vault.cluster_label());
+        errln!("{}", head(&vault, now_ms()));
         Ok((place, vault))
     }
 
@@ -128,15 +133,15 @@ pub(super) fn head(vault: &Vault, now_ms: i64) -> String {
 fn explain_fingerprint(vault: &holdfast_vault::Vault, given: Option<&str>) {
     let own = vault.fingerprint();
     match given {
-        None => eprintln!(
+        None => errln!(
             "No --fingerprint was given, so only the keys show that this is your vault. Its \
              fingerprint is {own}"
         ),
-        Some(given) if !vault.has_fingerprint(given) => eprintln!(
+        Some(given) if !vault.has_fingerprint(given) => errln!(
             "This fingerprint is that of the vault's id. It rules out a mix-up, but a forger can \
              copy the id. If you trust this vault, write down its full fingerprint: {own}"
         ),
-        Some(_) if vault.is_unsealed() => eprintln!(
+        Some(_) if vault.is_unsealed() => errln!(
             "This vault is not encrypted, so its fingerprint rules out a mix-up, but no forgery."
         ),
         Some(_) => {}

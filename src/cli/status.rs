@@ -3,7 +3,7 @@
 use super::access::VaultArguments;
 use super::progress::Progress;
 use super::store::Output;
-use super::{intervals, now_ms, replicas, runtime};
+use super::{intervals, now_ms, replicas, runtime, terminal};
 use clap::Args;
 use futures::future::join_all;
 use holdfast_restore::control_plane::coverage::Coverage;
@@ -25,7 +25,7 @@ use std::time::Duration;
 /// Column in which the values begin.
 const INDENT: usize = 16;
 const ROUND_ADVICE: &str = "An alarm ends with the next backup that does not find its cause. To \
-                            take one, run `holdfast agent --once` on that node.";
+                            take one, run `holdfast backup` on that node.";
 
 /// Arguments of `holdfast status`.
 #[derive(Args)]
@@ -182,7 +182,7 @@ fn locks(findings: &Findings, now: i64) -> Vec<String> {
 
 /// The whole report, at most as wide as the terminal.
 fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> String {
-    let mut out = Screen::new();
+    let mut out = Screen::default();
     let at = |ms: i64| format!("{} ({} ago)", text::time(ms), text::span(now - ms));
     summary(&mut out, verdict, &text::span(findings.age_ms(now)));
     out.text.push('\n');
@@ -225,10 +225,7 @@ fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> St
     let witness = vault.witness();
     let written = at(vault.head().time_ms);
     out.field("Newest commit", &format!("{}, {written}", witness.number));
-    let name = match vault.cluster_name() {
-        "" => witness.cluster,
-        name => name.to_owned(),
-    };
+    let name = vault.cluster_label();
     out.field("Vault", &format!("{}, cluster {name}", vault.store().address()));
     if vault.is_unsealed() {
         out.field(
@@ -236,7 +233,7 @@ fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> St
             "NOT ENCRYPTED: anyone who can read the store can read the cluster's secrets",
         );
     }
-    out.text
+    terminal::wrap(&out.text, terminal::table_width().unwrap_or(usize::MAX))
 }
 
 fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
@@ -245,8 +242,8 @@ fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
         0 => String::new(),
         ms => format!(", serving after {}", text::seconds(ms)),
     };
-    let (level, snapshot) = (report.level, report.snapshot);
-    format!("{}, snapshot {snapshot} up to level L{level}{took}", at(report.finished_ms))
+    let (level, snapshot) = (holdfast_policies::level::explained(report.level), report.snapshot);
+    format!("{}, snapshot {snapshot} up to level {level}{took}", at(report.finished_ms))
 }
 
 /// What changes no exit code.
@@ -324,20 +321,14 @@ fn next_backup(findings: &Findings, now: i64) -> String {
     }
 }
 
+#[derive(Default)]
 struct Screen {
     text: String,
-    width: usize,
 }
 
 impl Screen {
-    fn new() -> Screen {
-        let columns = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
-        Screen { text: String::new(), width: columns.unwrap_or(80).max(40) }
-    }
-
     fn field(&mut self, name: &str, value: &str) {
-        _ = write!(self.text, "{name:<INDENT$}");
-        self.wrap(INDENT, INDENT, value);
+        self.line(name, INDENT, value);
     }
 
     fn fields(&mut self, name: &str, values: &[String]) {
@@ -347,39 +338,11 @@ impl Screen {
     }
 
     fn paragraph(&mut self, indent: usize, value: &str) {
-        self.text.push_str(&" ".repeat(indent));
-        self.wrap(indent, indent * 2, value);
+        self.line("", indent, value);
     }
 
-    /// Wraps lines between words. A word that is too long is not split, so that it can be copied.
-    fn wrap(&mut self, mut column: usize, indent: usize, value: &str) {
-        for (place, word) in value.split_whitespace().enumerate() {
-            let length = word.chars().count();
-            if place > 0 && column + 1 + length > self.width {
-                _ = write!(self.text, "\n{}", " ".repeat(indent));
-                column = indent;
-            } else if place > 0 {
-                self.text.push(' ');
-                column += 1;
-            }
-            self.text.push_str(word);
-            column += length;
-        }
-        self.text.push('\n');
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_wrap_between_words_and_continue_indented() {
-        let mut screen = Screen { text: String::new(), width: 40 };
-        screen.field("Vault", "file:///backup/prod and some more words of it");
-        screen.paragraph(2, "- 0123456789012345678901234567890123456789012345 is whole");
-        let expected = "Vault           file:///backup/prod and\n                some more words of it\n  \
-                        - \n    0123456789012345678901234567890123456789012345\n    is whole\n";
-        assert_eq!(screen.text.replace("- \n", "-\n"), expected.replace("- \n", "-\n"));
+    fn line(&mut self, name: &str, indent: usize, value: &str) {
+        let value = Vec::from_iter(value.split_whitespace()).join(" ");
+        _ = writeln!(self.text, "{name:indent$}{value}");
     }
 }

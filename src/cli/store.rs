@@ -1,9 +1,8 @@
 //! `holdfast store doctor`: checks an object store with the same conformance suite as the tests.
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG};
-use super::{runtime, table::table};
+use super::{runtime, table::Table};
 use clap::{Args, Subcommand, ValueEnum};
-use comfy_table::Cell;
 use holdfast_agent::config::credentials::Credentials;
 use holdfast_vault::store::doctor::{self, DoctorReport, Verdict};
 use holdfast_vault::{Store, StoreOptions};
@@ -57,20 +56,20 @@ pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
 }
 
 fn print(report: &DoctorReport) {
-    let mut table = table(&["check", "result", "details", "what to do"]);
+    let mut table = Table::new(&["check", "result", "details", "what to do"]);
     for outcome in &report.outcomes {
         let verdict = match outcome.verdict {
             Verdict::Pass => "pass",
             Verdict::Warn => "warn",
             Verdict::Fail => "FAIL",
         };
-        table.add_row([outcome.check, verdict, &outcome.detail, outcome.advice].map(Cell::new));
+        table.add_row([outcome.check, verdict, &outcome.detail, outcome.advice]);
     }
-    println!("{}\n{table}", report.address);
+    outln!("{}\n{table}", report.address);
     let verdict = if report.is_fit() {
         "This store can hold a vault."
     } else {
         "Do not keep a vault in this store: see the failed checks."
     };
-    println!("{verdict}");
+    outln!("{verdict}");
 }

@@ -7,13 +7,11 @@ mod keys;
 mod prune;
 
 use super::access::{KeyArguments, VaultArguments, VaultPlace};
+use super::creation::create;
 use super::runtime;
 use clap::{Args, Subcommand};
 
-use holdfast_agent::vaults;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
-use holdfast_vault::VaultOptions;
-use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::vault::Vault;
@@ -39,7 +37,7 @@ pub(crate) enum VaultCommand {
     RecoveryKey,
     /// List the keys and how much data each opens
     Keys(keys::KeysArguments),
-    /// Wrap all seeds with the first configured key
+    /// Switch the vault to the first key in the key file
     Rewrap(keys::RewrapArguments),
     /// Write a snapshot to an unencrypted file that etcdutl can restore
     Export(export::ExportArguments),
@@ -73,6 +71,9 @@ pub(crate) struct InitArguments {
     /// The vault's address: file:///path, s3://bucket/prefix, az://container/prefix or
     /// gs://bucket/prefix [default: from the agent's configuration]
     url: Option<OsString>,
+    /// The same address as an option
+    #[arg(long, alias = "from", value_name = "URL", conflicts_with = "url")]
+    to: Option<OsString>,
     /// Create and print a recovery key; kept on paper, it opens the vault if all other keys are
     /// lost
     #[arg(long, conflicts_with = "recovery_key_file")]
@@ -81,7 +82,7 @@ pub(crate) struct InitArguments {
     /// chain of commits
     #[arg(long, conflicts_with = "recovery")]
     rebuild_root: bool,
-    /// Add a cluster to an existing vault, with its own seeds and its own chain of commits
+    /// Add a cluster to an existing vault, with its own data keys and its own chain of commits
     #[arg(long, conflicts_with = "rebuild_root")]
     add_cluster: bool,
     /// A name for the cluster, to be used with --cluster
@@ -92,37 +93,21 @@ pub(crate) struct InitArguments {
 }
 
 async fn rebuild_root(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
-    let place = arguments.keys.resolve(arguments.url.as_deref())?.place;
+    let place = arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()))?.place;
     let vault = Vault::rebuild_root(place.store(false)?, place.options()).await?;
-    println!("Wrote the root object at {} again.", vault.store().address());
+    outln!("Wrote the root object at {} again.", vault.store().address());
     VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
-    println!("  fingerprint  {}: compare it with your copy", vault.fingerprint());
-    println!("  An older copy may have that of the id alone: {}", vault.id_fingerprint());
+    outln!("  fingerprint  {}: compare it with your copy", vault.fingerprint());
+    outln!("  An older copy may have that of the id alone: {}", vault.id_fingerprint());
     Ok(ExitCode::SUCCESS)
-}
-
-/// Creates a vault, but not over what is left of a deleted one.
-pub(super) async fn create(
-    place: &vaults::VaultPlace,
-    options: VaultOptions,
-) -> anyhow::Result<Vault> {
-    let store = place.store(true)?;
-    if !store.exists(ROOT_NAME).await?
-        && let Some(hidden) = place.hidden(&store).await
-    {
-        // What is left of it would be taken for a vault that lacks only its root.
-        let is_empty = store.folders("c").await?.is_empty();
-        anyhow::ensure!(is_empty, "choose another prefix, since there is a vault here: {hidden}");
-        eprintln!("Warning: there was a vault here before: {hidden}");
-    }
-    Ok(Vault::init(store, options).await?)
 }
 
 async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     if arguments.rebuild_root {
         return rebuild_root(arguments).await;
     }
-    let mut place = arguments.keys.resolve(arguments.url.as_deref())?.place;
+    let mut place =
+        arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()))?.place;
     let recovery = arguments.recovery.then(keys::new_recovery);
     let recipient = recovery.as_ref().map(RecoveryKey::recipient);
     let configured = place.providers.recipient();
@@ -135,17 +120,18 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     options.name.clone_from(&arguments.name);
     let vault = if arguments.add_cluster {
         let vault = Vault::add_cluster(place.store(false)?, options).await?;
-        println!("Added a cluster to the vault at {}", vault.store().address());
+        outln!("Added a cluster to the vault at {}", vault.store().address());
         vault
     } else {
         let vault = create(&place, options).await?;
-        println!("Created a vault at {}", vault.store().address());
+        outln!("Created a vault at {}", vault.store().address());
         vault
     };
-    println!("  cluster      {}", vault.access().cluster());
-    println!("  fingerprint  {}", vault.fingerprint());
-    println!(
-        "Keep the fingerprint and a copy of the keys away from this machine and from the store. Without\n\
+    outln!("  cluster      {}", vault.access().cluster());
+    arguments.name.iter().for_each(|name| outln!("  name         {name}"));
+    outln!("  fingerprint  {}", vault.fingerprint());
+    outln!(
+        "Keep the fingerprint and a copy of the keys away from this machine and from the store. Without \
          the keys no restore is possible; `holdfast restore --fingerprint` checks that the vault is yours."
     );
     if let Some(recovery) = &recovery {
@@ -153,13 +139,13 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         keys::print_recovery(recovery);
         if let Some(old) = configured {
             let old = old.key_id();
-            println!(
+            outln!(
                 "\nWARNING: the configuration still names the recovery key {old}. Replace that line."
             );
         }
     }
     if vault.is_unsealed() {
-        println!(
+        outln!(
             "This vault is NOT ENCRYPTED: anyone who can read the store can read the cluster's secrets."
         );
     }
@@ -191,7 +177,7 @@ async fn pin(arguments: &PinArguments) -> anyhow::Result<ExitCode> {
     let until = arguments.until.as_ref().map_or(0, |until| until.timestamp().as_millisecond());
     let number = vault.pin(arguments.snapshot, &arguments.reason, until).await?;
     let end = arguments.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
-    println!("Pinned snapshot {}{end} (commit {number})", arguments.snapshot);
+    outln!("Pinned snapshot {}{end} (commit {number})", arguments.snapshot);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -207,6 +193,6 @@ pub(crate) struct UnpinArguments {
 async fn unpin(arguments: &UnpinArguments) -> anyhow::Result<ExitCode> {
     let mut vault = arguments.vault.resolve()?.open_to_write().await?;
     let number = vault.unpin(arguments.snapshot).await?;
-    println!("Unpinned snapshot {} (commit {number})", arguments.snapshot);
+    outln!("Unpinned snapshot {} (commit {number})", arguments.snapshot);
     Ok(ExitCode::SUCCESS)
 }

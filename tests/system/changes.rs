@@ -129,7 +129,7 @@ async fn replaced_history_is_detected_from_changes() {
     etcd.boot().await;
     let agent = site.path("agent.yaml").display().to_string();
     let output = site.run(&["agent", "--once", "--config", &agent]).await;
-    assert!(output.err.contains("beginning a new lineage"), "{}", output.err);
+    assert!(output.err.contains("beginning a new timeline"), "{}", output.err);
     let rolled_back = Round::of(&output);
     assert!(!rolled_back.whole && rolled_back.alarms == 1, "a new lineage: {rolled_back:?}");
     // Then other writes take it past the vault's revision.

@@ -192,20 +192,14 @@ fn binary_has_the_commands_of_the_units() {
 fn agent_unit_matches_the_example_configuration() {
     let units = units();
     let unit = units.iter().find(|unit| unit.name == "holdfast-agent.service").unwrap();
-    let config = fs::read_to_string(repository().join("etc/agent.yaml")).unwrap();
-    let field = |name: &str| {
-        let value =
-            config.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'));
-        let value = value.unwrap_or_else(|| panic!("etc/agent.yaml has no {name}"));
-        value.split('#').next().unwrap_or_default().trim().to_owned()
-    };
+    let config = holdfast_agent::Config::load(&repository().join("etc/agent.yaml")).unwrap();
     let state = format!("/var/lib/{}", unit.values("StateDirectory")[0]);
-    assert_eq!(field("stateDirectory"), state);
-    for path in config.lines().filter_map(|line| line.trim().strip_prefix("directory:")) {
-        assert!(path.trim().starts_with(&state), "the unit may not write to {path}");
+    assert_eq!(config.state_directory.display().to_string(), state);
+    for path in [config.spool_directory(), &config.drill.as_ref().unwrap().directory] {
+        assert!(path.starts_with(&state), "the unit may not write to {path:?}");
     }
     let seconds = |setting| duration::parse(unit.values(setting)[0]).unwrap();
-    let grace = duration::parse(&field("shutdownGrace")).unwrap();
+    let grace = config.shutdown_grace;
     assert!(
         seconds("TimeoutStopSec") > grace,
         "systemd must not kill a round during the grace period"

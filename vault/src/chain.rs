@@ -108,7 +108,7 @@ pub enum ChainError {
     },
     /// The round is older than 6 hours and must not commit any more.
     #[error(
-        "the round took longer than 6 hours and was ended without a commit; the next one starts \
+        "the backup took longer than 6 hours and was ended without a commit; the next one starts \
          from the beginning"
     )]
     RoundTooOld,
@@ -135,7 +135,7 @@ pub enum ChainError {
     },
     /// It is not known whether the commit was stored. The next read of the chain shows it.
     #[error(
-        "commit {number} may or may not have been stored ({source}); the next round checks this"
+        "commit {number} may or may not have been stored ({source}); the next backup checks this"
     )]
     Unknown {
         /// Its number.
@@ -164,7 +164,7 @@ pub enum ChainError {
     )]
     TooManyEpochs,
     /// No index seed to seal a commit with: the vault was opened for reading only.
-    #[error("the commit cannot be sealed: no index seed is open")]
+    #[error("the commit cannot be sealed: no index key is open")]
     ReadOnly,
     /// A newer version wrote the head and forbids older versions to write after it.
     #[error(

@@ -81,3 +81,15 @@ async fn an_ambiguous_or_unknown_cluster_name_lists_all_clusters() {
     let message = of(strange).await;
     assert!(ids.iter().all(|id| message.contains(id)) && !message.contains("(prod)"), "{message}");
 }
+
+#[tokio::test]
+async fn a_name_may_be_hex_digits_unless_another_id_begins_so() {
+    let inner = memory();
+    let first = Vault::init(over(inner.clone()), named(1, "dc01")).await.unwrap();
+    Vault::add_cluster(over(inner.clone()), named(2, "dc02")).await.unwrap();
+    let opened = Vault::open(over(inner.clone()), selecting(3, "dc01")).await.unwrap();
+    assert_eq!(opened.access().cluster(), first.access().cluster());
+    let id = first.access().cluster().to_string();
+    let taken = Vault::add_cluster(over(inner), named(4, &id[..4])).await.unwrap_err();
+    assert!(taken.to_string().contains("is taken"), "{taken}");
+}

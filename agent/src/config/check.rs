@@ -18,7 +18,7 @@ impl Config {
             return wrong("etcd.endpoints", "give at least one client URL");
         }
         let https = etcd.endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
-        if https && etcd.ca_file.is_none() {
+        if https && etcd.ca_file.is_none() && !etcd.insecure_skip_tls_verify {
             return wrong(
                 "etcd.caFile",
                 "https endpoints need this field (kubeadm: /etc/kubernetes/pki/etcd/ca.crt)",
@@ -84,6 +84,7 @@ impl Config {
 
     fn check_times(&self) -> Result<(), (&'static str, String)> {
         let positive = [
+            ("etcd.dialTimeout", self.etcd.dial_timeout),
             ("etcd.requestTimeout", self.etcd.request_timeout),
             ("etcd.snapshotTimeout", self.etcd.snapshot_timeout),
             ("etcd.stallTimeout", self.etcd.stall_timeout),
@@ -107,7 +108,7 @@ impl Config {
         if self.etcd.snapshot_timeout > Duration::from_secs(4 * 3600) {
             return Err((
                 "etcd.snapshotTimeout",
-                "at most 4h, because a whole round may take 6h".to_owned(),
+                "at most 4h, because a whole backup may take 6h".to_owned(),
             ));
         }
         if self.prune.grace < Duration::from_secs(3600) {

@@ -1,5 +1,6 @@
 //! Writes a first configuration from what a node's files say about its etcd.
 
+use super::draft::Draft;
 use holdfast_restore::control_plane::files::Files;
 use holdfast_restore::control_plane::layout::Layout;
 
@@ -46,27 +47,13 @@ pub fn detect(
             return Err("found neither kubeadm's etcd, k3s, rke2 nor a unit of etcd here".into());
         }
     };
-    let fields = ["caFile", "certFile", "keyFile"].into_iter().zip(login.into_iter().flatten());
-    let login: String =
-        fields.map(|(name, path)| ["  ", name, ": ", &quoted(&path), "\n"].concat()).collect();
-    let cluster = cluster.map(|it| format!("  clusterId: {}\n", quoted(it))).unwrap_or_default();
-    let (endpoint, url) = (quoted(&endpoint), quoted(url));
-    let text = format!(
-        "\
-# Written by `holdfast setup`. etc/agent.yaml in the release shows every field.
-etcd:
-  endpoints: [{endpoint}]
-{login}vault:
-  url: {url}
-{cluster}  encryptionConfig: {KEY_FILE}
-# Stores this node's certificate authorities, manifests and keys, so that `holdfast recover` works
-# on new machines. That makes the vault's key worth the whole cluster.
-controlPlane: {{}}
-revisionLog: {{}}
-drill:
-  schedule: \"30 4 * * *\"
-listen: 127.0.0.1:9979
-"
-    );
-    Ok(Detected { kind, text })
+    let mut draft = Draft { has_control_plane: true, ..Draft::default() };
+    draft.etcd.set("endpoints", Some([endpoint]));
+    for (name, path) in ["caFile", "certFile", "keyFile"].into_iter().zip(login.iter().flatten()) {
+        draft.etcd.set(name, Some(path.as_str()));
+    }
+    draft.vault.set("url", Some(url));
+    draft.vault.set("clusterId", cluster);
+    draft.vault.set("encryptionConfig", Some(KEY_FILE));
+    Ok(Detected { kind, text: draft.for_daemon() })
 }

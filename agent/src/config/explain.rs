@@ -108,7 +108,7 @@ impl<'de> Visitor<'de> for FieldValue {
         let example = self.example;
         match self.form {
             Form::Section(_) if self.name.is_empty() => {
-                Err(E::custom("the file is empty; etc/agent.yaml in the release shows every field"))
+                Err(E::custom("the file is empty; `holdfast config init` writes a new one"))
             }
             Form::Value(check) if !MAY_BE_EMPTY.contains(&self.name) && check("").is_err() => {
                 Err(E::custom(format!("the value is missing; write {example}, or remove the line")))

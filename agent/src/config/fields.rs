@@ -1,4 +1,4 @@
-//! A table of all fields of agent.yaml: the kind of value, and a valid example.
+//! A table of all fields of agent.yaml: the kind of value, a valid example, and the meaning.
 
 use super::{Crontab, Format, RecoveryRecipient, Size, values};
 use holdfast_policies::{duration, zone::Zone};
@@ -12,6 +12,24 @@ pub(super) struct Field {
     pub(super) example: &'static str,
     /// Whether the field is required.
     pub(super) needed: bool,
+    /// Whether the example is the default.
+    pub(super) is_default: bool,
+    /// The meaning, for the manual.
+    pub(super) about: &'static str,
+}
+
+impl Field {
+    const fn new(name: &'static str, form: Form, example: &'static str) -> Field {
+        Field { name, form, example, needed: false, is_default: false, about: "" }
+    }
+
+    const fn by_default(self) -> Field {
+        Field { is_default: true, ..self }
+    }
+
+    const fn about(self, about: &'static str) -> Field {
+        Field { about, ..self }
+    }
 }
 
 /// The kind of a field's value.
@@ -30,7 +48,7 @@ pub(super) enum Form {
 }
 
 const fn section(name: &'static str, fields: &'static [Field], example: &'static str) -> Field {
-    Field { name, form: Form::Section(fields), example, needed: false }
+    Field::new(name, Form::Section(fields), example)
 }
 
 const fn value(
@@ -38,15 +56,15 @@ const fn value(
     check: fn(&str) -> Result<(), String>,
     example: &'static str,
 ) -> Field {
-    Field { name, form: Form::Value(check), example, needed: false }
+    Field::new(name, Form::Value(check), example)
 }
 
 const fn number(name: &'static str, example: &'static str) -> Field {
-    Field { name, form: Form::Number, example, needed: false }
+    Field::new(name, Form::Number, example)
 }
 
 const fn texts(name: &'static str, example: &'static str) -> Field {
-    Field { name, form: Form::Texts, example, needed: false }
+    Field::new(name, Form::Texts, example)
 }
 
 const fn needed(field: Field) -> Field {
@@ -54,142 +72,260 @@ const fn needed(field: Field) -> Field {
 }
 
 pub(super) const FILE: &[Field] = &[
-    needed(section("etcd", ETCD, "{endpoints: [\"https://127.0.0.1:2379\"], caFile: …}")),
-    needed(section("vault", VAULT, "{url: \"s3://backups/production\", encryptionConfig: …}")),
-    section("schedule", SCHEDULE, ""),
-    section("revisionLog", REVISION_LOG, ""),
-    section("controlPlane", CONTROL_PLANE, ""),
-    section("retention", RETENTION, ""),
-    section("prune", PRUNE, ""),
-    section("drill", DRILL, ""),
-    section("hooks", HOOKS, ""),
-    section("spool", SPOOL, ""),
-    value("stateDirectory", text, "/var/lib/holdfast"),
-    value("listen", address, "127.0.0.1:9979"),
-    section("log", LOG, ""),
-    value("shutdownGrace", time, "30s"),
+    needed(section("etcd", ETCD, "{endpoints: [\"https://127.0.0.1:2379\"], caFile: …}"))
+        .about("The cluster to back up."),
+    needed(section("vault", VAULT, "{url: \"s3://backups/production\", encryptionConfig: …}"))
+        .about("Where the backups go, and how they are encrypted."),
+    section("schedule", SCHEDULE, "").about("When the agent takes snapshots."),
+    section("revisionLog", REVISION_LOG, "").about(
+        "With this section, even an empty one, the agent stores every revision between \
+         snapshots.",
+    ),
+    section("controlPlane", CONTROL_PLANE, "").about(
+        "With this section, the agent stores the node's CAs, manifests and encryption keys. The \
+         vault's key is then worth the whole cluster.",
+    ),
+    section("retention", RETENTION, "").about(
+        "A snapshot is kept if any rule keeps it. Without this section, the agent keeps the \
+         last 24, 24 hourly, 7 daily, 5 weekly and 12 monthly snapshots.",
+    ),
+    section("prune", PRUNE, "").about("How the agent deletes what it does not keep."),
+    section("drill", DRILL, "").about("Without this section, the agent runs no drills."),
+    section("hooks", HOOKS, "")
+        .about("Notifications when the cluster is no longer protected, and when it is again."),
+    section("spool", SPOOL, "")
+        .about("Where a snapshot is buffered during a backup, encrypted with a key in memory."),
+    value("stateDirectory", text, "/var/lib/holdfast").by_default().about(
+        "Where the agent remembers the vault's newest commit, so that it notices a store that \
+         was rolled back.",
+    ),
+    value("listen", address, "127.0.0.1:9979").about(
+        "The address for `/metrics`, `/healthz` and `/livez`, such as `127.0.0.1:9979`. Without \
+         it, no port is opened.",
+    ),
+    section("log", LOG, "").about("The agent's log on standard error."),
+    value("shutdownGrace", time, "30s")
+        .by_default()
+        .about("How long a running backup may continue after a stop or a reload."),
 ];
 
 const ETCD: &[Field] = &[
-    needed(texts("endpoints", "[\"https://127.0.0.1:2379\"]")),
-    value("caFile", text, "/etc/kubernetes/pki/etcd/ca.crt"),
-    value("certFile", text, "/etc/kubernetes/pki/etcd/healthcheck-client.crt"),
-    value("keyFile", text, "/etc/kubernetes/pki/etcd/healthcheck-client.key"),
-    value("serverName", text, "etcd.example.com"),
-    value("user", text, "root"),
-    value("passwordFile", text, "etcd-password"),
-    value("requestTimeout", time, "10s"),
-    value("snapshotTimeout", time, "1h"),
-    value("stallTimeout", time, "1m"),
-    value("wholeReading", time, "1d"),
-    value("hashTimeout", time, "10m"),
-    value("ignoreV2Keys", switch, "false"),
+    needed(texts("endpoints", "[\"https://127.0.0.1:2379\"]")).about(
+        "A list of client URLs. Among several members, the agent prefers a healthy follower.",
+    ),
+    value("caFile", text, "/etc/kubernetes/pki/etcd/ca.crt").about(
+        "The only CA that is trusted for etcd. Certificates are read again for each backup.",
+    ),
+    value("certFile", text, "/etc/kubernetes/pki/etcd/healthcheck-client.crt")
+        .about("The client certificate."),
+    value("keyFile", text, "/etc/kubernetes/pki/etcd/healthcheck-client.key")
+        .about("Its private key."),
+    value("serverName", text, "etcd.example.com")
+        .about("The name in etcd's certificate, if it is not the endpoint's host."),
+    value("user", text, "root").about(
+        "A user with the role `root`. A password works only while etcd has a quorum; a \
+         certificate with the common name `root` needs none.",
+    ),
+    value("passwordFile", text, "etcd-password").about("A file with that user's password."),
+    value("insecureSkipTlsVerify", switch, "false")
+        .by_default()
+        .about("Accept any server certificate."),
+    value("dialTimeout", time, "5s").by_default().about("Time limit for connecting."),
+    value("requestTimeout", time, "10s").by_default().about("Time limit for an ordinary request."),
+    value("snapshotTimeout", time, "1h")
+        .by_default()
+        .about("Time limit for receiving a snapshot, at most 4h."),
+    value("stallTimeout", time, "1m").by_default().about("The longest pause within a snapshot."),
+    value("wholeReading", time, "1d").by_default().about(
+        "How often the whole database is read although its changes are known. `0s` means \
+         always.",
+    ),
+    value("hashTimeout", time, "10m")
+        .by_default()
+        .about("Time limit for HashKV, which reads the member's whole database."),
+    value("ignoreV2Keys", switch, "false")
+        .by_default()
+        .about("Do not warn of keys of the v2 API, which no backup contains."),
 ];
 
 const VAULT: &[Field] = &[
-    needed(value("url", text, "s3://backups/production, or file:///srv/vault")),
-    texts("replicas", "[\"az://backups/production\"]"),
-    value("clusterId", text, "production"),
-    value("encryptionConfig", text, "encryption.yaml"),
-    value("recoveryRecipient", recipient, "HFPUB-…, as `holdfast vault recovery-key` prints it"),
-    value("sealing", sealing, "sealed"),
-    texts("sensitivePrefixes", "[/registry/secrets/]"),
-    value("uploadLimit", size, "50MiB"),
-    number("compressionLevel", "3"),
-    section("objectLock", OBJECT_LOCK, ""),
+    needed(value("url", text, "s3://backups/production, or file:///srv/vault"))
+        .about("A directory, or an `s3://`, `az://` or `gs://` address."),
+    texts("replicas", "[\"az://backups/production\"]")
+        .about("A list of up to four further addresses that get a copy of everything."),
+    value("clusterId", text, "production")
+        .about("The cluster's name or id, if the vault holds several clusters."),
+    value("encryptionConfig", text, "encryption.yaml")
+        .about("The key file. Its first provider encrypts, and all providers decrypt."),
+    value("recoveryRecipient", recipient, "HFPUB-…, as `holdfast vault recovery-key` prints it")
+        .about(
+            "The public half of a recovery key, which lets backups continue while the KMS is down. \
+         Do not publish it: it is enough to forge a vault that the recovery key opens.",
+        ),
+    value("sealing", sealing, "sealed")
+        .by_default()
+        .about("Write `none` for a vault that was created without encryption."),
+    texts("sensitivePrefixes", "[/registry/secrets/]")
+        .by_default()
+        .about("Keys below these prefixes are neither compressed nor stored together with others."),
+    value("uploadLimit", size, "50MiB").about("The most bytes per second, such as `50MiB`."),
+    number("compressionLevel", "3").by_default().about("The zstd level, 1 to 19."),
+    section("objectLock", OBJECT_LOCK, "").about(
+        "With this section, the agent extends the S3 object locks of all that a kept snapshot \
+         needs.",
+    ),
 ];
 
 const OBJECT_LOCK: &[Field] = &[
-    needed(value("period", time, "30d")),
-    value("mode", lock_mode, "compliance"),
-    texts("stores", "[\"s3://backups/production\"]"),
+    needed(value("period", time, "30d")).about("How far ahead locks are set, 10s to 400d."),
+    value("mode", lock_mode, "compliance")
+        .by_default()
+        .about("Either `governance`, or `compliance`, whose locks nobody can lift."),
+    texts("stores", "[\"s3://backups/production\"]")
+        .about("The addresses to lock. The default is every store on S3."),
 ];
 
 const SCHEDULE: &[Field] = &[
-    value("rounds", crontab, "\"@hourly\" or \"0 */6 * * *\""),
-    value("timeZone", zone, "Europe/Berlin"),
-    value("jitter", time, "10m"),
-    value("retryAfter", time, "30s"),
-    value("longestRetry", time, "15m"),
+    value("rounds", crontab, "\"@hourly\" or \"0 */6 * * *\"")
+        .about("A crontab line. The default is `\"@hourly\"`."),
+    value("timeZone", zone, "Europe/Berlin")
+        .about("The IANA time zone of all schedules. The default is UTC."),
+    value("jitter", time, "10m")
+        .by_default()
+        .about("Each machine delays its snapshots by a fixed part of this time."),
+    value("retryAfter", time, "30s")
+        .by_default()
+        .about("The pause after a failed backup. It doubles with each failure."),
+    value("longestRetry", time, "15m").by_default().about("The longest such pause."),
 ];
 
 const REVISION_LOG: &[Field] = &[
-    value("recoveryPoint", time, "5s"),
-    value("window", time, "1d"),
-    value("spoolLimit", size, "2GiB"),
+    value("recoveryPoint", time, "5s")
+        .by_default()
+        .about("The time between two uploads, and so about the RPO; 1s to 10m."),
+    value("window", time, "1d")
+        .by_default()
+        .about("How far back every revision can be restored, at most 35d."),
+    value("spoolLimit", size, "2GiB")
+        .by_default()
+        .about("How much may wait in the state directory while the store is down."),
 ];
 
 const CONTROL_PLANE: &[Field] = &[
-    texts("paths", "[/etc/haproxy/haproxy.cfg]"),
-    texts("exclude", "[/etc/kubernetes/pki/ca.key]"),
-    value("root", text, "/host"),
-    value("node", text, "cp1"),
+    texts("paths", "[/etc/haproxy/haproxy.cfg]")
+        .about("Further files and directories, as absolute paths."),
+    texts("exclude", "[/etc/kubernetes/pki/ca.key]").about("Files and directories to leave out."),
+    value("root", text, "/host").about("In a container, where the node's directories are mounted."),
+    value("node", text, "cp1").about(
+        "The node's name in the vault. The default is that of its etcd pod, or the host name.",
+    ),
 ];
 
 const RETENTION: &[Field] = &[
-    number("last", "3"),
-    value("within", time, "12h"),
-    number("hourly", "24"),
-    number("daily", "7"),
-    number("weekly", "5"),
-    number("monthly", "12"),
-    number("yearly", "1"),
-    value("lineages", time, "30d"),
+    number("last", "3").about("Keep this many of the newest snapshots."),
+    value("within", time, "12h").about("Keep all snapshots up to this age."),
+    number("hourly", "24").about("Keep one snapshot for each of this many hours."),
+    number("daily", "7").about("The same for days."),
+    number("weekly", "5").about("The same for weeks."),
+    number("monthly", "12").about("The same for months."),
+    number("yearly", "1").about("The same for years."),
+    value("lineages", time, "30d").by_default().about(
+        "How long the last state of an earlier timeline is kept, for example after a restore.",
+    ),
 ];
 
-const PRUNE: &[Field] = &[value("enabled", switch, "true"), value("grace", time, "72h")];
+const PRUNE: &[Field] = &[
+    value("enabled", switch, "true")
+        .by_default()
+        .about("With `false`, only `holdfast vault prune` deletes anything."),
+    value("grace", time, "72h")
+        .by_default()
+        .about("The time between marking a file for deletion and deleting it, at least 1h."),
+];
 
 const DRILL: &[Field] = &[
-    needed(value("schedule", crontab, "\"30 4 * * *\"")),
-    value("serverBinary", text, "/usr/local/bin/etcd"),
-    value("apiServerBinary", text, "/usr/local/bin/kube-apiserver"),
-    value("encryptionConfig", text, "/etc/kubernetes/enc/enc.yaml"),
-    value("directory", text, "/var/lib/holdfast/drills"),
-    value("timeout", time, "1h"),
+    needed(value("schedule", crontab, "\"30 4 * * *\""))
+        .about("A crontab line, such as `\"30 4 * * *\"`."),
+    value("serverBinary", text, "/usr/local/bin/etcd")
+        .about("The etcd to start instead of the bundled server."),
+    value("apiServerBinary", text, "/usr/local/bin/kube-apiserver").about(
+        "A kube-apiserver to start on the restored data. Under systemd it needs the drop-in \
+         `drill-api-server.conf`.",
+    ),
+    value("encryptionConfig", text, "/etc/kubernetes/enc/enc.yaml").about(
+        "The API server's key file, which must decrypt every value. The default is the copy in \
+         the vault.",
+    ),
+    value("directory", text, "/var/lib/holdfast/drills").about(
+        "Where the restored database lies, unencrypted, during a drill. The default is `drills` \
+         in the state directory.",
+    ),
+    value("timeout", time, "1h").by_default().about("A drill that takes longer has failed."),
 ];
 
 const HOOKS: &[Field] = &[
-    value("url", text, "https://hooks.example.com/holdfast"),
-    value("urlFile", text, "hook-url"),
-    value("format", hook_format, "slack"),
-    value("routingKeyFile", text, "pagerduty-key"),
-    value("headersFile", text, "hook-headers"),
-    value("caFile", text, "hook-ca.crt"),
-    texts("command", "[/usr/local/bin/page, --team, ops]"),
-    value("timeout", time, "10s"),
-    number("afterFailures", "1"),
-    number("deletions", "100"),
-    Field {
-        name: "receivers",
-        form: Form::Sections(RECEIVER),
-        example: "[{format: slack, urlFile: slack-url}]",
-        needed: false,
-    },
-    section("heartbeat", HEARTBEAT, ""),
-    value("interval", time, "1m"),
+    value("url", text, "https://hooks.example.com/holdfast")
+        .about("The address of a webhook. In every URL, `{host}` stands for this machine's name."),
+    value("urlFile", text, "hook-url").about("A file with the URL, if that is a secret."),
+    value("format", hook_format, "slack").about(
+        "`slack`, `discord`, `teams`, `pagerduty`, `alertmanager` or `healthchecks`. The \
+         default is Holdfast's own JSON.",
+    ),
+    value("routingKeyFile", text, "pagerduty-key")
+        .about("A file with PagerDuty's integration key."),
+    value("headersFile", text, "hook-headers")
+        .about("A file of mode 0600 with one `Name: value` on each line."),
+    value("caFile", text, "hook-ca.crt").about("The CA to trust instead of the system's."),
+    texts("command", "[/usr/local/bin/page, --team, ops]").about(
+        "A program and its arguments. It gets the JSON on standard input, and runs without a \
+         shell and without the stores' credentials.",
+    ),
+    value("timeout", time, "10s").by_default().about("Time limit for one attempt, 1s to 5m."),
+    number("afterFailures", "1")
+        .by_default()
+        .about("How many backups must fail in a row before a notification."),
+    number("deletions", "100").about(
+        "Also notify when a namespace, a CRD, or this many objects in a minute are deleted. \
+         This needs `revisionLog`.",
+    ),
+    Field::new("receivers", Form::Sections(RECEIVER), "[{format: slack, urlFile: slack-url}]")
+        .about("A list of up to 16 further webhooks."),
+    section("heartbeat", HEARTBEAT, "")
+        .about("A URL that gets a GET request while the cluster is protected."),
+    value("interval", time, "1m")
+        .by_default()
+        .about("The time between two heartbeats, or two calls of Alertmanager or Healthchecks."),
 ];
 
 const RECEIVER: &[Field] = &[
-    value("format", hook_format, "slack"),
-    value("name", text, "ops"),
-    value("url", text, "http://alertmanager.example.com:9093"),
-    value("urlFile", text, "hook-url"),
-    value("routingKeyFile", text, "pagerduty-key"),
-    value("headersFile", text, "hook-headers"),
-    value("caFile", text, "hook-ca.crt"),
+    value("format", hook_format, "slack").about("As above."),
+    value("name", text, "ops").about("A unique name for the log. The default is the format."),
+    value("url", text, "http://alertmanager.example.com:9093").about("As above."),
+    value("urlFile", text, "hook-url").about("As above."),
+    value("routingKeyFile", text, "pagerduty-key").about("As above."),
+    value("headersFile", text, "hook-headers").about("As above."),
+    value("caFile", text, "hook-ca.crt").about("As above."),
 ];
 
 const HEARTBEAT: &[Field] = &[
-    value("url", text, "https://status.example.com/ping/{host}"),
-    value("urlFile", text, "heartbeat-url"),
-    value("headersFile", text, "hook-headers"),
-    value("caFile", text, "hook-ca.crt"),
+    value("url", text, "https://status.example.com/ping/{host}").about("As above."),
+    value("urlFile", text, "heartbeat-url").about("As above."),
+    value("headersFile", text, "hook-headers").about("As above."),
+    value("caFile", text, "hook-ca.crt").about("As above."),
 ];
 
-const SPOOL: &[Field] =
-    &[value("directory", text, "/var/lib/holdfast/spool"), value("sizeLimit", size, "16GiB")];
+const SPOOL: &[Field] = &[
+    value("directory", text, "/var/lib/holdfast/spool")
+        .about("The default is the state directory."),
+    value("sizeLimit", size, "16GiB").by_default().about("A larger snapshot is refused."),
+];
 
-const LOG: &[Field] = &[value("format", log_format, "text"), value("level", text, "info")];
+const LOG: &[Field] = &[
+    value("format", log_format, "text").by_default().about("`text` or `json`."),
+    value("level", text, "info").by_default().about(
+        "`error`, `warn`, `info`, `debug`, `trace`, or a filter such as `holdfast_vault=debug`.",
+    ),
+];
 
 fn text(_: &str) -> Result<(), String> {
     Ok(())

@@ -36,6 +36,15 @@ pub struct EtcdConfig {
     /// A file with the password. A newline at its end is ignored.
     #[serde(default)]
     pub password_file: Option<PathBuf>,
+    /// A user and a password from the command line.
+    #[serde(skip)]
+    pub login: Option<holdfast_api::client::Credentials>,
+    /// Whether any certificate of a server is accepted.
+    #[serde(default, deserialize_with = "super::values::switch")]
+    pub insecure_skip_tls_verify: bool,
+    /// The time limit for connecting.
+    #[serde(default = "defaults::dial", with = "holdfast_policies::duration")]
+    pub dial_timeout: Duration,
     /// The time limit for an ordinary call.
     #[serde(default = "defaults::request", with = "holdfast_policies::duration")]
     pub request_timeout: Duration,
@@ -276,6 +285,9 @@ pub(super) mod defaults {
     }
     pub(in crate::config) fn grace() -> Duration {
         Duration::from_secs(30)
+    }
+    pub(in crate::config) fn dial() -> Duration {
+        Duration::from_secs(5)
     }
     pub(in crate::config) fn request() -> Duration {
         Duration::from_secs(10)

@@ -89,30 +89,6 @@ fn every_example_is_valid() {
     assert!(agents >= 1);
 }
 
-#[test]
-fn the_full_example_shows_every_field() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../etc/agent.yaml");
-    let text = std::fs::read_to_string(path).unwrap();
-    let mut open: Vec<_> = fields::FILE.iter().collect();
-    while let Some(field) = open.pop() {
-        let name = field.name;
-        assert!(text.contains(&format!("{name}:")), "etc/agent.yaml does not show {name}");
-        if let fields::Form::Section(fields) | fields::Form::Sections(fields) = field.form {
-            open.extend(fields);
-        }
-    }
-    // The sections that are commented out are valid, too.
-    let is_off = |line: &str| {
-        let sections = ["# hooks:", "#   ", "  # objectLock:", "  #   "];
-        sections.iter().any(|start| line.starts_with(start))
-    };
-    let lines = text.lines().skip_while(|line| *line != "etcd:");
-    let lines = lines.map(|line| line.replacen("# ", "", usize::from(is_off(line))) + "\n");
-    let config = parse(&lines.collect::<String>()).unwrap();
-    assert!(config.lock_policy().is_some());
-    assert!(config.hooks.is_some_and(|hooks| hooks.has("pagerduty") && hooks.has("heartbeat")));
-}
-
 /// Words of the parser that no message may contain.
 const INTERNALS: [&str; 10] = [
     "invalid type",

@@ -452,6 +452,13 @@ fn due(
     }
 }
 
+impl Job {
+    /// Its name in a sentence. Fields of the log and labels of metrics call a backup a round.
+    pub(crate) fn noun(self) -> String {
+        if self == Job::Round { "backup".to_owned() } else { self.to_string() }
+    }
+}
+
 impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -473,7 +480,7 @@ impl fmt::Display for Cause {
                 write!(f, "{count} scheduled runs were missed, the first at {first}")
             }
             Cause::Retry { failures } => write!(f, "{failures} attempts failed"),
-            Cause::AfterRound => f.write_str("a round was completed"),
+            Cause::AfterRound => f.write_str("a backup was completed"),
             Cause::WrapsMissing => f.write_str("only the recovery key opens some snapshots"),
             Cause::Requested => f.write_str("it was requested"),
             Cause::DrillFailed => f.write_str("the last drill failed"),

@@ -129,6 +129,7 @@ impl Worker {
             let witness = vault.witness();
             let mut current = self.context.shared.lock();
             current.update_damage(vault.chain());
+            vault.cluster_name().clone_into(&mut current.state.cluster_name);
             current.access = Some(vault.access().clone());
             let known = current.state.witness.as_ref();
             if known.is_none_or(|known| (known.era, known.number) <= (witness.era, witness.number))
@@ -170,7 +171,7 @@ impl Worker {
                 Err(error) if error.key_service().is_some() && self.vault.is_some() => {
                     tracing::warn!(
                         %error,
-                        "Cannot open the vault again to renew its seeds; the open one stays in \
+                        "Cannot open the vault again to renew its data keys; the open one stays in \
                          use."
                     );
                     return Ok(self.vault.as_mut().expect("the vault is open"));

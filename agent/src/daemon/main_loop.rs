@@ -374,7 +374,7 @@ impl Daemon {
             }
             Some(Ended::Abandoned(worker)) => {
                 self.worker = worker.map(|worker| *worker);
-                let reason = "it was stopped before the round was complete".to_owned();
+                let reason = "it was stopped before the backup was complete".to_owned();
                 (Ending::Abandoned, Answer::Refused(reason))
             }
             None => {
@@ -475,9 +475,9 @@ impl Daemon {
         let next = self.cycle.next_round(now);
         self.set_next_run(next);
         let status = match (self.cycle.running(), next) {
-            (Some((job, since)), _) => format!("{job} since {since:.0}"),
-            (None, Some(next)) => format!("next round at {next:.0}"),
-            (None, None) => "no further round is scheduled".to_owned(),
+            (Some((job, since)), _) => format!("{} since {since:.0}", job.noun()),
+            (None, Some(next)) => format!("next backup at {next:.0}"),
+            (None, None) => "no further backup is scheduled".to_owned(),
         };
         notify(&[NotifyState::Status(&status)]);
     }
@@ -533,6 +533,9 @@ impl Pages for AgentPages {
         let waiting = waiting.ok().filter(|since| *since > Timestamp::UNIX_EPOCH);
         let has_failed = current.state.failures > 0;
         self.metrics.show(&current.health().verdict(&self.rounds, now));
+        if let Some(witness) = &current.state.witness {
+            self.metrics.show_cluster(&witness.cluster, &current.state.cluster_name);
+        }
         drop(current);
         if has_failed || waiting.is_some_and(|since| is_overdue(since, &self.rounds, now)) {
             self.metrics.show_no_backup_yet();

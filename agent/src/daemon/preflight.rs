@@ -157,6 +157,11 @@ fn hooks(hooks: &HooksConfig) -> Finding {
 fn files(config: &Config) -> Finding {
     let etcd = &config.etcd;
     match survey::connect(etcd) {
+        Ok(_) if etcd.insecure_skip_tls_verify => Finding::warn(
+            "etcd",
+            "any server certificate is accepted",
+            "name the CA in etcd.caFile, and remove insecureSkipTlsVerify",
+        ),
         Ok(_) if etcd.ca_file.is_some() => {
             Finding::pass("etcd", "certificates and key are readable")
         }
@@ -264,7 +269,7 @@ pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str
             _ => None,
         });
         for service in services {
-            let check = format!("key service {}", service.name);
+            let check = format!("KMS {}", service.name);
             findings.push(match connect(service).status().await {
                 Ok(status) if status.healthz == "ok" => {
                     Finding::pass(check, format!("ok, key id {}", status.key_id))

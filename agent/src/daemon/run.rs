@@ -77,7 +77,7 @@ pub enum AgentError {
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// The one round failed.
-    #[error("the {job} failed: {reason}")]
+    #[error("the {} failed: {reason}", job.noun())]
     Job {
         /// The job.
         job: Job,
@@ -85,10 +85,10 @@ pub enum AgentError {
         reason: String,
     },
     /// SIGTERM came before the one round was complete.
-    #[error("stopped by a signal before the {0} was complete; no partial snapshot was saved")]
+    #[error("stopped by a signal before the {} was complete; no partial snapshot was saved", .0.noun())]
     Interrupted(Job),
     /// The running agent refused the request.
-    #[error("the agent that uses this state directory refused to run a round: {0}")]
+    #[error("the agent that uses this state directory refused to run a backup: {0}")]
     Refused(String),
     /// The running agent ended before it answered.
     #[error("{0}; see its log")]
@@ -179,7 +179,7 @@ impl Started {
         let socket = socket::Listener::bind(&config.state_directory).inspect_err(|error| {
             tracing::warn!(
                 %error,
-                "Cannot accept requests; `holdfast agent --once` will fail while this agent runs."
+                "Cannot accept requests; `holdfast backup` will fail while this agent runs."
             );
         });
         Ok(Started { daemon, serving, socket: socket.ok() })
@@ -218,7 +218,7 @@ async fn run_once(
     let (directory, vault) = (config.state_directory.clone(), config.vault.url.clone());
     let lock = match Lock::take(&directory) {
         Err(error @ StateError::Locked { .. }) => {
-            tracing::info!("An agent already uses this state directory; asking it for a round.");
+            tracing::info!("An agent already uses this state directory; asking it for a backup.");
             let request = Request::Round { vault, take_over: request == RoundRequest::TakeOver };
             let asking = socket::ask(&directory, &request);
             return tokio::select! {
@@ -244,7 +244,9 @@ async fn run_once(
         let (config, shared, rounds) = (&context.config, &context.shared, context.rounds());
         // A daemon that should write the log is still missed.
         let log = config.revision_log.filter(|_| worker.has_seen_log());
-        let plan = Plan { log_overdue: log.map(|log| log.overdue()), ..Plan::of(config) };
+        let is_standby = !config.has_file() && shared.lock().may_have_agent();
+        let plan =
+            Plan { log_overdue: log.map(|log| log.overdue()), is_standby, ..Plan::of(config) };
         let reporting = async {
             tokio::join!(
                 status::write_once(shared, &rounds, plan),

@@ -84,7 +84,7 @@ pub fn decide(source: &str, others: &[(String, MemberVersion)]) -> Verdict {
         ),
         Side::Streamed => format!(
             "{streamed} of {members} members have the streamed version: the one in earlier \
- snapshots came from a corrupt member. A new lineage has the right one"
+ snapshots came from a corrupt member. A new timeline has the right one"
         ),
         Side::Undecided => format!("no majority among {members} members"),
     };

@@ -33,7 +33,7 @@ pub async fn ask(
         }
     }
     let reason = reasons.join("; ");
-    tracing::warn!(reason, "No member gave a usable HashKV; it is not compared in this round.");
+    tracing::warn!(reason, "No member gave a usable HashKV; it is not compared in this backup.");
     None
 }
 

@@ -50,8 +50,10 @@ pub(crate) fn connect_with_limit(
     client.request_timeout = config.request_timeout;
     client.walk_timeout = config.hash_timeout;
     client.max_message_bytes = limit;
-    if let Some(ca) = &config.ca_file {
-        let mut tls = Tls::new(Pem::File(ca.clone()));
+    client.connect_timeout = config.dial_timeout;
+    client.credentials.clone_from(&config.login);
+    let verified = config.ca_file.clone().map(|ca| Tls::new(Pem::File(ca)));
+    if let Some(mut tls) = config.insecure_skip_tls_verify.then(Tls::unverified).or(verified) {
         if let (Some(cert), Some(key)) = (&config.cert_file, &config.key_file) {
             tls.identity = Some((Pem::File(cert.clone()), Pem::File(key.clone())));
         }

@@ -107,6 +107,7 @@ async fn request(config: &EtcdConfig, endpoint: &str) -> Result<Response, Error>
     };
     let mut http = reqwest::Client::builder()
         .tls_certs_only(authorities)
+        .tls_danger_accept_invalid_certs(config.insecure_skip_tls_verify)
         .http1_only()
         .no_proxy()
         .redirect(redirect::Policy::none());

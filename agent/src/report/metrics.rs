@@ -10,10 +10,12 @@
 pub mod certificates;
 mod known;
 mod locks;
+mod reference;
 mod revision_log;
 mod text;
 
 pub use known::{Count, OptionalGauge, Persistent, Seconds};
+pub use reference::reference;
 
 use crate::config::EtcdConfig;
 use crate::report::http::Form;
@@ -134,6 +136,8 @@ pub struct Metrics {
     pub rss_anon: Count,
     /// The revision log and the replicas.
     pub log: revision_log::LogMetrics,
+    /// The cluster's id and name.
+    pub cluster: Family<[(&'static str, String); 2], Gauge>,
     /// The object locks.
     pub locks: locks::LockMetrics,
 }
@@ -156,18 +160,23 @@ impl Metrics {
     fn register_state(&self, registry: &mut Registry) {
         let info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("agent", "Version of the running agent", info);
+        registry.register(
+            "cluster_info",
+            "Id and name of the cluster in the vault",
+            self.cluster.clone(),
+        );
         let seconds = |registry: &mut Registry, name: &str, help: &str, gauge: &Seconds| {
             registry.register_with_unit(name, help, Unit::Seconds, gauge.clone());
         };
         let times = [
-            ("last_success_timestamp", "When the last completed round began", &self.last_success),
+            ("last_success_timestamp", "When the last completed backup began", &self.last_success),
             (
                 "recovery_point_timestamp",
                 "When the newest snapshot was taken",
                 &self.recovery_point,
             ),
             ("recovery_point_age", "Age of the newest snapshot", &self.recovery_point_age),
-            ("next_run_timestamp", "When the next round is due", &self.next_run),
+            ("next_run_timestamp", "When the next backup is due", &self.next_run),
             (
                 "spool_waiting_timestamp",
                 "When the snapshot in the spool was taken; 0: none",
@@ -184,19 +193,19 @@ impl Metrics {
             ("snapshots", "Snapshots in the vault", &self.snapshots),
             (
                 "failures_in_a_row",
-                "Rounds that failed since the last completed one",
+                "Backups that failed since the last completed one",
                 &self.failures_in_a_row,
             ),
             ("store_reachable", "1: the store answered the last request", &self.store_reachable),
+            ("key_service_reachable", "1: the KMS answered the last request", &self.key_service),
             (
-                "key_service_reachable",
-                "1: the key service answered the last request",
-                &self.key_service,
+                "recovery_only_seeds",
+                "Data keys that only the recovery key opens",
+                &self.recovery_only,
             ),
-            ("recovery_only_seeds", "Seeds that only the recovery key opens", &self.recovery_only),
             (
                 "recovery_only_chains",
-                "Relief chains that only the recovery key opens",
+                "Fallback chains that only the recovery key opens",
                 &self.recovery_only_chains,
             ),
             ("alarms", "Findings that an operator must look at", &self.alarms),
@@ -228,7 +237,7 @@ impl Metrics {
             "Bytes that this process uploaded to the store",
             uploaded,
         );
-        let help = "Duration of each step of the last round";
+        let help = "Duration of each step of the last backup";
         let steps = self.step_seconds.clone();
         registry.register_with_unit("round_step", help, Unit::Seconds, steps);
         registry.register("jobs_completed", "Completed jobs", self.completed.clone());
@@ -252,7 +261,7 @@ impl Metrics {
     }
 
     fn register_drill(&self, registry: &mut Registry) {
-        let level = "Highest level, L0 to L7, that the last passed drill proved; -1: none yet";
+        let level = "What the last passed drill proved; 6: etcd starts; 7: Kubernetes objects are readable too; -1: none yet";
         registry.register("proven_level", level, self.proven_level.clone());
         let passed = "1: the last drill passed; 0: it failed; -1: none yet";
         registry.register("drill_passed", passed, self.drill_passed.clone());
@@ -287,6 +296,12 @@ impl Metrics {
     pub fn step(&self, step: &str, took: Duration) {
         let label = StepLabel { step: step.to_owned() };
         self.step_seconds.get_or_create(&label).set(took.as_secs_f64());
+    }
+
+    /// Shows the cluster's id and name.
+    pub fn show_cluster(&self, id: &str, name: &str) {
+        self.cluster.clear();
+        self.cluster.get_or_create(&[("id", id.to_owned()), ("name", name.to_owned())]).set(1);
     }
 
     /// Counts a failed job.

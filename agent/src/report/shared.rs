@@ -115,6 +115,14 @@ impl CurrentState {
         other.is_some_and(|status| !status.has_stopped && status.next_run_ms > now.as_millisecond())
     }
 
+    /// Whether the status may hold an agent's deadlines, by which readers miss that agent.
+    pub(crate) fn may_have_agent(&self) -> bool {
+        self.seen.read.is_none()
+            || self.seen.evidence.status.as_ref().is_some_and(|status| {
+                status.overdue_ms > 0 || status.log_overdue_ms > 0 || status.lock_margin_ms > 0
+            })
+    }
+
     /// Updates which damaged objects the newest snapshot still needs.
     pub(crate) fn update_damage(&mut self, chain: &Chain) {
         if self.state.witness.as_ref().is_none_or(|known| known.number <= chain.head().number) {

@@ -79,6 +79,9 @@ pub struct AgentState {
     /// The newest head that was seen. A store that is behind it was rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<Witness>,
+    /// The name of the witness's cluster, if it has one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster_name: String,
     /// When the last completed round began, milliseconds since 1970; 0: never.
     #[serde(default)]
     pub last_round_ms: i64,
@@ -293,7 +296,14 @@ impl std::fmt::Display for DrillFailure {
         }
         match self.level.as_str() {
             "" => write!(f, "it could not be done: {}", self.reason),
-            level => write!(f, "snapshot {} at {level}: {}", self.snapshot, self.reason),
+            level => {
+                let legend = level
+                    .trim_start_matches('L')
+                    .parse()
+                    .map(holdfast_policies::level::legend)
+                    .unwrap_or_default();
+                write!(f, "snapshot {} at {level}: {} {legend}", self.snapshot, self.reason)
+            }
         }
     }
 }

@@ -44,7 +44,7 @@ pub enum ChangesError {
     /// The member ended the stream with an error.
     #[error(
         "the member ended the stream of changes with an error after {received_bytes} bytes: \
-         {status}; check its log; the next round reads everything"
+         {status}; check its log; the next backup reads everything"
     )]
     Failed {
         /// Bytes received until then.
@@ -55,7 +55,7 @@ pub enum ChangesError {
     /// Nothing arrived for too long.
     #[error(
         "the stream of changes stalled: nothing for {seconds} s after {received_bytes} bytes; \
-         check the member's disk and log; the next round reads everything"
+         check the member's disk and log; the next backup reads everything"
     )]
     Stalled {
         /// The deadline.
@@ -77,7 +77,7 @@ pub enum ChangesError {
     /// It ended without its last message.
     #[error(
         "the stream of changes was cut after {received_bytes} bytes: it has no trailer; nothing \
-         was stored; the next round reads everything"
+         was stored; the next backup reads everything"
     )]
     Cut {
         /// Bytes received until then.
@@ -86,7 +86,7 @@ pub enum ChangesError {
     /// The received bytes do not match the digest.
     #[error(
         "the stream of changes fails its SHA-256 (over {received_bytes} bytes): it was changed in \
-         transit; nothing was stored; the next round reads everything"
+         transit; nothing was stored; the next backup reads everything"
     )]
     Digest {
         /// Bytes received.
@@ -94,7 +94,7 @@ pub enum ChangesError {
     },
     /// It cannot be parsed.
     #[error(
-        "the stream of changes cannot be read: {reason}; nothing was stored; the next round reads \
+        "the stream of changes cannot be read: {reason}; nothing was stored; the next backup reads \
          everything"
     )]
     Malformed {

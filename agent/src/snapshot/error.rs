@@ -51,7 +51,7 @@ pub enum RoundError {
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     /// The member is behind the newest snapshot.
-    #[error("{endpoint} is behind the vault: {reason}; the next round asks the members again")]
+    #[error("{endpoint} is behind the vault: {reason}; the next backup asks the members again")]
     Late {
         /// The member that was asked.
         endpoint: String,
@@ -63,7 +63,7 @@ pub enum RoundError {
         "this is not the cluster in the vault: {reason}; nothing was stored. If the cluster has \
          lost its data, run `holdfast recover`. Otherwise correct etcd.endpoints or \
          vault.clusterId, make a vault for it with `holdfast vault init`, or begin its history in \
-         this vault with `holdfast agent --once --take-over`"
+         this vault with `holdfast backup --take-over`"
     )]
     Unrelated {
         /// The reason.
@@ -72,7 +72,7 @@ pub enum RoundError {
     /// The cluster has begun anew, without the data that the vault has.
     #[error("this is not the cluster in the vault: {}, and snapshot {number} has {vault_keys}; \
          nothing was stored. Bring the data back with `holdfast recover`. If this is intended, \
-         run `holdfast agent --once --take-over`", begun_anew(*.keys))]
+         run `holdfast backup --take-over`", begun_anew(*.keys))]
     Empty {
         /// The cluster's keys.
         keys: u64,
@@ -85,8 +85,7 @@ pub enum RoundError {
     #[error(
         "another cluster still writes the vault's history ({evidence}), and this one differs \
          from it: {reason}; nothing was stored. If this is a rehearsal or an old node, stop its \
-         agent or give it another vault. To back up this cluster instead, run `holdfast agent \
-         --once --take-over`"
+         agent or give it another vault. To back up this cluster instead, run `holdfast backup --take-over`"
     )]
     StillWritten {
         /// The last sign of that cluster.
@@ -112,7 +111,7 @@ pub enum RoundError {
     Verify(#[from] VerifyError),
     /// The key service is away and no recovery key is configured.
     #[error(
-        "the key service is away: {away}; nothing can be stored until it is back. {waiting}. With \
+        "the KMS is unreachable: {away}; nothing can be stored until it is back. {waiting}. With \
          a recovery key (`vault.recoveryRecipient`, made by `holdfast vault recovery-key`) \
          backups would continue"
     )]
@@ -124,16 +123,16 @@ pub enum RoundError {
     },
     /// The same in a process that ends now and keeps nothing.
     #[error(
-        "the key service is away: {away}; nothing was stored or kept in the spool. Run this again \
+        "the KMS is unreachable: {away}; nothing was stored or kept in the spool. Run this again \
          when it is back. With a recovery key (`holdfast vault recovery-key` makes one; its \
-         public half goes into `vault.recoveryRecipient`) a round needs no key service"
+         public half goes into `vault.recoveryRecipient`) a backup needs no KMS"
     )]
     NothingStored {
         /// The key service's error.
         away: String,
     },
     /// The key service is away, and it is too early for another relief chain.
-    #[error("the key service is away: {away}; {relief}. {waiting}")]
+    #[error("the KMS is unreachable: {away}; {relief}. {waiting}")]
     ReliefWaits {
         /// The key service's error.
         away: String,
@@ -143,7 +142,7 @@ pub enum RoundError {
         waiting: String,
     },
     /// A thread of the round panicked.
-    #[error("a thread of the round ended: {0}")]
+    #[error("a thread of the backup ended: {0}")]
     Thread(String),
 }
 

@@ -82,7 +82,7 @@ pub(super) fn committed_entry(
         Outcome::Diverged { fork, reason } => Err(RoundError::Unrelated {
             reason: format!(
                 "{reason} (the histories are equal up to revision {fork}), and it does not fit as \
-                 a new lineage either"
+                 a new timeline either"
             ),
         }),
     }

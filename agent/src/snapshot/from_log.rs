@@ -99,7 +99,7 @@ impl Round<'_> {
             Ok(audit) => Ok(audit),
             Err(error @ AuditError::Incomplete(_)) => Ok(Audit::Incomplete(error.to_string())),
             Err(reason) => {
-                tracing::info!(%reason, "The revision log gives no snapshot in this round.");
+                tracing::info!(%reason, "The revision log gives no snapshot in this backup.");
                 Ok(Audit::NoSnapshot)
             }
         }

@@ -55,7 +55,7 @@ pub(super) fn plan(situation: &Situation) -> Plan {
         _ if situation.takes_over => (Reading::Whole, "the cluster takes over the vault"),
         (LogState::Left, _) => (Reading::Whole, "etcd does not continue the revision log"),
         (LogState::Interrupted, _) => (Reading::Whole, "the revision log was interrupted"),
-        _ if situation.last_round_failed => (Reading::Whole, "the last round failed"),
+        _ if situation.last_round_failed => (Reading::Whole, "the last backup failed"),
         _ if situation.has_damaged_member => (Reading::Whole, "a member's database is damaged"),
         (_, None) => (Reading::Whole, "no whole reading is known"),
         (_, Some(since)) if since >= situation.whole_every => {

@@ -134,13 +134,13 @@ impl Round<'_> {
         let is_confirmed = self.succeed(vault, &taken.choice.status, &reason).await?;
         vault.refresh().await?;
         if vault.head().lineage != before {
-            let reason = "another writer began a new lineage during this round".to_owned();
+            let reason = "another writer began a new timeline during this backup".to_owned();
             return Ok(Outcome::Late { reason });
         }
         tracing::error!(
             fork,
             reason,
-            "The cluster's history differs from the one in the vault; beginning a new lineage."
+            "The cluster's history differs from the one in the vault; beginning a new timeline."
         );
         let text = format!(
             "the cluster's history differs from the vault's since revision {fork}: {reason}"

@@ -50,7 +50,7 @@ pub enum ReaderError {
     #[error("cannot start a thread to read the snapshot: {0}")]
     Thread(std::io::Error),
     /// The round was stopped.
-    #[error("the round was stopped")]
+    #[error("the backup was stopped")]
     Stopped,
 }
 

@@ -42,7 +42,7 @@ enum Failure {
     )]
     Overwritten { node: String, id: String },
     #[error(
-        "they have another certificate authority or token than those in the vault, and wait until this cluster has stored a snapshot"
+        "they have another CA or token than those in the vault, and wait until this cluster has stored a snapshot"
     )]
     Foreign,
 }

@@ -153,7 +153,7 @@ pub fn update(known: &mut Vec<DamagedObject>, chain: &Chain) {
 /// A message for each object that the newest snapshot needs.
 pub fn unrepaired_messages(known: &[DamagedObject]) -> Vec<String> {
     let message = |one: &DamagedObject| {
-        format!("object {}: {}; the next round stores its content again", one.id, one.detail)
+        format!("object {}: {}; the next backup stores its content again", one.id, one.detail)
     };
     known.iter().filter(|one| !one.repaired).map(message).collect()
 }

@@ -116,7 +116,7 @@ fn weakenings(vault: &Vault, options: &PruneOptions, is_grace_given: bool) -> Ve
     let (precautions, grace) = (&options.precautions, options.grace.configured);
     let policies = precautions.earlier.iter().map(|recorded| {
         format!(
-            "{} (days in {}, rounds every {})",
+            "{} (days in {}, backups every {})",
             recorded.retention,
             recorded.zone,
             duration::text(recorded.interval())

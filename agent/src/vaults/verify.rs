@@ -48,7 +48,7 @@ pub enum VerifyError {
         name: String,
     },
     /// The round was stopped.
-    #[error("the round was stopped")]
+    #[error("the backup was stopped")]
     Stopped,
 }
 

@@ -367,7 +367,7 @@ impl<'a> Plan<'a> {
             _ if live.uid() == old.uid() => None,
             Some(volume) if !may_be_empty && volumes::volume_of(live).as_ref() != Some(&volume) => {
                 Some(format!(
-                    "it is a new claim, and the old files are on volume {}; stop what makes it, \
+                    "it is a new PVC, and the old files are on volume {}; stop what makes it, \
                      delete it, and undelete the old one with --revision {}",
                     volume.name, self.state.revision
                 ))

@@ -9,7 +9,7 @@ use super::plan::{Action, Plan, Step};
 use crate::layout::Place;
 use crate::print::{plain, title, type_name};
 
-const VOLUMES: &str = "The contents of volumes are not in etcd: a claim gets back its volume, but not files that were lost.";
+const VOLUMES: &str = "The contents of volumes are not in etcd: a PVC gets back its volume, but not files that were lost.";
 
 /// What became of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]

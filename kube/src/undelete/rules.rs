@@ -277,10 +277,10 @@ pub(super) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<Unt
     let is_headless = |it: &Object| it.text("/spec/clusterIP") == "None";
     match old.built_in_kind() {
         "PersistentVolume" | "PersistentVolumeClaim" => {
-            Some(Untouched::Exempt("volumes and claims are never overwritten"))
+            Some(Untouched::Exempt("volumes and PVCs are never overwritten"))
         }
         "StatefulSet" if policy == "Delete" && replicas(old) != replicas(live) => {
-            Some(Untouched::Refused("its old number of replicas could have claims deleted"))
+            Some(Untouched::Refused("its old number of replicas could have PVCs deleted"))
         }
         "Pod" | "Job" => Some(Untouched::Exempt("pods and Jobs cannot be changed")),
         "ConfigMap" | "Secret" if live.json["immutable"] == true => {

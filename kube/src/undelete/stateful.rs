@@ -82,7 +82,7 @@ impl Plan<'_> {
             let pods = match self.client.call(Method::GET, &path, None).await {
                 Ok(mut list) => list["items"].take(),
                 Err(error) => {
-                    let reason = format!("it could delete the claims of pods that exist: {error}");
+                    let reason = format!("it could delete the PVCs of pods that exist: {error}");
                     self.steps[at].action = Action::Blocked(reason);
                     continue;
                 }
@@ -94,7 +94,7 @@ impl Plan<'_> {
             };
             if let Some(pod) = pods.find(is_surplus) {
                 self.steps[at].action = Action::Blocked(format!(
-                    "with its old number of replicas it would delete the claims of pod {}; choose \
+                    "with its old number of replicas it would delete the PVCs of pod {}; choose \
                      another moment, or delete that pod",
                     pod.name()
                 ));

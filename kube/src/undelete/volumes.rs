@@ -60,7 +60,7 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
             Binding::Undecided(format!("its volume {name} is being deleted; {EMPTY}"))
         }
         (Some(_), _) => {
-            Binding::Undecided(format!("its volume {name} has gone to another claim; {EMPTY}"))
+            Binding::Undecided(format!("its volume {name} has gone to another PVC; {EMPTY}"))
         }
     }
 }
@@ -87,7 +87,7 @@ impl Plan<'_> {
             let Some(volume) = self.first_reserved(others.collect()).await else { continue };
             let is_bound = self.old(step).is_ok_and(|it| volume_of(&it).is_some());
             let text = format!(
-                "another claim of its name had volume {}, which still exists; `holdfast kube \
+                "another PVC of its name had volume {}, which still exists; `holdfast kube \
                  deleted` lists its deletion",
                 volume.name
             );

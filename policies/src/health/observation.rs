@@ -193,7 +193,7 @@ impl fmt::Display for Observation {
         let Observation { text, host, .. } = self;
         match &self.subject {
             Subject::Object(id) => {
-                write!(f, "damaged: object {id}: {text}; the next round stores its content again")
+                write!(f, "damaged: object {id}: {text}; the next backup stores its content again")
             }
             _ if host.is_empty() => f.write_str(text),
             _ => write!(f, "{text} (found on {host})"),

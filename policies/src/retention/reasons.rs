@@ -231,7 +231,11 @@ impl fmt::Display for KeepReason {
             }
             KeepReason::EarlierPolicy => write!(f, "an earlier policy of the agent keeps it"),
             KeepReason::LastRestorable => write!(f, "last restorable"),
-            KeepReason::Proven { level } => write!(f, "newest proven at level {level}"),
+            KeepReason::Proven { level } => write!(
+                f,
+                "newest proven at level {level} ({})",
+                crate::level::meaning((*level).into())
+            ),
             KeepReason::Future { ahead_ms } => {
                 write!(f, "its time is {} in the future, so no rule applies yet", rough(*ahead_ms))
             }
@@ -249,7 +253,7 @@ impl fmt::Display for KeepReason {
             }
             KeepReason::OlderLineage { age_ms, kept } => write!(
                 f,
-                "last of an older lineage, kept for {} (age {})",
+                "last of an older timeline, kept for {} (age {})",
                 text(*kept),
                 rough(*age_ms)
             ),

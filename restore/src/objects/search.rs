@@ -137,7 +137,7 @@ impl Choice {
     pub async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
         let (trace, fate) = match first_loss(client, &self.state, traces).await? {
             Loss::Gone(trace) => (trace, "is not in this plan".to_owned()),
-            Loss::Replaced(trace) => (trace, "the new claim does not have its volume".to_owned()),
+            Loss::Replaced(trace) => (trace, "the new PVC does not have its volume".to_owned()),
             Loss::Unknown(trace, error) => {
                 (trace, format!("the cluster does not tell if it is back ({error})"))
             }

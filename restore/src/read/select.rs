@@ -77,9 +77,7 @@ pub struct Selected {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectError {
     /// The vault has no snapshots.
-    #[error(
-        "the vault has no snapshot yet: first run `holdfast agent --once` on a control-plane node"
-    )]
+    #[error("the vault has no snapshot yet: first run `holdfast backup` on a control-plane node")]
     Empty,
     /// Every snapshot is from the future.
     #[error(
@@ -212,7 +210,7 @@ pub(super) fn select_from(
     let chosen = found.expect("the selected snapshot is one of the candidates");
     if chosen.lineage != head.lineage {
         selected.notes.push(Note::remark(format!(
-            "snapshot {} belongs to an older lineage: the cluster's history was replaced since then, for \
+            "snapshot {} belongs to an older timeline: the cluster's history was replaced since then, for \
              example by a restore",
             chosen.number
         )));
@@ -222,7 +220,10 @@ pub(super) fn select_from(
              up first"));
     }
     match chosen.proven_level {
-        Some(level) => selected.notes.push(Note::remark(format!("verified up to level L{level}"))),
+        Some(level) => selected.notes.push(Note::remark(format!(
+            "verified up to level {}",
+            holdfast_policies::level::explained(level)
+        ))),
         None => selected.notes.push(Note::remark("this snapshot was not verified by a drill yet")),
     }
     Ok(selected)

@@ -316,7 +316,7 @@ impl Kubeadm {
             let (path, staged) = (format!("{pki}/{name}"), self.stage.join("pki").join(name));
             if let Some(ended) = in_file(&node.files, &path).filter(|it| it.until_ms < now_ms) {
                 return Err(RecoverError::Unfit(format!(
-                    "the certificate authority {path} expired {}; if this machine's clock is right, \
+                    "the CA {path} expired {}; if this machine's clock is right, \
                      renew it by docs/runbooks/expired-certificates.md",
                     text::time(ended.until_ms)
                 )));

@@ -180,7 +180,7 @@ impl Prepared {
             let is_known = !is_interrupted && !theirs.is_empty() && !ours.is_empty();
             if is_known && !ours.iter().any(|it| theirs.contains(it)) {
                 return Err(RecoverError::Unfit(format!(
-                    "{path} is not the certificate authority that the vault has for {}, so this \
+                    "{path} is not the CA that the vault has for {}, so this \
                      vault belongs to another cluster. Check --from and --cluster; if this \
                      machine's cluster is of no use, stop it and move its files away",
                     stored.node

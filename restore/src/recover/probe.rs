@@ -107,7 +107,7 @@ impl Prober<'_> {
             (Ok(seen), _) => seen,
             (_, Err(reason)) => Seen::Absent(reason),
             (Err(error), _) if error.has(Mark::UnknownAuthority) => {
-                Seen::Absent("a server of another certificate authority is there".to_owned())
+                Seen::Absent("a server of another CA is there".to_owned())
             }
             (Err(error), _) if error.is_temporary() && !error.needs_other_settings() => {
                 Seen::Mute("it accepts connections, and gives no answer".to_owned())

@@ -159,15 +159,14 @@ impl Node {
                 }
             };
             return Err(RecoverError::Unfit(format!(
-                "the {}'s data is of a cluster with another certificate authority than this \
+                "the {}'s data is of a cluster with another CA than this \
                  node's: {advice}. If the authority was only rotated since, give \
                  --accept-missing-keys",
                 self.prepared.origin
             )));
         }
         self.prepared = Prepared::new(Disk::own(), identity, &older, self.unfinished.is_some())?;
-        let text =
-            "the newest files in the vault have another certificate authority than this data";
+        let text = "the newest files in the vault have another CA than this data";
         self.prepared.warnings.push(format!("{text}, so older ones are used"));
         self.all = older;
         Ok(())

@@ -249,7 +249,7 @@ impl DrillRun<'_> {
             self.report.control_plane =
                 Coverage::find(chain, &facts, lacking, self.report.started_ms).await;
         } else if facts.kubernetes {
-            self.note("a recovery also needs the node's certificate authorities and keys");
+            self.note("a recovery also needs the node's CAs and keys");
         }
         self.log(reader)?;
         let offline = self.hash(&built).await?;

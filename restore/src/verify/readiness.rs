@@ -306,7 +306,7 @@ impl Findings {
         while let Some((seed, id, opened)) = tries.next().await {
             self.seeds += 1;
             if let Err(error) = opened {
-                tracing::info!(seed = %id, %error, "the available keys do not open this seed");
+                tracing::info!(seed = %id, %error, "the available keys do not open this data key");
                 let is_gone = matches!(error, AccessError::WrapsGone { .. });
                 self.gaps.extend(is_gone.then(|| error.to_string()));
                 let wraps = seed.wraps.iter().filter(|_| !is_gone);

@@ -83,20 +83,20 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     let end = points.restorable.spans.last().map(|it| it.end());
     if shown.is_empty() {
         source.check_is_kubernetes(&points.newest().await?).await?;
-        eprintln!("No deletions found.");
+        errln!("No deletions found.");
     }
     if !routine.is_empty() {
-        eprintln!(
+        errln!(
             "Not shown: {} by controllers; --all lists them.",
             text::count(routine.len(), "deletion")
         );
     }
     warnings.dedup();
     for warning in warnings {
-        eprintln!("WARNING: {warning}");
+        errln!("WARNING: {warning}");
     }
     if let Some(end) = end {
-        eprintln!("The backup reaches revision {} ({}).", end.revision, text::time(end.time_ms));
+        errln!("The backup reaches revision {} ({}).", end.revision, text::time(end.time_ms));
     }
     Ok(ExitCode::SUCCESS)
 }

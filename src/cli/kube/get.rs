@@ -88,7 +88,7 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
         }
     }
     for field in unset.unwrap_or_default() {
-        eprintln!("WARNING: none of these objects has the field {field}, so it counts as empty");
+        errln!("WARNING: none of these objects has the field {field}, so it counts as empty");
     }
     if count == 0 && problems.unreadable == 0 {
         source.check_is_kubernetes(&selected).await?;
@@ -109,9 +109,9 @@ pub(super) async fn run(arguments: &GetArguments) -> anyhow::Result<ExitCode> {
     match targets.iter().find_map(|it| it.namespace.as_ref()) {
         _ if count > 0 => {}
         Some(namespace) => {
-            eprintln!("No resources found in the namespace {namespace:?} at revision {revision}.");
+            errln!("No resources found in the namespace {namespace:?} at revision {revision}.");
         }
-        None => eprintln!("No resources found at revision {revision}."),
+        None => errln!("No resources found at revision {revision}."),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -84,12 +84,12 @@ pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> 
         &server.kubeconfig(&format!("holdfast-revision-{}", state.revision)),
     )?;
     let (objects, time) = (text::count(state.all().count(), "object"), text::time(state.time_ms));
-    eprintln!("Serving {objects} of revision {} ({time}), read-only.", state.revision);
+    errln!("Serving {objects} of revision {} ({time}), read-only.", state.revision);
     let client = async {
         let Some((program, rest)) = arguments.command.split_first() else {
             let path = config.0.display().to_string();
             println!("export KUBECONFIG={}", shell_line(&[path]));
-            eprintln!("Run that line in another terminal. Ctrl-C ends the server.");
+            errln!("Run that line in another terminal. Ctrl-C ends the server.");
             interrupt.recv().await;
             return Ok(ExitCode::SUCCESS);
         };
@@ -105,7 +105,7 @@ pub(super) async fn run(arguments: &ServeArguments) -> anyhow::Result<ExitCode> 
     };
     let stopped = if arguments.command.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     tokio::select! {
-        never = server.run(state, Box::new(|problem| eprintln!("WARNING: {problem}"))) => match never {},
+        never = server.run(state, Box::new(|problem| errln!("WARNING: {problem}"))) => match never {},
         ended = client => ended,
         _ = terminate.recv() => Ok(stopped),
         _ = hangup.recv() => Ok(stopped),

@@ -51,10 +51,10 @@ pub(crate) struct UndeleteArguments {
     #[arg(long, value_name = "REVISION", conflicts_with_all =
         ["objects", "ScopeArguments", "all", "helm_release", "PointArguments"])]
     deletion: Option<i64>,
-    /// Give objects that exist their old content; never volumes, claims, pods or Jobs
+    /// Give objects that exist their old content; never volumes, PVCs, pods or Jobs
     #[arg(long)]
     overwrite: bool,
-    /// What to do for a claim whose PersistentVolume is gone [default: do not create the claim]
+    /// What to do for a PVC whose PersistentVolume is gone [default: do not create the PVC]
     #[arg(long, value_enum, value_name = "WHAT")]
     lost_volumes: Option<LostVolumes>,
     /// Create all that can be created, although rights or other objects are missing
@@ -94,7 +94,7 @@ pub(crate) struct UndeleteArguments {
 enum LostVolumes {
     /// Create the PersistentVolume again, with the policy Retain, for a disk that still exists
     Recreate,
-    /// Let the claim take a new volume, or a free one of its class
+    /// Let the PVC take a new volume, or a free one of its class
     Empty,
 }
 
@@ -119,8 +119,8 @@ impl UndeleteArguments {
     /// Standard output belongs to the JSON document, if there is one.
     fn say(&self, text: impl std::fmt::Display) {
         match self.output {
-            Output::Json => eprintln!("{text}"),
-            Output::Table => println!("{text}"),
+            Output::Json => errln!("{text}"),
+            Output::Table => outln!("{text}"),
         }
     }
 }
@@ -157,7 +157,7 @@ impl Caller for UndeleteArguments {
     }
 
     fn warn(&self, text: &str) {
-        eprintln!("WARNING: {text}");
+        errln!("WARNING: {text}");
     }
 }
 
@@ -175,7 +175,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
     let points = Points::find(chain).await?;
     let past = Past::new(chain, &points, &source.reader);
     let search = arguments.search(&selection, past);
-    let tell = |_: &_| search.past.damage().iter().for_each(|it| eprintln!("WARNING: {it}"));
+    let tell = |_: &_| search.past.damage().iter().for_each(|it| errln!("WARNING: {it}"));
     let mut choice = search.choose().await.inspect_err(tell)?;
     let destination = destination(arguments, &client, &choice).await?;
     search.check_is_newest(&choice, &client).await?;
@@ -315,7 +315,7 @@ async fn carry_out(
         ));
     } else if !arguments.dry_run {
         confirm("Go on?", arguments.yes)?;
-        let report = plan.execute(&|line| eprintln!("{}", plain(line))).await;
+        let report = plan.execute(&|line| errln!("{}", plain(line))).await;
         arguments.say(format_args!("\n{report}"));
         (is_whole, result["result"]) = (report.is_whole(), report.to_json());
     }

@@ -2,7 +2,6 @@
 //! So the key is never shown on a terminal, and `--keys` takes the sheet as it is.
 
 use anyhow::{Context, ensure};
-use base64::Engine;
 use holdfast_agent::Config;
 use holdfast_restore::control_plane::files::{Disk, Files, absolute, private_file};
 use holdfast_restore::plan::shell_line;
@@ -10,25 +9,6 @@ use holdfast_restore::recover::journal;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use std::path::Path;
-use zeroize::Zeroizing;
-
-/// A key file with a new key.
-pub(super) fn new_keys() -> anyhow::Result<Zeroizing<String>> {
-    let mut key = Zeroizing::new([0; 32]);
-    getrandom::fill(&mut *key).context("cannot read random bytes from the system")?;
-    let key = Zeroizing::new(base64::engine::general_purpose::STANDARD.encode(key.as_slice()));
-    let start = "\
-apiVersion: apiserver.config.k8s.io/v1
-kind: EncryptionConfiguration
-resources:
-  - resources: [\"*.*\"]
-    providers:
-      - aesgcm:
-          keys:
-            - name: holdfast-1
-              secret: ";
-    Ok(Zeroizing::new([start, &key, "\n"].concat()))
-}
 
 /// Writes the sheet unless it is there, and returns what to say about it.
 pub(super) fn write(

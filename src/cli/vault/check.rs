@@ -61,9 +61,9 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         match Restorable::suspecting(vault.chain(), async { Ok(log) }, &damaged).await {
             Ok(found) => intervals::lines(&found.intervals())
                 .iter()
-                .for_each(|line| println!("Restorable: {line}")),
+                .for_each(|line| outln!("Restorable: {line}")),
             Err(error) => {
-                eprintln!("Warning: cannot tell which revisions can be restored: {error}");
+                errln!("Warning: cannot tell which revisions can be restored: {error}");
             }
         }
     }
@@ -79,7 +79,7 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         record(&vault, &damaged, found).await;
     }
     if tell_agent(state.as_deref(), &damaged).await? {
-        println!(
+        outln!(
             "Left a note of {} for this node's agent. While it runs, it stores again what the \
              newest state needs.",
             text::count(damaged.len(), "damaged object")
@@ -112,7 +112,7 @@ pub(crate) async fn record(vault: &Vault, damaged: &[DamagedObject], mut found: 
     if !found.is_empty()
         && let Err(error) = findings::record(vault.chain(), found).await
     {
-        eprintln!(
+        errln!(
             "Warning: cannot record the result in the vault, so agents and `status` on other \
              machines do not learn of it. Run this again where an agent runs. {error}"
         );
@@ -145,10 +145,11 @@ fn print(report: &CheckReport, level: Level) {
             0 => "no snapshot needs it".to_owned(),
             _ => format!("needed by snapshot {}", numbers.join(", ")),
         };
-        println!("DAMAGED {}: {} ({needed})", finding.object, finding.detail);
+        outln!("DAMAGED {}: {} ({needed})", finding.object, finding.detail);
     }
-    println!(
-        "Checked {} at level {level:?}, read {}: {}, {}",
+    let meaning = holdfast_policies::level::meaning(level as u32);
+    outln!(
+        "Checked {} at level {level:?} ({meaning}), read {}: {}, {}",
         text::count(report.objects, "object"),
         text::bytes(report.read_bytes),
         text::count(report.findings.len(), "damaged object"),
@@ -169,8 +170,8 @@ async fn check_structure(vault: &mut Vault, number: u64, folder: &Path) -> anyho
     };
     let faults = faults_line(&checked.findings);
     match &faults {
-        None => println!("snapshot {number}: L3, the restored database is sound; {hash}"),
-        Some(faults) => println!("DAMAGED snapshot {number}: {faults}; {hash}"),
+        None => outln!("snapshot {number}: L3, the restored database is sound; {hash}"),
+        Some(faults) => outln!("DAMAGED snapshot {number}: {faults}; {hash}"),
     }
     Ok(faults.is_none() && checked.hash_equal != Some(false))
 }

@@ -40,9 +40,9 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
         .await?;
     drop(progress);
     for name in &report.unavailable {
-        println!("DAMAGED {name}: neither store has a sound copy");
+        outln!("DAMAGED {name}: neither store has a sound copy");
     }
-    println!(
+    outln!(
         "Copied {} ({}) to {}, up to commit {}; deleted {} there",
         text::count(report.copied, "object"),
         text::bytes(report.copied_bytes),

@@ -1,12 +1,13 @@
 //! `holdfast vault export`: writes a snapshot as an unencrypted file or stream.
 
-use crate::cli::access::VaultArguments;
+use crate::cli::input::{Backup, InputArguments};
 use crate::cli::newer::Elsewhere;
 use crate::cli::now_ms;
 use crate::cli::point::PointArguments;
 use crate::cli::progress::Progress;
 use anyhow::{Context, bail};
 use clap::Args;
+use futures::future::OptionFuture;
 use holdfast_restore::export::{Destination, ExportError, Exported};
 use holdfast_restore::fetch::{self, FetchError};
 use holdfast_restore::plan::{BumpChoice, BumpDecision};
@@ -32,7 +33,7 @@ pub(crate) struct ExportArguments {
     #[command(flatten)]
     which: PointArguments,
     #[command(flatten)]
-    vault: VaultArguments,
+    backup: InputArguments,
 }
 
 pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCode> {
@@ -51,10 +52,10 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
             Some(opened.with_context(|| format!("cannot write to {}", path.display()))?)
         }
     };
-    let (place, which) = (arguments.vault.resolve()?, &arguments.which);
-    let elsewhere = Elsewhere::of(&place)?;
-    let mut vault = place.open().await?;
-    let selected = tokio::join!(which.select(vault.chain()), elsewhere.warn(&vault, which)).0?;
+    let Backup { mut vault, place, .. } = arguments.backup.open().await?;
+    let (elsewhere, which) = (place.as_ref().map(Elsewhere::of).transpose()?, &arguments.which);
+    let warning = OptionFuture::from(elsewhere.as_ref().map(|others| others.warn(&vault, which)));
+    let selected = tokio::join!(which.select(vault.chain()), warning).0?;
     let state = StateReader::open(&mut vault, &selected).await?;
     let mark = match arguments.bump {
         BumpChoice::Auto => point::high_water(vault.chain(), &selected).await,
@@ -74,22 +75,22 @@ pub(super) async fn export(arguments: &ExportArguments) -> anyhow::Result<ExitCo
     let progress_line =
         || Progress::reading("Exporting", vault.store(), state.reader.fetch_bytes());
     let Some(stream) = stream else {
-        println!("{selection}");
+        outln!("{selection}");
 
         let progress = progress_line();
         let exported = fetch::export(&state, &arguments.to, bump.to).await?;
         drop(progress);
-        println!("{exported}");
+        outln!("{exported}");
         return Ok(ExitCode::SUCCESS);
     };
-    eprintln!("{selection}");
+    errln!("{selection}");
     let folder = std::env::temp_dir();
     let progress = progress_line();
     let exported = fetch::export_into(&state, &folder, stream, bump.to).await;
     drop(progress);
     match exported {
         Ok(exported) => {
-            eprintln!("{}", Exported { path: arguments.to.clone(), ..exported });
+            errln!("{}", Exported { path: arguments.to.clone(), ..exported });
             Ok(ExitCode::SUCCESS)
         }
         // The reader closed the pipe: exit with SIGPIPE's code.

@@ -2,9 +2,8 @@
 
 use crate::cli::access::VaultArguments;
 use crate::cli::replicas;
-use crate::cli::table::table;
+use crate::cli::table::Table;
 use clap::Args;
-use comfy_table::Cell;
 use holdfast_agent::vaults::keys::{Need, OtherNeeds, misplaces_recovery_key};
 use holdfast_restore::text;
 use holdfast_vault::format::SystemEntropy;
@@ -33,38 +32,35 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     }
     let others = OtherNeeds::of_clusters(&place.place, &vault, &uses).await?;
     let mut table =
-        table(&["provider", "key id", "opens", "only it opens", "data encrypted with it", ""]);
+        Table::new(&["provider", "key id", "opens", "only it opens", "data encrypted with it", ""]);
     for line in uses {
         let provider = match (&*line.provider_kind, &*line.provider_name) {
             (kind, "") => kind.to_owned(),
             (kind, name) => format!("{kind} {name}"),
         };
         let remark = remark(Need::of(&line, &others, &needs), &line);
-        table.add_row(
-            [
-                provider,
-                line.key_id,
-                text::count(line.seeds, "seed"),
-                text::count(line.only_seeds, "seed"),
-                format!("{}, {}", text::count(line.objects, "object"), text::bytes(line.bytes)),
-                remark,
-            ]
-            .map(Cell::new),
-        );
+        table.add_row([
+            provider,
+            line.key_id,
+            text::count(line.seeds, "data key"),
+            text::count(line.only_seeds, "data key"),
+            format!("{}, {}", text::count(line.objects, "object"), text::bytes(line.bytes)),
+            remark,
+        ]);
     }
-    println!("{table}\nConfigured keys, in order: {}", configured.join("; "));
+    outln!("{table}\nConfigured keys, in order: {}", configured.join("; "));
     for remark in others.remarks.iter().chain(&needs.remarks) {
-        println!("{remark}");
+        outln!("{remark}");
     }
     if let Some(problem) = vault.recovery_key_problem(None).await {
-        println!("WARNING: {problem}");
+        outln!("WARNING: {problem}");
     }
     match vault.recovery_only_seeds() {
         0 => {}
-        left => println!(
+        left => outln!(
             "Only the recovery key opens {}. To wrap them with the configured keys too: `holdfast \
              vault rewrap --keys FILE --recovery-key-file FILE`",
-            text::count(left, "seed")
+            text::count(left, "data key")
         ),
     }
     Ok(ExitCode::SUCCESS)
@@ -94,16 +90,16 @@ pub(crate) fn new_recovery() -> RecoveryKey {
 
 /// Prints a recovery key with its instructions.
 pub(crate) fn print_recovery(key: &RecoveryKey) {
-    println!(
+    outln!(
         "Recovery key {}. Write this on paper; it is shown only now and is not stored:\n",
         key.recipient().key_id()
     );
     println!("  {}\n", &*key.to_text());
-    println!(
-        "With --recovery-key-file it opens all data that is encrypted from now on. Put its\n\
-         recipient into the agent's configuration, below `vault:`, so that backups continue\n\
-         while the key service is unavailable. For an existing vault, run\n\
-         `holdfast vault rewrap --config agent.yaml` afterwards. Do not publish the recipient:\n\
+    outln!(
+        "With --recovery-key-file it opens all data that is encrypted from now on. Put its \
+         recipient into the agent's configuration, below `vault:`, so that backups continue \
+         while the KMS is unavailable. For an existing vault, run \
+         `holdfast vault rewrap --config agent.yaml` afterwards. Do not publish the recipient: \
          with it, anybody can make a vault that the paper key opens.\n"
     );
     println!("  recoveryRecipient: {}", key.recipient().to_text());
@@ -114,7 +110,7 @@ pub(crate) fn print_recovery(key: &RecoveryKey) {
 pub(crate) struct RewrapArguments {
     #[command(flatten)]
     vault: VaultArguments,
-    /// Also create a new index seed for the data that is written from now on
+    /// Also create a new index key for the data that is written from now on
     #[arg(long)]
     new_index_seed: bool,
 }
@@ -133,45 +129,45 @@ pub(crate) async fn rewrap(arguments: &RewrapArguments) -> anyhow::Result<ExitCo
     }
     let report = vault.rewrap().await?;
     match report.number {
-        Some(number) => println!(
+        Some(number) => outln!(
             "Rewrapped {}; {} already up to date (commit {number})",
-            text::count(report.rewrapped, "seed"),
+            text::count(report.rewrapped, "data key"),
             report.current
         ),
         None => {
-            println!(
+            outln!(
                 "Nothing to do: {} already wrapped with the first configured key",
-                text::count(report.current, "seed")
+                text::count(report.current, "data key")
             );
         }
     }
     if let Some(key) = vault.recovery_key() {
-        println!("The recovery key is {}. Check that you have its paper.", key.key_id());
+        outln!("The recovery key is {}. Check that you have its paper.", key.key_id());
     }
     if let Some(old) = old_key.filter(|_| new_key.is_some()) {
-        println!(
+        outln!(
             "It REPLACES {}, which opens the vault only until the grace period ends.",
             old.key_id()
         );
     }
     if arguments.new_index_seed {
-        println!("Created a new index seed (commit {})", vault.rotate_index_seed().await?);
+        outln!("Created a new index key (commit {})", vault.rotate_index_seed().await?);
     }
     if report.locked > 0 {
-        println!(
+        outln!(
             "Skipped {} that only the recovery key opens: run this again with --recovery-key-file",
-            text::count(report.locked, "seed")
+            text::count(report.locked, "data key")
         );
     }
     if report.lost > 0 {
-        println!(
+        outln!(
             "All wrapped keys of {} are lost. The next backup stores again what it needs of their data",
-            text::count(report.lost, "seed")
+            text::count(report.lost, "data key")
         );
     }
-    println!(
-        "A rewrap does not revoke the old key: copies of the old wrapped keys (object versions,\n\
-         locked objects, replicas) still open with it. If a key was stolen, create a new vault,\n\
+    outln!(
+        "A rewrap does not revoke the old key: copies of the old wrapped keys (object versions, \
+         locked objects, replicas) still open with it. If a key was stolen, create a new vault, \
          back up to it and delete the old one."
     );
     Ok(ExitCode::SUCCESS)

@@ -1,9 +1,8 @@
 //! `holdfast vault prune`: prints the plan with a reason for each snapshot, then carries it out.
 
 use crate::cli::access::VaultArguments;
-use crate::cli::table::table;
+use crate::cli::table::Table;
 use clap::Args;
-use comfy_table::Cell;
 use holdfast_agent::report::notes;
 use holdfast_agent::vaults::findings;
 use holdfast_agent::vaults::manual_prune::{
@@ -29,7 +28,7 @@ pub(crate) struct PruneArguments {
     #[command(flatten)]
     keep: KeepArguments,
     /// Print the plan without changing anything; read access is enough
-    #[arg(long, visible_aliases = ["plan", "dry-run"])]
+    #[arg(long = "dry-run", aliases = ["plan", "plan-only"])]
     plan_only: bool,
     /// How long unneeded objects are kept before they are deleted, such as 6h, or 0s on a full
     /// disk; a running restore that takes longer fails [default: the agent's setting, else 72h]
@@ -102,16 +101,17 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     let request = arguments.request();
     let choice = choose(&request, config.as_ref(), vault.agent_policy());
     let Choice { policy, source, .. } = &choice;
-    println!(
+    outln!(
         "Keeping {}; days are counted in {}. This policy comes from {source}.",
-        policy.retention, policy.zone
+        policy.retention,
+        policy.zone
     );
     let mut history = vault.history().await?;
     let pins = std::mem::take(&mut history.pins);
     let mut options = options(&request, config.as_ref(), choice, history);
     let stronger = guard_against_weakening(&vault, &request, config.as_ref(), &mut options);
     if !stronger.is_empty() {
-        eprintln!(
+        errln!(
             "Warning: the agent's policy has become weaker. This prune also keeps what it asked \
              for earlier: {}. If you made that change, confirm it with the --keep options and \
              --grace, or with `retention` in this machine's configuration. If not, see \
@@ -126,9 +126,10 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     for pin in plan.verdicts.iter().filter(|it| !it.is_kept()).filter_map(|it| pins.get(&it.number))
     {
         if pin.expires_ms == 0 || pin.expires_ms > plan.clocks.now_ms() {
-            eprintln!(
+            errln!(
                 "Warning: snapshot {} goes because its pin {:?} was removed.",
-                pin.snapshot, pin.reason
+                pin.snapshot,
+                pin.reason
             );
         }
     }
@@ -162,7 +163,7 @@ async fn broken(
         noted = match notes::noted(directory) {
             // Everybody who can read the vault may print the plan.
             Err(error) if plan_only => {
-                eprintln!(
+                errln!(
                     "Warning: the plan ignores damage that the agent found, because its notes cannot be \
                      read: {error}"
                 );
@@ -177,36 +178,35 @@ async fn broken(
         .extend(Restorable::find(vault.chain()).await.iter().flat_map(|found| found.broken.keys()));
     if !broken.is_empty() {
         let numbers: Vec<String> = broken.iter().map(u64::to_string).collect();
-        println!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));
+        outln!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));
     }
     Ok(broken)
 }
 
 fn print_plan(vault: &Vault, plan: &Plan) {
-    let mut table = table(&["snapshot", "taken", "decision", "reason", "needs", "only it needs"]);
+    let mut table =
+        Table::new(&["snapshot", "taken", "decision", "reason", "needs", "only it needs"])
+            .with_optional(&["needs", "only it needs"]);
     for verdict in &plan.verdicts {
         let entry = vault.chain().catalogue().get(verdict.number);
         let pinned = plan.pinned.iter().find(|bytes| bytes.number == verdict.number);
         let (needed, only) = pinned.map_or((0, 0), |bytes| (bytes.needed_bytes, bytes.only_bytes));
         let (decision, reason) = decision(verdict);
-        table.add_row(
-            [
-                verdict.number.to_string(),
-                text::time(entry.map_or(0, |entry| candidate(entry).taken_ms)),
-                decision.to_owned(),
-                reason,
-                text::bytes(needed),
-                text::bytes(only),
-            ]
-            .map(Cell::new),
-        );
+        table.add_row([
+            verdict.number.to_string(),
+            text::time(entry.map_or(0, |entry| candidate(entry).taken_ms)),
+            decision.to_owned(),
+            reason,
+            text::bytes(needed),
+            text::bytes(only),
+        ]);
     }
-    println!("{table}");
+    outln!("{table}");
     let objects = &plan.objects;
     if let Some(skew) = &objects.stopped {
-        println!("Nothing will be changed: {skew}");
+        outln!("Nothing will be changed: {skew}");
     }
-    println!(
+    outln!(
         "{} ({}) will be marked for deletion; {} will be deleted; {} waiting for the grace period to \
          end",
         text::count(objects.condemn.len(), "object"),
@@ -215,7 +215,7 @@ fn print_plan(vault: &Vault, plan: &Plan) {
         objects.waiting.len(),
     );
     if let ((count @ 1.., bytes), (expiring, expiring_bytes)) = (plan.log, plan.expiring_log) {
-        println!(
+        outln!(
             "The revision log has {} ({}); {expiring} ({}) will expire, and the prune after this \
              one deletes them",
             text::count(count, "object"),
@@ -238,13 +238,13 @@ fn decision(verdict: &RetentionDecision) -> (&'static str, String) {
 
 fn print_report(report: &PruneReport) {
     if let (Some(skew), None) = (&report.skew, &report.stopped) {
-        eprintln!("Warning: {skew}; from 10 minutes on, nothing is deleted: set the clock");
+        errln!("Warning: {skew}; from 10 minutes on, nothing is deleted: set the clock");
     }
     if let Some(why) = &report.stopped {
-        println!("Nothing was changed: {why}");
+        outln!("Nothing was changed: {why}");
         return;
     }
-    println!(
+    outln!(
         "Removed {}, marked {} for deletion, deleted {} ({} never committed), freed {}",
         text::count(report.forgotten.len(), "snapshot"),
         text::count(report.condemned, "object"),
@@ -253,14 +253,14 @@ fn print_report(report: &PruneReport) {
         text::bytes(report.freed_bytes),
     );
     if report.retained > 0 {
-        println!(
+        outln!(
             "The store's retention policy still protects {}; a later prune tries again",
             text::count(report.retained, "object")
         );
     }
     if !report.spared.is_empty() {
         let numbers: Vec<String> = report.spared.iter().map(u64::to_string).collect();
-        eprintln!(
+        errln!(
             "Warning: an earlier prune has removed snapshots that this policy keeps: {}. Their \
              objects are not deleted yet. That is harmless if the policy was weaker then, or after \
              backups in quick succession. Otherwise see SECURITY.md.",
@@ -268,7 +268,7 @@ fn print_report(report: &PruneReport) {
         );
     }
     if report.hidden_bytes > 0 {
-        println!(
+        outln!(
             "The bucket keeps old object versions: {} are hidden but not freed",
             text::bytes(report.hidden_bytes)
         );

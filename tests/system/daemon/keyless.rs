@@ -55,7 +55,7 @@ async fn backups_continue_without_key_service_with_a_recovery_key() {
     assert_eq!(agent.metric("holdfast_recovery_only_seeds"), Some(2.0));
     assert_eq!(agent.metric("holdfast_alarms"), Some(1.0));
     let (status, reason) = agent.page("/healthz").unwrap();
-    assert!(status != 200 && reason.contains("key service is away"), "{status} {reason}");
+    assert!(status != 200 && reason.contains("KMS is unreachable"), "{status} {reason}");
 
     // The printed recovery key alone restores the newest snapshot, from the relief chain, without a
     // key service.

@@ -186,7 +186,7 @@ async fn the_log_is_recorded_again_if_the_wraps_of_its_seed_are_lost() {
     let wraps = files(&site.path("vault"), "/keys").into_keys();
     wraps.filter(|wrap| !before.contains_key(wrap)).try_for_each(std::fs::remove_file).unwrap();
     agent.wait("a new epoch", |agent| agent.log().matches("Took over").count() > 1).await;
-    agent.stored(write(&etcd.client(), [put("new seed", "", 0)]).await).await;
+    agent.stored(write(&etcd.client(), [put("new data key", "", 0)]).await).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
 

@@ -145,7 +145,7 @@ async fn a_change_is_stored_but_not_a_wiped_node_nor_another_authority() {
     agent.logged("ca.key is gone").await;
     save(&site, &format!("{PKI}/ca.crt"), certificate(2200));
     save(&site, &format!("{PKI}/ca.key"), "another");
-    agent.logged("another certificate authority").await;
+    agent.logged("another CA").await;
     assert_eq!(current, printed(&site, "files ls -o json").await);
     site.back_up().await;
     agent.wait("the new authority", stored(3)).await;

@@ -62,7 +62,7 @@ async fn agent_reports_to_systemd_and_serves_its_pages() {
     let count =
         |messages: &[String], word: &str| messages.iter().filter(|line| *line == word).count();
     let is_next =
-        |messages: &[String]| messages.iter().any(|it| it.starts_with("STATUS=next round at"));
+        |messages: &[String]| messages.iter().any(|it| it.starts_with("STATUS=next backup at"));
     agent.wait("no watchdog messages", |_| count(&systemd.messages(), "WATCHDOG=1") >= 5).await;
     agent.wait("no status with the next round", |_| is_next(&systemd.messages())).await;
     let messages = systemd.messages();

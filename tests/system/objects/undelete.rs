@@ -582,7 +582,7 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
     let whole = cluster.stored().await;
     cluster.kubectl("delete sts/db --cascade=orphan");
     let refused = failure(&cluster.undelete(&format!("sts/db --revision {small} --dry-run")).await);
-    assert_has(&refused, &["it would delete the claims of pod db-1"]);
+    assert_has(&refused, &["it would delete the PVCs of pod db-1"]);
 
     cluster.kubectl("delete pods,pvc --all");
     out(cluster.undelete("sts/db --wait 30s").await);
@@ -596,7 +596,7 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
         (!claim.is_empty() && !before.contains(&claim)).then_some(()).ok_or(claim)
     })
     .await;
-    assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is a new claim"]);
+    assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is a new PVC"]);
     assert_has(&failure(&cluster.undelete("sts/db").await), &["does not have its volume"]);
     cluster.kubectl("delete sts/db --cascade=foreground");
     let made = failure(&cluster.undelete(&format!("pod/db-1 --revision {whole}")).await);
@@ -846,7 +846,7 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
         "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "hostPath": {"path": "/old"},
             "claimRef": {"namespace": "files", "name": "data", "uid": "earlier"}}}));
-    let earlier = "another claim of its name had volume old-disk";
+    let earlier = "another PVC of its name had volume old-disk";
     assert_has(&failure(&cluster.undelete("pvc/data -n files").await), &[earlier]);
     cluster.kubectl("create cm beside -n files");
     let line = format!("cm,pvc --all -n files --wait 1s --revision {}", cluster.stored().await);

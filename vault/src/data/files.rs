@@ -26,7 +26,7 @@ pub enum FilesError {
     Chain(#[from] ChainError),
     /// The vault is not encrypted.
     #[error(
-        "this vault is not encrypted, so it takes no certificate authorities or keys; remove \
+        "this vault is not encrypted, so it takes no CAs or keys; remove \
          controlPlane from the configuration, or make an encrypted vault"
     )]
     Unsealed,

@@ -74,7 +74,7 @@ pub enum SnapshotError {
         times: u32,
     },
     /// A prune retired the round's data seed while it was in use.
-    #[error("a prune retired the data seed of this round; run the round again, it gets a new one")]
+    #[error("a prune retired the data key of this backup; run the backup again, it gets a new one")]
     SeedRetired,
     /// There is no such snapshot.
     #[error("snapshot {number} does not exist{}", why_missing(*.was_there))]

@@ -120,7 +120,7 @@ pub fn check_commit(commit: &Commit) -> Result<(), String> {
     if commit.previous_sha256.len() != if first { 0 } else { 32 } {
         return Err("the digest of the previous commit is missing or does not have 32 bytes".into());
     }
-    let lineage = commit.lineage.as_ref().ok_or("it has no lineage")?;
+    let lineage = commit.lineage.as_ref().ok_or("it has no timeline")?;
     let ids = [
         ("writer", &commit.writer_id),
         ("attempt", &commit.attempt_id),
@@ -151,7 +151,7 @@ pub fn check_commit(commit: &Commit) -> Result<(), String> {
 
 fn check_seeds(seeds: &[Seed]) -> Result<(), String> {
     for seed in seeds {
-        is_id(&seed.seed_id).ok_or("a seed id does not have 16 bytes")?;
+        is_id(&seed.seed_id).ok_or("a data key id does not have 16 bytes")?;
         for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
             is_id(&wrap.wrap_id).ok_or("a wrap id does not have 16 bytes")?;
             if wrap.sha256.len() != 32 {

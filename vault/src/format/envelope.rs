@@ -256,7 +256,7 @@ impl<W: Write> ObjectWriter<W> {
         };
         let place = frame.place(self.header_sha256);
         let Some(key) = &self.data else {
-            return Err(self.refused("it has data frames, but no data seed was given".into()));
+            return Err(self.refused("it has data frames, but no data key was given".into()));
         };
         match codec {
             Codec::Zstd => key.seal_in_place(&place, encoded),
@@ -281,7 +281,7 @@ impl<W: Write> ObjectWriter<W> {
             "the last frame has the last bit"
         );
         if self.data.is_some() && self.frames.is_empty() {
-            return Err(self.refused("it names a data seed, but has no data frames".into()));
+            return Err(self.refused("it names a data key, but has no data frames".into()));
         }
         let index_offset = self.offset;
         let mut plain = self.index_plaintext(payload);

@@ -115,7 +115,7 @@ pub enum FormatError {
     },
     /// The seed that seals this part is not in the keyring.
     #[error(
-        "{object}: is sealed under the {} seed {seed}, which is not open; one of its wrapped keys \
+        "{object}: is sealed under the {} key {seed}, which is not open; one of its wrapped keys \
          must be opened (`holdfast vault keys` lists the keys they need)",
         seed_kind_name(*kind)
     )]
@@ -129,7 +129,7 @@ pub enum FormatError {
     },
     /// A seed with the right id is open, but it is not the one that sealed this object.
     #[error(
-        "{object}: was not sealed with the available {} seed {seed}; the wrapped key and this \
+        "{object}: was not sealed with the available {} key {seed}; the wrapped key and this \
          object come from different histories",
         seed_kind_name(*kind)
     )]

@@ -168,7 +168,7 @@ impl Header {
             reserve,
         };
         if header.data_seed.is_none() && header.data_commitment != [0; 32] {
-            return Err(damaged(named, "it has the commitment of a data key but no data seed"));
+            return Err(damaged(named, "it has the commitment of a data key, but does not name that key"));
         }
         Ok(header)
     }

@@ -238,8 +238,9 @@ pub(crate) fn open_index(
     match opened {
         // No separate digest covers the header here, so the header itself may be damaged.
         Err(FormatError::WrongSeed { object, seed, .. }) => {
-            let reason =
-                format!("it does not match seed {seed}, or the available seed is a different one");
+            let reason = format!(
+                "it does not match data key {seed}, or the available data key is a different one"
+            );
             Err(damaged(object, Part::Header, reason))
         }
         other => other,
@@ -282,7 +283,7 @@ fn check_identity(header: &Header, expected: &Expected<'_>) -> Result<(), Format
             || known.index_seed_id != seed(Some(header.index_seed))
             || known.data_seed_id != seed(header.data_seed)
     }) {
-        "its kind or seeds do not match the chain"
+        "its kind or data keys do not match the chain"
     } else {
         return Ok(());
     };
@@ -350,7 +351,7 @@ fn parse_index(opened: &mut OpenedObject, offset: u64) -> Result<(), FormatError
     let frames = parse_table(&mut cursor, offset).map_err(damaged)?;
     if frames.is_empty() != opened.header.data_seed.is_none() {
         return Err(damaged(
-            "it has frames without a data seed, or a data seed without frames".into(),
+            "it has frames without a data key, or a data key without frames".into(),
         ));
     }
     let end = 8 + used;

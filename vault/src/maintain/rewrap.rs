@@ -249,12 +249,12 @@ impl Vault {
             let renewed = match renewal.store_missing_wraps(&access, seed).await {
                 Ok(renewed) => renewed,
                 Err(error) if seed.wraps.iter().all(|wrap| is_recovery(wrap, None)) => {
-                    tracing::warn!(%error, "cannot rewrap a seed: only the recovery key opens it");
+                    tracing::warn!(%error, "cannot rewrap a data key: only the recovery key opens it");
                     report.locked += 1;
                     continue;
                 }
                 Err(error @ AccessError::WrapsGone { .. }) => {
-                    tracing::error!(%error, "cannot rewrap a seed: all its wraps are lost");
+                    tracing::error!(%error, "cannot rewrap a data key: all its wraps are lost");
                     report.lost += 1;
                     continue;
                 }

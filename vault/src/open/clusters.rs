@@ -42,18 +42,18 @@ impl Vault {
             return Err(VaultError::Sealing { detail });
         }
         check_store_is_safe(&store, &mut *options.entropy).await?;
+        let known = named_clusters(&store, &root, &Opener::of(&options)).await?;
         if let Some(name) = options.name.clone() {
             check_name(&name).map_err(|detail| VaultError::Cluster { address, detail })?;
-            let known = named_clusters(&store, &root, &Opener::of(&options)).await?;
-            if known.iter().any(|one| one.name == name) {
-                return Err(cluster_list_error(
-                    &store,
-                    &format!("the name {name:?} is taken"),
-                    &known,
-                ));
+            if let Some(other) = known.iter().find(|one| selects(&name, one.cluster, &one.name)) {
+                let what = format!("the name {name:?} is taken: it selects the cluster {other}");
+                return Err(cluster_list_error(&store, &what, &known));
             }
         }
-        let cluster = ClusterId::random(&mut *options.entropy);
+        let mut cluster = ClusterId::random(&mut *options.entropy);
+        while known.iter().any(|other| begins_id(&other.name, cluster)) {
+            cluster = ClusterId::random(&mut *options.entropy);
+        }
         let name = options.name.take().unwrap_or_default();
         begin_chain(make_access(store, &root, cluster, options)?, root, None, &name).await
     }
@@ -78,8 +78,20 @@ impl Vault {
 
     /// Whether `text` selects this cluster: by its name, or by the beginning of its id.
     pub fn is_selected_by(&self, text: &str) -> bool {
-        let id = self.access().cluster().to_string();
-        self.cluster_name() == text || (is_prefix(text) && id.starts_with(text))
+        selects(text, self.access().cluster(), self.cluster_name())
+    }
+
+    /// Checks the name for a new cluster; the error gives the rule that it breaks.
+    pub fn check_cluster_name(name: &str) -> Result<(), String> {
+        check_name(name)
+    }
+
+    /// The cluster's name, or its id if it has none.
+    pub fn cluster_label(&self) -> String {
+        match self.cluster_name() {
+            "" => self.access().cluster().to_string(),
+            name => name.to_owned(),
+        }
     }
 
     /// The cluster's name; empty if it has none.
@@ -144,7 +156,7 @@ pub(crate) async fn choose(
     }
 }
 
-/// Checks a cluster's name: printable, and not readable as the beginning of an id.
+/// Checks a cluster's name: printable, and not readable as a whole id.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let fine = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || name.len() > NAME_BYTES || !name.chars().all(fine) {
@@ -153,17 +165,18 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
              hyphens and underscores"
         ));
     }
-    if is_prefix(name) {
-        return Err(format!(
-            "{name:?} could be the beginning of a cluster's id; choose another name"
-        ));
+    if name.parse::<ClusterId>().is_ok() {
+        return Err(format!("{name:?} could be a cluster's id; choose another name"));
     }
     Ok(())
 }
 
-fn is_prefix(text: &str) -> bool {
-    text.len() >= PREFIX_DIGITS
-        && text.chars().all(|c| c.is_ascii_digit() || ('a'..='f').contains(&c))
+fn selects(text: &str, cluster: ClusterId, name: &str) -> bool {
+    name == text || begins_id(text, cluster)
+}
+
+fn begins_id(text: &str, cluster: ClusterId) -> bool {
+    text.len() >= PREFIX_DIGITS && cluster.to_string().starts_with(text)
 }
 
 /// What is needed to open the heads of several clusters.
@@ -216,10 +229,7 @@ pub(crate) async fn find(
     text: &str,
 ) -> Result<ClusterId, VaultError> {
     let known = named_clusters(store, root, opener).await?;
-    let meant = |one: &&NamedCluster| {
-        one.name == text || (is_prefix(text) && one.cluster.to_string().starts_with(text))
-    };
-    let mut found = known.iter().filter(meant);
+    let mut found = known.iter().filter(|one| selects(text, one.cluster, &one.name));
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only.cluster),
         (None, _) => {
@@ -276,10 +286,10 @@ mod tests {
 
     #[test]
     fn names_that_look_like_ids_are_refused() {
-        for name in ["prod", "edge-7", "a", "cafe-1", "beef.local", "abc"] {
+        for name in ["prod", "edge-7", "a", "cafe-1", "beef.local", "abc", "dc01"] {
             assert_eq!(check_name(name), Ok(()), "{name}");
         }
-        for name in ["", "cafe", "12345", "with space", "ü", &"x".repeat(65)] {
+        for name in ["", &"ab".repeat(16), "with space", "ü", &"x".repeat(65)] {
             assert!(check_name(name).is_err(), "{name}");
         }
     }

@@ -58,7 +58,10 @@ impl Worker {
             None => self.context.metrics.done("wraps"),
             Some(error) => {
                 self.context.metrics.failed("wraps", "keys");
-                tracing::warn!(error, "Some seeds can still be opened by the recovery key only.");
+                tracing::warn!(
+                    error,
+                    "Some data keys can still be opened by the recovery key only."
+                );
             }
         }
         let ending = if error.is_none() { Ending::Done } else { Ending::Failed };
@@ -80,7 +83,7 @@ impl Worker {
                     tracing::info!(
                         %cluster,
                         seeds = report.rewrapped,
-                        "Added the wrapped keys that were missing while the key service was away."
+                        "Added the wrapped keys that were missing while the KMS was unreachable."
                     );
                 }
                 Err(error) => {
@@ -92,7 +95,7 @@ impl Worker {
             missing += left;
             if left > 0 {
                 let action = if away {
-                    "The agent adds the other wraps when the key service is back".to_owned()
+                    "The agent adds the other wraps when the KMS is back".to_owned()
                 } else {
                     format!(
                         "Run `holdfast vault rewrap --cluster {cluster} --recovery-key-file FILE \
@@ -100,14 +103,14 @@ impl Worker {
                     )
                 };
                 let text = format!(
-                    "{left} seeds of cluster {cluster} are wrapped for the recovery key alone, so \
+                    "{left} data keys of cluster {cluster} are wrapped for the recovery key alone, so \
                      only that key opens some snapshots. {action}"
                 );
                 alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
             }
         }
         if missing == 0 && self.keyless.relief.take().is_some() {
-            tracing::info!("The configured keys now open the relief chain.");
+            tracing::info!("The configured keys now open the fallback chain.");
         }
         let metrics = &self.context.metrics;
         metrics.key_service.set(i64::from(!away));
@@ -145,7 +148,7 @@ impl Worker {
             self.begin_relief(away, now_ms).await?;
         }
         let Keyless { relief, waiting, earlier, .. } = &mut self.keyless;
-        let relief = relief.as_mut().expect("the relief chain was begun above");
+        let relief = relief.as_mut().expect("the fallback chain was begun above");
         let round =
             Round::new(&context, &self.link, &self.checksums, state_for_relief(&context), now_ms);
         let mut report = match waiting.as_ref() {
@@ -159,8 +162,8 @@ impl Worker {
         if missing > 0 {
             let (number, cluster) = (report.entry.number, relief.access().cluster());
             let text = format!(
-                "the key service is away ({away}): snapshot {number} lies in the relief chain \
-                 {cluster}, which only the recovery key opens until the key service is back"
+                "the KMS is unreachable ({away}): snapshot {number} lies in the fallback chain \
+                 {cluster}, which only the recovery key opens until the KMS is back"
             );
             report.alarms.push(Alarm::new(AlarmId::RecoveryKeyOnly, text));
         }
@@ -188,7 +191,7 @@ impl Worker {
         tracing::warn!(
             %cluster,
             away,
-            "The key service is away; began a relief chain that only the recovery key opens."
+            "The KMS is unreachable; began a fallback chain that only the recovery key opens."
         );
         self.keyless.relief = Some(begun);
         Ok(())
@@ -227,7 +230,7 @@ impl Worker {
         context.metrics.waiting.set(seconds(waiting.taken_ms()));
         let directory = context.config.spool_directory();
         let until = match next(waiting) {
-            Some(next) => format!("; the round at {next:.0} replaces it"),
+            Some(next) => format!("; the backup at {next:.0} replaces it"),
             None => String::new(),
         };
         Ok(format!(

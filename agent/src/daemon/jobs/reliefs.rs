@@ -65,7 +65,7 @@ pub(super) fn must_wait(begun: &[ListedRelief], now_ms: i64) -> Option<Wait> {
         "and holds no snapshot"
     };
     let why = format!(
-        "relief chain {} was begun at {} {holds}. A new process cannot continue it without the \
+        "fallback chain {} was begun at {} {holds}. A new process cannot continue it without the \
          recovery key, and another one, with a whole copy, begins at {} at the earliest",
         last.cluster,
         moment(last.begun_ms),
@@ -116,8 +116,8 @@ impl ReliefChains {
         let first = named.first()?;
         let more = if locked.len() > named.len() { " and others" } else { "" };
         let (are, each) = match locked.len() {
-            1 => ("1 relief chain is".to_owned(), ""),
-            many => (format!("{many} relief chains are"), "; do the same for each of them"),
+            1 => ("1 fallback chain is".to_owned(), ""),
+            many => (format!("{many} fallback chains are"), "; do the same for each of them"),
         };
         let text = format!(
             "{are} opened by the recovery key alone ({}{more}): run `holdfast vault rewrap \
@@ -165,7 +165,7 @@ impl Worker {
                 Ok(check) => self.keyless.earlier.last_check = Some(check),
                 Err(error) => tracing::warn!(
                     %error,
-                    "Cannot check the relief chains of earlier processes."
+                    "Cannot check the fallback chains of earlier processes."
                 ),
             }
         }
@@ -198,7 +198,7 @@ impl Worker {
                 KeyAccess::Unknown(error) => {
                     tracing::warn!(
                         %cluster, error,
-                        "Cannot tell which key opens this relief chain."
+                        "Cannot tell which key opens this fallback chain."
                     );
                     check.next_ms = now_ms + RETRY_CHECK_MS;
                 }
@@ -269,9 +269,9 @@ mod tests {
         };
         assert_eq!((ReliefChains::default().alarm(), alarm(0)), (None, None));
         let one = alarm(1).unwrap();
-        assert!(one.starts_with("1 relief chain is opened by the recovery key alone"), "{one}");
+        assert!(one.starts_with("1 fallback chain is opened by the recovery key alone"), "{one}");
         let five = alarm(5).unwrap();
-        assert!(five.starts_with("5 relief chains are") && five.contains("and others"), "{five}");
+        assert!(five.starts_with("5 fallback chains are") && five.contains("and others"), "{five}");
         assert!(five.ends_with("`; do the same for each of them"), "{five}");
     }
 }

@@ -31,7 +31,7 @@ impl Worker {
         };
         match report {
             Ok(report) => {
-                let why = "it was missing when a round read it";
+                let why = "it was missing when a backup read it";
                 let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why));
                 self.add_damage(lost);
                 self.round_done(report, now_ms)

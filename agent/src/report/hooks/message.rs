@@ -18,6 +18,7 @@ pub struct HookStatus {
     problems: Vec<String>,
     by_kind: BTreeMap<String, String>,
     cluster: String,
+    cluster_name: String,
     vault: String,
     snapshot: Option<Snapshot>,
     commit: Option<Commit>,
@@ -49,6 +50,9 @@ pub struct Message {
     pub text: String,
     /// The cluster's id in the vault, or its configured name; empty before the first round.
     pub cluster: String,
+    /// Its name, if it has one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cluster_name: String,
     /// The vault's address.
     pub vault: String,
     /// This machine's host name.
@@ -109,6 +113,7 @@ impl HookStatus {
             by_kind,
             has_completed_round: state.last_round_ms > 0,
             problems: problems.into_iter().map(|problem| problem.text).collect(),
+            cluster_name: state.cluster_name.clone(),
             cluster: cluster.or_else(|| config.vault.cluster_id.clone()).unwrap_or_default(),
             vault: config.vault.url.clone(),
             snapshot,
@@ -151,6 +156,7 @@ impl Message {
             by_kind: status.by_kind.clone(),
             state: if status.kinds.is_empty() { "ok" } else { "failing" },
             text: String::new(),
+            cluster_name: status.cluster_name.clone(),
             cluster: status.cluster.clone(),
             vault: status.vault.clone(),
             host: crate::config::machine::host(),
@@ -170,7 +176,10 @@ impl Message {
 
     /// `text`, after the names of the machine and the cluster.
     pub(super) fn about(&self, text: &str) -> String {
-        let cluster = if self.cluster.is_empty() { &self.vault } else { &self.cluster };
+        let cluster = [&self.cluster_name, &self.cluster]
+            .into_iter()
+            .find(|name| !name.is_empty())
+            .unwrap_or(&self.vault);
         format!("Holdfast on {}, cluster {cluster}: {text}", self.host)
     }
 }

@@ -115,10 +115,7 @@ impl Webhook {
             None => client,
         };
         let failed = |error: reqwest::Error| {
-            format!(
-                "cannot set up TLS: {}; name the certificate authority in caFile",
-                causes(&error.without_url())
-            )
+            format!("cannot set up TLS: {}; name the CA in caFile", causes(&error.without_url()))
         };
         client.user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION"))).build().map_err(failed)
     }

@@ -82,11 +82,10 @@ impl Joining {
             return Vec::new();
         }
         let mut lines = vec![
-            "others       An etcd with an empty data directory and only itself in --initial-cluster"
+            "others       An etcd with an empty data directory and only itself in --initial-cluster \
+             creates a second, empty cluster (kubeadm's first node is set up so). Add each member \
+             with `holdfast grow` first. Its unit or etcd.yaml then needs:"
                 .to_owned(),
-            "             creates a second, empty cluster (kubeadm's first node is set up so). Add each"
-                .to_owned(),
-            "             member with `holdfast grow` first. Its unit or etcd.yaml then needs:".to_owned(),
         ];
         lines.extend(
             self.clusters

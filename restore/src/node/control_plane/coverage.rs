@@ -214,7 +214,7 @@ impl Coverage {
             found.missing.extend(found.lacking_files.clone());
             found.key_file = layout.encryption_file().unwrap_or_default();
         } else if facts.kubernetes && !all.iter().any(has_token) {
-            let what = "the certificate authorities and the API server's manifest";
+            let what = "the CAs and the API server's manifest";
             found.missing.push(what.to_owned());
             let token = all.iter().find_map(|(_, _, layout)| layout.distribution).map(server_token);
             found.key_file = token.unwrap_or_else(|| format!("{MANIFESTS}/kube-apiserver.yaml"));
@@ -296,7 +296,7 @@ impl Coverage {
         if self.is_incomplete() && paths.filter(is_excluded).count() < self.missing.len() {
             all[0].check = Check::ControlPlane;
         } else if !self.stores_files {
-            let text = "a recovery also needs the nodes' certificate authorities and keys, which \
+            let text = "a recovery also needs the nodes' CAs and keys, which \
                         the vault does not hold";
             all.push(Observation::unknown(Check::ControlPlane, Subject::Cluster, text));
         }

@@ -66,7 +66,7 @@ fn newest_lineage_takes_precedence_for_a_revision() {
     assert_eq!((selected.number, selected.trim_to), (20, Some(300)));
     let selected = select(&all, Selector::Revision(80), NOW).unwrap();
     assert_eq!(selected.number, 3);
-    assert!(selected.notes.iter().any(|note| note.contains("older lineage")));
+    assert!(selected.notes.iter().any(|note| note.contains("older timeline")));
 }
 
 #[test]

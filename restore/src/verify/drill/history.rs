@@ -13,7 +13,7 @@ use holdfast_vault::vault::Vault;
 pub struct History {
     /// Where the backup is.
     pub source: String,
-    /// The cluster's id in the vault.
+    /// The cluster's id in the vault, after its name if it has one.
     pub cluster: String,
     /// The reports that the vault keeps.
     pub drills: Vec<Report>,
@@ -62,7 +62,10 @@ impl History {
             inventory: inventory(chain, &observations),
             observations,
             source,
-            cluster: vault.access().cluster().to_string(),
+            cluster: match (vault.cluster_name(), vault.access().cluster()) {
+                ("", id) => id.to_string(),
+                (name, id) => format!("{name} ({id})"),
+            },
             drills: evidence.iter().flat_map(|read| read.reports.iter().cloned()).collect(),
             ..History::default()
         };

@@ -135,7 +135,10 @@ impl DrillRun<'_> {
             obstacle(census, self.request.kubernetes.encryption_config.as_deref())?
         {
             let skipped = self.given.api_server.as_ref().map(|_| ", and no API server was started");
-            self.note(&format!("L7 is not proven{}: {obstacle}", skipped.unwrap_or_default()));
+            self.note(&format!(
+                "L7 (objects readable) is not proven{}: {obstacle}",
+                skipped.unwrap_or_default()
+            ));
             return Ok(());
         }
         self.serve_objects(decoded).await?;

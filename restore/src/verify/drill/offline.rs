@@ -119,7 +119,9 @@ impl DrillRun<'_> {
                     &format!("revisions {} to {} without a gap", tail.after + 1, tail.through),
                 );
             }
-            None => self.note("L4 does not apply: the revision log adds nothing to this state"),
+            None => self.note(
+                "L4 (revision log complete) does not apply: the log adds nothing to this state",
+            ),
         }
         Ok(())
     }
@@ -154,9 +156,11 @@ impl DrillRun<'_> {
                 &format!("{:08x} at revision {}, equal to the source's", one.hash, one.revision),
             ),
             None if self.report.file.is_some() => {
-                self.note("L5 does not apply: a file has no HashKV of its cluster to compare with");
+                self.note("L5 (data equals etcd's) does not apply: a file has no HashKV of its cluster to compare with");
             }
-            None => self.note("cannot verify L5, because the source returned no HashKV"),
+            None => self.note(
+                "cannot verify L5 (data equals etcd's), because the source returned no HashKV",
+            ),
         }
         Ok(ours)
     }

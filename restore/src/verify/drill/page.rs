@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, assess};
+use holdfast_policies::level::{explained, legend};
 use holdfast_vault::proto::Report;
 
 use super::report::{HASH_STEP, LOG_STEP};
@@ -113,7 +114,7 @@ fn banners(report: &DrillReport, history: &History) -> Markup {
             verdict(
                 &mut out,
                 "bad",
-                &format!("FAILED at level {}", failure.level),
+                &format!("FAILED at level {} {}", failure.level, legend(failure.level.number())),
                 &failure.reason,
             );
         }
@@ -274,7 +275,7 @@ fn past_drills(out: &mut Markup, report: &DrillReport, history: &History) {
     for drill in drills {
         let took = u64::try_from(drill.recovery_ms).ok().filter(|ms| *ms > 0).map(seconds);
         let (class, result) = match drill.passed {
-            true => ("short", format!("passed, L{}", drill.level)),
+            true => ("short", format!("passed, {}", explained(drill.level))),
             false => ("bad reason", drill.failure.clone()),
         };
         let row = "<tr><td class=\"short\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>";

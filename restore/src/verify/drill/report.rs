@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use holdfast_policies::level::{explained, legend};
 use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::proto;
 use serde::Serialize;
@@ -20,8 +21,7 @@ pub(super) const HASH_STEP: &str = "compare HashKV";
 pub(super) const API_SERVER_STEP: &str = "API server";
 
 /// The note for a file without a SHA-256.
-pub const NO_CHECKSUM: &str =
-    "L1 and L2 do not apply: the file has no SHA-256, so a changed value would not be noticed";
+pub const NO_CHECKSUM: &str = "L1 and L2 (checksums match, data decrypts) do not apply: the file has no SHA-256, so a changed value would not be noticed";
 
 /// Verification levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -139,7 +139,7 @@ impl fmt::Display for Level {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "level {} failed: {}", self.level, self.reason)
+        write!(f, "level {} failed: {} {}", self.level, self.reason, legend(self.level.number()))
     }
 }
 
@@ -152,9 +152,9 @@ impl DrillReport {
     /// The level, and for L7 whether an API server had a part in it.
     pub(super) fn reach(&self) -> String {
         match (self.level, self.kubernetes.as_ref().and_then(|it| it.api_server.as_ref())) {
-            (Some(Level::L7), Some(_)) => "L7, with an API server".to_owned(),
-            (Some(Level::L7), None) => "L7, without an API server".to_owned(),
-            (Some(level), _) => level.to_string(),
+            (Some(Level::L7), Some(_)) => format!("{}, with an API server", explained(7)),
+            (Some(Level::L7), None) => format!("{}, without an API server", explained(7)),
+            (Some(level), _) => explained(level.number()),
             (None, _) => "nothing".to_owned(),
         }
     }

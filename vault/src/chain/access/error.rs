@@ -17,13 +17,13 @@ pub enum AccessError {
     #[error(transparent)]
     Wrap(Box<WrapError>),
     /// The key service does not report its current key id.
-    #[error("cannot get the key id of the first provider's key service: {source}")]
+    #[error("cannot get the key id of the first provider's KMS: {source}")]
     Service {
         /// What it returned.
         source: ServiceError,
     },
     /// No configured provider opens the seed.
-    #[error("seed {seed} cannot be opened: {}", list(errors))]
+    #[error("data key {seed} cannot be opened: {}", list(errors))]
     Locked {
         /// Its id.
         seed: SeedId,
@@ -32,7 +32,7 @@ pub enum AccessError {
     },
     /// A wrap that was just stored reads back with other content.
     #[error(
-        "seed {seed}: its wrapped key reads back different from what was written; run `holdfast \
+        "data key {seed}: its wrapped key reads back different from what was written; run `holdfast \
          store doctor`"
     )]
     WrapMismatch {
@@ -40,11 +40,13 @@ pub enum AccessError {
         seed: SeedId,
     },
     /// A commit lists a seed with an invalid id.
-    #[error("the chain lists a seed whose id does not have 16 bytes: run `holdfast vault check`")]
+    #[error(
+        "the chain lists a data key whose id does not have 16 bytes: run `holdfast vault check`"
+    )]
     BadSeedId,
     /// The store lists no wrap of this seed, and no head that was read names one.
     #[error(
-        "seed {seed}: the store has no wrapped key for it, so the objects sealed under it cannot \
+        "data key {seed}: the store has no wrapped key for it, so the objects sealed under it cannot \
          be opened"
     )]
     NoWrap {
@@ -53,7 +55,7 @@ pub enum AccessError {
     },
     /// Every wrap that the head lists was read by name and is missing.
     #[error(
-        "seed {seed}: all {wraps} wrapped keys for it are missing from the store, both copies of \
+        "data key {seed}: all {wraps} wrapped keys for it are missing from the store, both copies of \
          each. The objects sealed under it cannot be opened, unless another copy of the vault has \
          the wrapped keys"
     )]

@@ -66,7 +66,7 @@ impl Access {
                     %seed,
                     key,
                     %error,
-                    "the key service failed: a new seed is wrapped only for the recovery key"
+                    "the KMS failed: a new data key is wrapped only for the recovery key"
                 );
             }
             (Err(error), _) => return Err(error),

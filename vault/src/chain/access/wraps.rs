@@ -193,7 +193,7 @@ impl Access {
             tracing::warn!(
                 %seed,
                 by = %opened.by,
-                "this seed was opened with a key that is not the first in the key file: run \
+                "this data key was opened with a key that is not the first in the key file: run \
                  `holdfast vault rewrap` before you remove that key"
             );
         }

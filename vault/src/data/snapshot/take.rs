@@ -59,7 +59,7 @@ pub async fn take(
             return Ok(outcome);
         }
         if lineage_id(chain) != lineage_before {
-            let reason = "another writer began a new lineage during this round".to_owned();
+            let reason = "another writer began a new timeline during this backup".to_owned();
             return Ok(Outcome::Late { reason });
         }
         let base = base::Base::load(chain).await?;

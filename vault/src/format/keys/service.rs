@@ -40,7 +40,7 @@ pub struct Encrypted {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceError {
     /// Unreachable or too slow. The call can be repeated.
-    #[error("the key service did not respond within {} ms: {detail}", timeout.as_millis())]
+    #[error("the KMS did not respond within {} ms: {detail}", timeout.as_millis())]
     Unavailable {
         /// The time limit of the call.
         timeout: Duration,
@@ -48,13 +48,13 @@ pub enum ServiceError {
         detail: String,
     },
     /// It responded with a refusal (wrong key id, damaged ciphertext, no permission).
-    #[error("the key service refused: {detail}")]
+    #[error("the KMS refused: {detail}")]
     Refused {
         /// The service's message.
         detail: String,
     },
     /// Its response breaks the rules of the protocol.
-    #[error("the key service returned an invalid response: {detail}")]
+    #[error("the KMS returned an invalid response: {detail}")]
     Protocol {
         /// Which rule.
         detail: String,

@@ -72,7 +72,7 @@ impl Checker<'_> {
             || self.lost_seeds.contains(&object.index_seed_id)
         {
             let detail =
-                "all wrapped keys of one of its seeds are lost: it cannot be opened".to_owned();
+                "all wrapped keys of one of its data keys are lost: it cannot be opened".to_owned();
             self.add_finding(&name, detail, snapshots.to_vec());
             return Ok(());
         }

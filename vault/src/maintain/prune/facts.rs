@@ -146,7 +146,7 @@ fn decide<'e>(
                 expires_ms: None,
             });
             let before_end = ends.contains(&number).then(|| Pin {
-                reason: "the log after it holds the last state of an older lineage".to_owned(),
+                reason: "the log after it holds the last state of an older timeline".to_owned(),
                 expires_ms: None,
             });
             let level = entry.proven_level.checked_sub(1);

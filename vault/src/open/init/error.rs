@@ -72,7 +72,7 @@ pub enum VaultError {
     /// The root's fingerprint is not the expected one.
     #[error(
         "{address}: the vault's fingerprint is {found}, not {expected}: this is another vault or \
-         cluster, or the vault was replaced. A relief chain has a fingerprint of its own"
+         cluster, or the vault was replaced. A fallback chain has a fingerprint of its own"
     )]
     Fingerprint {
         /// The store's address.

@@ -288,7 +288,7 @@ async fn invalid_plugin_responses_are_errors() {
     other.key_id = "kek-0".into();
     let error = open(&providers, &encode_wrap(&other)).await.unwrap_err();
     assert!(
-        error.to_string().contains("kms \"plugin\" with key id \"kek-0\": the key service refused"),
+        error.to_string().contains("kms \"plugin\" with key id \"kek-0\": the KMS refused"),
         "{error}"
     );
 }

@@ -47,7 +47,7 @@ pub enum WrapError {
     },
     /// The wrap contains an unencrypted seed, which is not allowed here.
     #[error(
-        "{wrap} contains an unencrypted seed (identity), which is allowed only in a vault created \
+        "{wrap} contains an unencrypted data key (identity), which is allowed only in a vault created \
          without sealing and with `sealing: none` in the local configuration"
     )]
     UnencryptedSeed {
@@ -56,7 +56,7 @@ pub enum WrapError {
     },
     /// The first provider is `identity`, but the vault is sealed.
     #[error(
-        "the first provider is identity, which would store new seeds unencrypted in a sealed \
+        "the first provider is identity, which would store new data keys unencrypted in a sealed \
          vault; put a provider with a key first"
     )]
     IdentityInSealedVault,
@@ -108,7 +108,7 @@ pub struct WrapName {
 
 impl fmt::Display for WrapName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "wrap {} of seed {}", self.wrap, self.seed)
+        write!(f, "wrap {} of data key {}", self.wrap, self.seed)
     }
 }
 

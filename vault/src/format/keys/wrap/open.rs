@@ -57,7 +57,7 @@ impl Providers {
         let secret = match &provider.backend {
             Backend::Identity if self.consent(unsealed).allow_clear() => {
                 exact(&wrap.sealed_seed)
-                    .ok_or_else(|| damaged(wrap, "its seed does not have 32 bytes"))?
+                    .ok_or_else(|| damaged(wrap, "its data key does not have 32 bytes"))?
             }
             Backend::Identity => return Err(WrapError::UnencryptedSeed { wrap: name_of(wrap) }),
             Backend::Local(_, key) => {
@@ -77,7 +77,7 @@ impl Providers {
         };
         let opened = Seed::from_secret(seed, place.seed_kind, &secret);
         if !equal_in_constant_time(&place.commitment(&opened), &wrap.commitment) {
-            return Err(damaged(wrap, "its seed does not match its commitment"));
+            return Err(damaged(wrap, "its data key does not match its commitment"));
         }
         let by_first = std::ptr::eq(provider, self.first());
         Ok(OpenedSeed { seed: opened, by: needed, by_first })
@@ -158,12 +158,12 @@ fn place_of<'w>(
         return Err(elsewhere("it belongs to another cluster"));
     }
     if wrap.seed_id != seed.as_bytes()[..] {
-        return Err(elsewhere("it belongs to another seed"));
+        return Err(elsewhere("it belongs to another data key"));
     }
     let id = WrapId::from_bytes(&wrap.wrap_id);
     let id = id.map_err(|_| damaged(wrap, "its id does not have 16 bytes"))?;
     if wrap.seed_kind() == SeedKind::Unspecified {
-        return Err(damaged(wrap, "its seed is of an unknown kind"));
+        return Err(damaged(wrap, "its data key is of an unknown kind"));
     }
     Ok(WrapPlace {
         owner,
@@ -199,7 +199,7 @@ async fn open_kms(
     if !equal_in_constant_time(commitment, &wrap.commitment) {
         return Err(damaged(wrap, "the plugin returned other data than was wrapped"));
     }
-    exact(seed).ok_or_else(|| damaged(wrap, "the plugin returned data that is not a seed"))
+    exact(seed).ok_or_else(|| damaged(wrap, "the plugin returned data that is not a data key"))
 }
 
 fn nonce_of(wrap: &Wrap) -> Result<&[u8; 12], WrapError> {

@@ -1,0 +1,88 @@
+//! `holdfast config init`: writes the daemon's configuration from the flags of `holdfast backup`.
+
+use crate::cli::access::DEFAULT_CONFIG;
+use crate::cli::creation::write_new;
+use crate::cli::setup::HIDDEN;
+use crate::cli::target::{TargetArguments, user_state_directory};
+use anyhow::ensure;
+use clap::Args;
+use holdfast_agent::Config;
+use holdfast_restore::plan::shell_line;
+use holdfast_vault::store::Address;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// Where holdfast-agent.service may write.
+const WRITABLE: [&str; 2] = ["/srv/vault", "/var/lib/holdfast"];
+
+/// Arguments of `holdfast config init`.
+#[derive(Args)]
+#[command(mut_arg("to", |flag| flag.required(true)), mut_arg("password", |flag| flag.hide(true)))]
+pub(crate) struct InitArguments {
+    /// The file to write, or - to print it; an existing file is never replaced [default:
+    /// /etc/holdfast/agent.yaml for root, else ./agent.yaml]
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArguments,
+}
+
+pub(super) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
+    let (mut draft, login) = arguments.target.draft()?;
+    ensure!(
+        login.is_none(),
+        "a configuration holds no password: put it into a file, and give --password-file"
+    );
+    let is_root = rustix::process::geteuid().is_root();
+    let usual = Path::new(if is_root { DEFAULT_CONFIG } else { "agent.yaml" });
+    let file = arguments.config.as_deref().unwrap_or(usual);
+    let is_printed = file == Path::new("-");
+    let is_for_unit = std::path::absolute(file)? == Path::new(DEFAULT_CONFIG);
+    let vault = draft.for_one_backup()?.vault;
+    if !is_for_unit && !is_printed {
+        let subject = format!("agent {} {}", vault.url, vault.cluster_id.unwrap_or_default());
+        draft.top.set_path("stateDirectory", Some(&user_state_directory(&subject)?))?;
+    }
+    let text = draft.for_daemon();
+    let config = Config::parse(&text, file)?;
+    if is_printed {
+        print!("{text}");
+        return Ok(ExitCode::SUCCESS);
+    }
+    write_new(file, &text)?;
+    outln!("Wrote {}. Take a first backup, and then start the agent:", file.display());
+    if is_for_unit {
+        outln!("  holdfast backup --init\n  systemctl enable --now holdfast-agent");
+        warn_of_unit_limits(&config)?;
+    } else {
+        let flag = shell_line(&["--config".to_owned(), file.display().to_string()]);
+        outln!("  holdfast backup --init {flag}\n  holdfast agent {flag}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Says what works in this shell, but will not work under holdfast-agent.service.
+fn warn_of_unit_limits(Config { etcd, vault, .. }: &Config) -> anyhow::Result<()> {
+    let is_below = |path: &Path, tops: &[&str]| tops.iter().any(|top| path.starts_with(top));
+    let files = [&etcd.ca_file, &etcd.cert_file, &etcd.key_file, &etcd.password_file];
+    let mut paths = Vec::from_iter(files.into_iter().chain([&vault.encryption_config]).flatten());
+    let address = vault.address()?;
+    match &address {
+        Address::Local(folder) if is_below(folder, &HIDDEN) => paths.push(folder),
+        Address::Local(folder) if is_below(folder, &WRITABLE) => {}
+        Address::Local(folder) => errln!(
+            "Warning: the agent's unit may not write to the vault. Run \
+             `systemctl edit holdfast-agent`, and add ReadWritePaths={} below [Service].",
+            folder.display()
+        ),
+        _ => outln!("The unit reads the store's credentials from /etc/holdfast/agent.env."),
+    }
+    for path in paths.into_iter().filter(|path| is_below(path, &HIDDEN)) {
+        errln!(
+            "Warning: the agent's unit cannot see {}. Move it below /etc or /srv, and correct the \
+             configuration.",
+            path.display()
+        );
+    }
+    Ok(())
+}

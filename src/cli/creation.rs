@@ -1,0 +1,98 @@
+//! Creates vaults, key files and configurations, and overwrites none.
+
+use super::access::connect;
+use anyhow::{Context, bail, ensure};
+use base64::Engine;
+use holdfast_agent::Config;
+use holdfast_agent::report::state::AgentState;
+use holdfast_agent::vaults::VaultPlace;
+use holdfast_vault::format::ROOT_NAME;
+use holdfast_vault::ownership::create_private_folders;
+use holdfast_vault::{Vault, VaultOptions};
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+use zeroize::Zeroizing;
+
+pub(super) fn parse_name(name: &str) -> Result<String, String> {
+    Vault::check_cluster_name(name).map(|()| name.to_owned())
+}
+
+/// The name for the cluster of a new vault. The configuration must select that cluster.
+pub(super) fn cluster_name(given: Option<&str>, config: &Config) -> anyhow::Result<Option<String>> {
+    match (given, config.vault.cluster_id.as_deref()) {
+        (Some(name), Some(selected)) if name != selected => {
+            bail!("--name is {name}, but --cluster or vault.clusterId selects {selected}")
+        }
+        (name, selected) => {
+            name.or(selected).map(parse_name).transpose().map_err(anyhow::Error::msg)
+        }
+    }
+}
+
+/// Whether the configured address has no vault. It is an error if the agent has had one.
+pub(super) async fn lacks_vault(config: &Config) -> anyhow::Result<bool> {
+    let place = VaultPlace::keyless(&config.vault, &connect())?;
+    let is_new =
+        place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?;
+    let has_backed_up =
+        AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
+    ensure!(
+        !is_new || !has_backed_up,
+        "{} has no vault, but this node has backed up before: see docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",
+        place.address,
+        config.state_directory.display()
+    );
+    Ok(is_new)
+}
+
+/// Creates a vault, but not over what is left of a deleted one.
+pub(super) async fn create(place: &VaultPlace, options: VaultOptions) -> anyhow::Result<Vault> {
+    let store = place.store(true)?;
+    if !store.exists(ROOT_NAME).await?
+        && let Some(hidden) = place.hidden(&store).await
+    {
+        // What is left of it would be taken for a vault that lacks only its root.
+        let is_empty = store.folders("c").await?.is_empty();
+        anyhow::ensure!(is_empty, "choose another prefix, since there is a vault here: {hidden}");
+        errln!("Warning: there was a vault here before: {hidden}");
+    }
+    Ok(Vault::init(store, options).await?)
+}
+
+/// A key file with a new key.
+pub(super) fn new_keys() -> anyhow::Result<Zeroizing<String>> {
+    let mut key = Zeroizing::new([0; 32]);
+    getrandom::fill(&mut *key).context("cannot read random bytes from the system")?;
+    let key = Zeroizing::new(base64::engine::general_purpose::STANDARD.encode(key.as_slice()));
+    let start = "\
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+  - resources: [\"*.*\"]
+    providers:
+      - aesgcm:
+          keys:
+            - name: holdfast-1
+              secret: ";
+    Ok(Zeroizing::new([start, &key, "\n"].concat()))
+}
+
+/// Writes a private file that does not exist yet. It is whole and on disk when this returns.
+pub(super) fn write_new(path: &Path, text: &str) -> anyhow::Result<()> {
+    let write = || {
+        let folder = std::path::absolute(path)?.with_file_name("");
+        create_private_folders(&folder)?;
+        let mut file = tempfile::NamedTempFile::new_in(&folder)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        File::open(folder)?.sync_all()
+    };
+    match write() {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            bail!("{} exists already, and was not changed", path.display())
+        }
+        written => written.with_context(|| format!("cannot write {}", path.display())),
+    }
+}

@@ -1,0 +1,148 @@
+//! etcdctl's connection flags and `ETCDCTL_…` variables, as the section `etcd:` of a configuration.
+//!
+//! The variables are read here and not by clap, since they must not count beside a configuration.
+
+use super::grow::EtcdArguments;
+use anyhow::{Context, bail, ensure};
+use clap::builder::Resettable;
+use clap::{Arg, Args};
+use holdfast_agent::config::draft::Section;
+use holdfast_api::client::Credentials;
+use jiff::SignedDuration;
+use std::path::PathBuf;
+use zeroize::Zeroizing;
+
+const HEADING: &str = "Connection to etcd, with --to (also from ETCDCTL_* variables)";
+/// Where distributions keep the CAs that they trust.
+const SYSTEM_CAS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// The connection to etcd, for a command that has `--to`.
+#[derive(Args)]
+#[command(
+    mut_args(needing_to),
+    mut_arg("endpoints", |flag| flag.help("Client URLs of the members [default: 127.0.0.1:2379]")),
+    mut_arg("user", |flag| flag.value_name("NAME[:PASSWORD]"))
+)]
+pub(super) struct EtcdctlArguments {
+    #[command(flatten, next_help_heading = HEADING)]
+    common: EtcdArguments,
+    /// The user's password. Other users of this machine can see it, so prefer --password-file
+    #[arg(long, conflicts_with = "password_file")]
+    password: Option<String>,
+    /// Time limit for connecting [default: 5s]
+    #[arg(long, value_name = "DURATION")]
+    dial_timeout: Option<String>,
+    /// Time limit for receiving the snapshot [default: 1h]
+    #[arg(long, value_name = "DURATION")]
+    command_timeout: Option<String>,
+    /// Accept any server certificate
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    insecure_skip_tls_verify: Option<String>,
+    /// With false, use TLS also for an endpoint without https://
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    insecure_transport: Option<String>,
+    /// Accepted and ignored
+    #[arg(long = "keepalive-time", visible_alias = "keepalive-timeout", value_name = "DURATION")]
+    _keepalive: Vec<String>,
+    #[arg(long, hide = true)]
+    discovery_srv: Option<String>,
+}
+
+fn needing_to(flag: Arg) -> Arg {
+    match flag.get_help_heading() {
+        Some(HEADING) => flag.env(None).required(false).requires(Resettable::Reset).requires("to"),
+        _ => flag,
+    }
+}
+
+/// The value of a flag, or else that of its variable.
+fn or_variable<T: Clone + From<String>>(given: Option<&T>, flag: &str) -> Option<T> {
+    let variable = std::env::var(format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_")));
+    given.cloned().or_else(|| variable.ok().filter(|text| !text.is_empty()).map(T::from))
+}
+
+fn boolean(given: Option<&String>, flag: &str) -> anyhow::Result<Option<bool>> {
+    match or_variable(given, flag).map(|text| text.to_lowercase()).as_deref() {
+        None => Ok(None),
+        Some("true" | "t" | "1") => Ok(Some(true)),
+        Some("false" | "f" | "0") => Ok(Some(false)),
+        Some(other) => bail!("--{flag}, or its variable, is {other:?}: write true or false"),
+    }
+}
+
+/// A duration, rounded up to the seconds that a configuration takes.
+fn seconds(given: Option<&String>, flag: &str) -> anyhow::Result<Option<String>> {
+    let Some(text) = or_variable(given, flag) else { return Ok(None) };
+    let time = text.parse().ok().filter(SignedDuration::is_positive).with_context(|| {
+        format!("--{flag}, or its variable, is {text:?}: write a duration such as 30s")
+    })?;
+    Ok(Some(format!("{}s", time.unsigned_abs().as_millis().div_ceil(1000))))
+}
+
+fn system_cas() -> anyhow::Result<PathBuf> {
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let found = named.into_iter().chain(SYSTEM_CAS.map(PathBuf::from)).find(|file| file.is_file());
+    found.context("give --cacert with the CA that has signed etcd's certificate")
+}
+
+impl EtcdctlArguments {
+    /// The section, and the login if its password is in no file.
+    pub(super) fn section(&self) -> anyhow::Result<(Section, Option<Credentials>)> {
+        ensure!(
+            or_variable(self.discovery_srv.as_ref(), "discovery-srv").is_none(),
+            "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: give --endpoints"
+        );
+        let given = Some(self.common.endpoints.join(",")).filter(|list| !list.is_empty());
+        let endpoints = or_variable(given.as_ref(), "endpoints");
+        let endpoints = endpoints.as_deref().unwrap_or("127.0.0.1:2379");
+        let mut section = Section::default();
+        section.set("endpoints", Some(Vec::from_iter(endpoints.split(',').map(str::trim))));
+        self.add_tls(&mut section, endpoints.contains("https://"))?;
+        section.set("dialTimeout", seconds(self.dial_timeout.as_ref(), "dial-timeout")?);
+        section.set("snapshotTimeout", seconds(self.command_timeout.as_ref(), "command-timeout")?);
+        let login = self.login(&mut section)?;
+        Ok((section, login))
+    }
+
+    fn add_tls(&self, section: &mut Section, has_https: bool) -> anyhow::Result<()> {
+        let mut ca = or_variable(self.common.cacert.as_ref(), "cacert");
+        let cert = or_variable(self.common.cert.as_ref(), "cert");
+        let key = or_variable(self.common.key.as_ref(), "key");
+        ensure!(cert.is_some() == key.is_some(), "--cert and --key must be given together");
+        let skips = boolean(self.insecure_skip_tls_verify.as_ref(), "insecure-skip-tls-verify")?;
+        let is_plain = boolean(self.insecure_transport.as_ref(), "insecure-transport")?;
+        let needs_tls = has_https || cert.is_some() || is_plain == Some(false);
+        if needs_tls && ca.is_none() && skips != Some(true) {
+            ca = Some(system_cas()?);
+        }
+        for (name, file) in [("caFile", ca), ("certFile", cert), ("keyFile", key)] {
+            section.set_path(name, file.as_deref())?;
+        }
+        section.set("insecureSkipTlsVerify", skips.filter(|skips| *skips));
+        Ok(())
+    }
+
+    fn login(&self, section: &mut Section) -> anyhow::Result<Option<Credentials>> {
+        let password = or_variable(self.password.as_ref(), "password").map(Zeroizing::new);
+        let file = self.common.password_file.as_deref();
+        let Some(user) = or_variable(self.common.user.as_ref(), "user").map(Zeroizing::new) else {
+            ensure!(file.is_none() && self.password.is_none(), "a password needs --user");
+            return Ok(None);
+        };
+        match (file, password, user.split_once(':')) {
+            (Some(_), _, parts) => {
+                section.set("user", Some(parts.map_or(&**user, |(name, _)| name)));
+                section.set_path("passwordFile", file)?;
+                Ok(None)
+            }
+            (None, Some(password), _) => Ok(Some(Credentials::new(&user, &password))),
+            (None, None, Some((name, password))) => Ok(Some(Credentials::new(name, password))),
+            (None, None, None) => bail!("--user needs a password: give --password-file FILE"),
+        }
+    }
+}
