@@ -1,5 +1,5 @@
 //! A vault forged by somebody with its keys: all digests are right and all objects decrypt, but one
-//! frame is invalid. The forgery follows docs/FORMAT.md, sections 2 and 5.
+//! frame is invalid. The forgery follows docs/internals/format.md, sections 2 and 5.
 
 use std::collections::BTreeMap;
 use std::fs;

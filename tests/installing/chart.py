@@ -119,7 +119,7 @@ class Chart(unittest.TestCase):
         del expected["/etc/holdfast"]
         reused = self.copy_of_chart()
         shutil.copy(RELEASED / "values.yaml", reused)
-        for page in ROOT / "docs/INSTALLATION.md", CHART / "values.yaml":
+        for page in ROOT / "docs/guide/install.md", CHART / "values.yaml":
             flags = shlex.split(re.search(r"helm install \S+ \S+ (--.*)", page.read_text())[1])
             for chart in CHART, reused:
                 release = Release(*flags, chart=chart)

@@ -10,7 +10,7 @@ bash -c '. /usr/share/bash-completion/completions/holdfast && complete -p holdfa
 [ -s /usr/share/holdfast/drill-api-server.conf ]
 [ ! -e /etc/holdfast ]
 [ -s /usr/share/doc/holdfast/SECURITY.md ]
-[ -s /usr/share/doc/holdfast/docs/RECOVERY.md ]
+[ -s /usr/share/doc/holdfast/docs/reference/recovery.md ]
 
 # What a unit runs, with its state directory.
 command_of() { sed -n "s/^${2:-ExecStart}=//p" "/usr/lib/systemd/system/$1"; }

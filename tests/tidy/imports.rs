@@ -33,7 +33,7 @@ const AGENT: &str = "holdfast-agent";
 const SERVER: &str = "holdfast-server";
 const PEERS: &str = "holdfast-peers";
 
-/// The same table as in docs/ARCHITECTURE.md.
+/// The same table as in docs/internals/architecture.md.
 pub(crate) const CRATES: [Row; 14] = [
     row(
         "",

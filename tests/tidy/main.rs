@@ -1,7 +1,7 @@
 //! Checks the rules for this code base: dependencies between crates, the form of files, and
 //! the documents.
 //!
-//! Each test checks one rule, and a failure lists all places. `docs/ARCHITECTURE.md` explains the
+//! Each test checks one rule, and a failure lists all places. `docs/internals/architecture.md` explains the
 //! rules.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]

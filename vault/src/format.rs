@@ -1,7 +1,7 @@
 //! The stored format: defines every byte of an object, without access to stores, clocks or
 //! randomness.
 //!
-//! docs/FORMAT.md describes it in tables. Only the files here write and read it. Time and
+//! docs/internals/format.md describes it in tables. Only the files here write and read it. Time and
 //! randomness are passed as arguments ([`Entropy`]). Damaged input of any kind neither panics nor
 //! makes a reader allocate more than a small multiple of the object's size.
 //!

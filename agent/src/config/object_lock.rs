@@ -62,7 +62,7 @@ impl VaultConfig {
             return Err(("vault.objectLock.stores", reason));
         }
         if locked.is_empty() {
-            let reason = "only locks on S3 can be extended; docs/STORES.md has the retention policies of Azure and Google";
+            let reason = "only locks on S3 can be extended; docs/reference/stores.md has the retention policies of Azure and Google";
             return Err(("vault.objectLock", reason.to_owned()));
         }
         Ok(())

@@ -9,7 +9,7 @@ use holdfast_core::database::DatabaseFacts;
 use holdfast_policies::duration;
 use holdfast_vault::proto::{Facts, Member};
 
-/// The rule by which tombstones count as alive, as docs/FORMAT.md names it.
+/// The rule by which tombstones count as alive, as docs/internals/format.md names it.
 const TOMBSTONE_RULE: &str = "keep-at-c";
 
 /// Facts about the stream, which are needed after its spool was handed on.

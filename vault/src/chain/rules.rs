@@ -41,7 +41,7 @@ pub struct ChainLimits {
 }
 
 impl Default for ChainLimits {
-    /// The values of docs/FORMAT.md; only simulations use smaller ones.
+    /// The values of docs/internals/format.md; only simulations use smaller ones.
     fn default() -> ChainLimits {
         ChainLimits {
             kept_commits: KEPT_COMMITS,

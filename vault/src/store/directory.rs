@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The folder of all clusters (docs/FORMAT.md).
+/// The folder of all clusters (docs/internals/format.md).
 const CLUSTERS: &str = "c";
 
 /// How often a missing folder is created before a write fails.

@@ -1,4 +1,4 @@
-//! docs/FORMAT.md, sections 2, 4 and 5: the envelope, unencrypted objects, and seeds.
+//! docs/internals/format.md, sections 2, 4 and 5: the envelope, unencrypted objects, and seeds.
 
 use super::wire::{Message, take, varint};
 use aes_gcm::aead::{Aead, Payload};

@@ -1,4 +1,4 @@
-//! Protobuf and varints, as far as docs/FORMAT.md and the field numbers of proto/vault.proto need
+//! Protobuf and varints, as far as docs/internals/format.md and the field numbers of proto/vault.proto need
 //! them.
 
 use std::collections::BTreeMap;

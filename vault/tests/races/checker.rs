@@ -1,5 +1,5 @@
 //! Replays all changes to a store in order, and checks them against the invariants of
-//! docs/FORMAT.md, section 10. It uses the code that reads the format, but not the code of the
+//! docs/internals/format.md, section 10. It uses the code that reads the format, but not the code of the
 //! vault.
 //!
 //! 1: commits at or above the floor are contiguous, each names its predecessor's digest, and a

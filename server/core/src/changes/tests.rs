@@ -113,7 +113,7 @@ fn exchange(have: &Model, server: &Model, piece: usize) -> (Model, Totals, [u8; 
     (after, totals, sha256)
 }
 
-/// The digest over all records, implemented a second time from docs/FORMAT.md.
+/// The digest over all records, implemented a second time from docs/internals/format.md.
 fn live_sha256(records: &Model) -> [u8; 32] {
     let mut sha256 = Sha256::new();
     for ((main, sub), (tombstone, value)) in records {

@@ -26,7 +26,7 @@ pub(crate) enum Cause {
     Outage,
 }
 
-/// From the tables in docs/MESSAGES.md.
+/// From the tables in docs/reference/messages.md.
 const WORDS: [(Cause, &[&str]); 12] = [
     (Cause::Emptied, &["this is not the cluster in the vault"]),
     (Cause::Wiped, &["this is not the cluster in the vault"]),

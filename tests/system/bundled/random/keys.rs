@@ -175,7 +175,7 @@ impl Generator {
     }
 
     /// A transaction. If it also has puts, it deletes no open-ended ranges: there upstream loses
-    /// keys or panics (docs/CONFORMANCE.md).
+    /// keys or panics (docs/reference/conformance.md).
     pub fn txn(&mut self) -> TxnRequest {
         let mut txn = self.steps(0);
         if puts(&txn) {

@@ -59,7 +59,7 @@ impl Layout {
 }
 
 /// etcd 3.6.16 refuses a transaction for one of its reads only on the member that was asked, and
-/// applies it on the others (docs/CONFORMANCE.md).
+/// applies it on the others (docs/reference/conformance.md).
 fn make_reads_succeed(step: &mut Step) {
     let Call::Txn(txn) = &mut step.call else { return };
     let mut all = txn.success.iter().chain(&txn.failure);
