@@ -1,8 +1,8 @@
 //! Checks the rules for this code base: dependencies between crates, the form of files, and
 //! the documents.
 //!
-//! Each test checks one rule, and a failure lists all places. `docs/internals/architecture.md` explains the
-//! rules.
+//! Each test checks one rule, and a failure lists all places. `docs/internals/architecture.md`
+//! explains the rules.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

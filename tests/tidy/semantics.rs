@@ -1,5 +1,5 @@
-//! Every promise of docs/internals/promises.md has a test: tests/promises.txt names at least one for each
-//! number, and each named test exists.
+//! Every promise of docs/internals/promises.md has a test: tests/promises.txt names at least one
+//! for each number, and each named test exists.
 
 use crate::source::repository;
 use std::collections::BTreeMap;

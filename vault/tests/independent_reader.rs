@@ -1,7 +1,7 @@
-//! An independent reader of the golden vaults. It uses only docs/internals/format.md, the field numbers of
-//! proto/vault.proto and the standards that these name, and no code of this crate. So if the
-//! document lacks something, this reader lacks it too. It lists the live records of every snapshot
-//! and compares them with the stored descriptions.
+//! An independent reader of the golden vaults. It uses only docs/internals/format.md, the field
+//! numbers of proto/vault.proto and the standards that these name, and no code of this crate. So if
+//! the document lacks something, this reader lacks it too. It lists the live records of every
+//! snapshot and compares them with the stored descriptions.
 
 #[path = "independent_reader/log.rs"]
 mod log;

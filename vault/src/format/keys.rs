@@ -1,7 +1,8 @@
 //! Seeds, the keys that open them, and how.
 //!
 //! Errors, log lines and `Debug` output never contain a seed or a key. All memory of this module
-//! that held one is wiped when it is dropped; docs/internals/format.md lists what wiping does not reach.
+//! that held one is wiped when it is dropped; docs/internals/format.md lists what wiping does not
+//! reach.
 
 mod config;
 mod keyring;

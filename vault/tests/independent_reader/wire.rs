@@ -1,5 +1,5 @@
-//! Protobuf and varints, as far as docs/internals/format.md and the field numbers of proto/vault.proto need
-//! them.
+//! Protobuf and varints, as far as docs/internals/format.md and the field numbers of
+//! proto/vault.proto need them.
 
 use std::collections::BTreeMap;
 

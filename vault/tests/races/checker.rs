@@ -1,6 +1,6 @@
 //! Replays all changes to a store in order, and checks them against the invariants of
-//! docs/internals/format.md, section 10. It uses the code that reads the format, but not the code of the
-//! vault.
+//! docs/internals/format.md, section 10. It uses the code that reads the format, but not the code
+//! of the vault.
 //!
 //! 1: commits at or above the floor are contiguous, each names its predecessor's digest, and a
 //! commit never changes. 2: an object is live in at most one interval. 3: no object is deleted that
