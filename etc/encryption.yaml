@@ -1,5 +1,5 @@
 # The keys that open the vault, as a Kubernetes EncryptionConfiguration. The first provider encrypts (wraps) new
-# seeds. To replace a key, put the new one first, run `holdfast vault rewrap`, and remove the old one when
+# data keys. To replace a key, put the new one first, run `holdfast vault rewrap`, and remove the old one when
 # `holdfast vault keys` shows that it is no longer needed.
 # Keep a copy outside of the cluster: without these keys no backup can be restored.
 apiVersion: apiserver.config.k8s.io/v1

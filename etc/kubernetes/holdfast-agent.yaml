@@ -19,7 +19,7 @@ spec:
   securityContext:
     seccompProfile:
       type: RuntimeDefault
-  # A round may finish or be abandoned cleanly.
+  # A backup may finish or be abandoned cleanly.
   terminationGracePeriodSeconds: 90
   containers:
     - name: agent

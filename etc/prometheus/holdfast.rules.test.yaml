@@ -169,10 +169,10 @@ tests:
             exp_annotations:
               summary: A backup in s3://a has no object lock
               description: >-
-                An object that a kept snapshot needs has no lock. Without a lock, whoever has the
-                agent's credentials can destroy backups. `holdfast status` shows the weakest lock.
-                See that an agent runs; its /healthz says why it cannot extend the locks. If you
-                have given up this store or its locks, silence this alert for 30 days.
+                A file that a kept snapshot needs has no lock. Without a lock, whoever has the agent's credentials can
+                destroy backups. `holdfast status` shows the weakest lock. Check that an agent runs; its /healthz says
+                why it cannot extend the locks. If you have given up this storage or its locks, silence this alert for
+                30 days. See docs/guide/object-lock.md in /usr/share/doc/holdfast.
 
   - name: Prometheus scrapes no agent
     interval: 1m
@@ -202,7 +202,8 @@ tests:
               description: >-
                 The newest backup that the agent cp1:9979 knows was taken 2h 29m 0s ago. After a disaster everything
                 written since would be lost. `curl http://cp1:9979/healthz` says why. When the cause is removed, run
-                `holdfast agent --once` on that machine: it takes a backup at once.
+                `holdfast backup` on that machine: it takes a backup at once.
+                See docs/reference/messages.md in /usr/share/doc/holdfast.
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertname="HoldfastBackupTooOld", alertstate="firing"}[30m])
         eval_time: 3h
@@ -229,8 +230,8 @@ tests:
               summary: etcd has no backup (cp1:9979)
               description: >-
                 The agent cp1:9979 has never completed a backup: after a disaster nothing could be restored.
-                `curl http://cp1:9979/healthz` says why. When the cause is removed, run `holdfast agent --once` on that
-                machine: it takes a backup at once.
+                `curl http://cp1:9979/healthz` says why. When the cause is removed, run `holdfast backup` on that
+                machine: it takes a backup at once. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
   - name: what an agent knew when it was taken out of service counts no more
     interval: 1m
@@ -338,13 +339,15 @@ tests:
               summary: The last tested restore of etcd is 8d 2h 0m 0s old (old)
               description: >-
                 Nobody knows whether the backups of the agent old can be restored today. Run `holdfast drill` on that
-                machine now, and see that `drill.schedule` is set in its agent.yaml, so that it happens regularly.
+                machine now, and check that `drill.schedule` is set in its agent.yaml, so that it happens regularly.
+                See docs/guide/drills.md in /usr/share/doc/holdfast.
           - exp_labels: {severity: warning, job: holdfast, instance: never}
             exp_annotations:
               summary: No restore of etcd was ever tested (never)
               description: >-
-                Nobody knows whether the backups of the agent never can be restored today. Run `holdfast drill` on that
-                machine now, and see that `drill.schedule` is set in its agent.yaml, so that it happens regularly.
+                Nobody knows whether the backups of the agent never can be restored today. Run `holdfast drill` on
+                that machine now, and check that `drill.schedule` is set in its agent.yaml, so that it happens
+                regularly. See docs/guide/drills.md in /usr/share/doc/holdfast.
 
   - name: certificates
     interval: 1m

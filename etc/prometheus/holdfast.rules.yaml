@@ -12,7 +12,7 @@
 # severity: critical   a disaster now would lose much, or etcd is about to stop: look now
 #           warning    look today
 #
-# Ages of backups fit hourly rounds. With another `schedule.rounds`, put twice its interval and ten minutes in the place
+# The rules expect hourly backups. With another `schedule.rounds`, put twice its interval and ten minutes in the place
 # of 7800 (HoldfastBackupTooOld).
 #
 # What an agent does not know yet has no sample, and then nothing fires. While an agent restarts, its last samples
@@ -32,6 +32,7 @@ groups:
             down, etcd is not backed up. On that machine, see `systemctl status holdfast-agent` and
             `journalctl -u holdfast-agent`, then start it: `systemctl start holdfast-agent`. If it runs, check that
             `listen` in agent.yaml is an address that Prometheus reaches.
+            See docs/guide/monitoring.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastAgentDown
         expr: up{job=~"holdfast.*"} == 0
@@ -48,6 +49,7 @@ groups:
           description: >-
             No scrape job whose name begins with "holdfast" has a target, so nobody would notice if backups stopped.
             Add the agent's address to Prometheus' scrape_configs, or correct its service discovery.
+            See docs/guide/monitoring.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastBackupTooOld
         expr: |
@@ -66,8 +68,8 @@ groups:
             {{ if eq $value 0.0 }}The agent {{ $labels.instance }} has never completed a backup: after a disaster
             nothing could be restored.{{ else }}The newest backup that the agent {{ $labels.instance }} knows was
             taken {{ humanizeDuration $value }} ago. After a disaster everything written since would be lost.{{ end }}
-            `curl http://{{ $labels.instance }}/healthz` says why. When the cause is removed, run
-            `holdfast agent --once` on that machine: it takes a backup at once.
+            `curl http://{{ $labels.instance }}/healthz` says why. When the cause is removed, run `holdfast backup` on
+            that machine: it takes a backup at once. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastBackupTooOld
         expr: |
@@ -89,31 +91,33 @@ groups:
           description: >-
             For half an hour each attempt of the agent {{ $labels.instance }} to take a backup has failed
             ({{ $value }} in a row). It goes on trying. `curl http://{{ $labels.instance }}/healthz` shows the last
-            error and what helps; `holdfast config check --connect` on that machine tries etcd, the store and the keys
-            one by one.
+            error and what helps; `holdfast config check --connect` on that machine tries etcd, the storage and the
+            keys one by one. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastStoreUnreachable
         expr: last_over_time(holdfast_store_reachable[15m]) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The store of the backups does not answer ({{ $labels.instance }})
+          summary: The storage of the backups does not answer ({{ $labels.instance }})
           description: >-
             The agent {{ $labels.instance }} cannot reach the bucket or directory that holds the backups. No backup is
             taken, and from this machine none could be restored. Check the network, the bucket's credentials or the
             mounted directory; `holdfast config check --connect` on that machine names what fails.
+            See docs/guide/storage.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastKeyServiceUnreachable
         expr: last_over_time(holdfast_key_service_reachable[15m]) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The key service of the backups does not answer ({{ $labels.instance }})
+          summary: The KMS of the backups does not answer ({{ $labels.instance }})
           description: >-
-            The agent {{ $labels.instance }} cannot reach the key service (KMS plugin) that encrypts the backups. With
-            a recovery key configured, backups go on, but only that key on paper opens them; without one, only the
-            newest waits in the agent's spool and is lost if the agent stops. Bring the KMS plugin and the service
-            behind it back; the agent goes on by itself.
+            The agent {{ $labels.instance }} cannot reach the KMS plugin that encrypts the backups. With a recovery
+            key configured, backups go on, but only the recovery key opens them; without a recovery key, only the
+            newest snapshot waits on the agent's disk and is lost if the agent stops. Bring the KMS plugin and the
+            service behind it back; the agent goes on by itself.
+            See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastKeysMissing
         expr: |
@@ -133,6 +137,7 @@ groups:
             backups, and whoever has only this file cannot restore one. Somebody probably replaced or removed a key.
             `curl http://{{ $labels.instance }}/healthz` names the key that is needed. Put it back below the others in
             encryption.yaml; `holdfast vault keys` then shows which key opens how much.
+            See docs/runbooks/lost-keys.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastRecoveryKeyNeeded
         expr: |
@@ -141,12 +146,13 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: Some backups open only with the recovery key on paper ({{ $labels.instance }})
+          summary: Some backups open only with the recovery key ({{ $labels.instance }})
           description: >-
-            Backups that the agent {{ $labels.instance }} took while the key service was away are encrypted for the
-            recovery key alone. Make sure that you know where the paper is. When the key service answers again, the
+            Backups that the agent {{ $labels.instance }} took while the KMS was unreachable are encrypted for the
+            recovery key alone. Make sure that you know where the recovery key is. When the KMS answers again, the
             agent adds the usual keys by itself; if this alert stays, `curl http://{{ $labels.instance }}/healthz`
             shows the `holdfast vault rewrap` command that does it.
+            See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastBackupDamaged
         expr: last_over_time(holdfast_damaged_objects[15m]) > 0
@@ -155,10 +161,10 @@ groups:
         annotations:
           summary: The newest backup of etcd is damaged ({{ $labels.instance }})
           description: >-
-            The newest backup may not restore: the store has lost objects that it needs, or they are unreadable
-            ({{ $value }}). Run `holdfast agent --once` on {{ $labels.instance }}: the next backup stores them again.
-            Then find out what happened to the store (a lifecycle rule that deletes, a failing disk, somebody who
-            cleaned up), and run `holdfast vault check`.
+            The newest backup may not restore: the storage has lost files that it needs, or they are unreadable
+            ({{ $value }}). Run `holdfast backup` on {{ $labels.instance }}: the next backup stores them again. Then
+            find out what happened to the storage (a lifecycle rule that deletes, a failing disk, somebody who cleaned
+            up), and run `holdfast vault check`. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastOldBackupsDamaged
         expr: last_over_time(holdfast_broken_snapshots[15m]) > 0
@@ -167,9 +173,10 @@ groups:
         annotations:
           summary: Older backups of etcd are damaged ({{ $labels.instance }})
           description: >-
-            Backups that need lost or unreadable objects: {{ $value }}. Newer ones are whole.
-            `holdfast vault check --level 1` names them. If the store keeps deleted versions, bring the objects back.
-            Otherwise silence this alert until retention has removed those backups.
+            Backups that need lost or unreadable files: {{ $value }}. Newer backups are intact.
+            `holdfast vault check --level 1` compares checksums and names the damaged backups. If the storage keeps
+            deleted versions, bring the files back. Otherwise silence this alert until retention has removed those
+            backups. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastLogBehind
         expr: |
@@ -180,9 +187,9 @@ groups:
         annotations:
           summary: The revision log in {{ $labels.store }} is {{ humanizeDuration $value }} behind
           description: >-
-            A restore from {{ $labels.store }} would lack what etcd was given since then.
-            `curl http://{{ $labels.instance }}/healthz` says why, and `holdfast status` shows what each store can
-            restore.
+            A restore from {{ $labels.store }} would lack the writes of that period.
+            `curl http://{{ $labels.instance }}/healthz` says why, and `holdfast status` shows what the vault and each
+            replica can restore. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastLogHasNoWriter
         expr: max by (job) (holdfast_log_active) == 0
@@ -192,7 +199,8 @@ groups:
           summary: No agent writes the revision log ({{ $labels.job }})
           description: >-
             Nothing after the newest snapshot can be restored. The log needs a quorum of etcd, no NOSPACE alarm, and
-            the vault's store. /healthz of each agent says what it lacks.
+            the vault's storage. /healthz of each agent says what it lacks.
+            See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastLogOrReplicaFails
         expr: holdfast_outages > 0
@@ -201,10 +209,10 @@ groups:
         annotations:
           summary: The revision log, a replica, an object lock or the storing of files fails ({{ $labels.instance }})
           description: >-
-            Either the agent {{ $labels.instance }} cannot record, store or copy the revision log,
-            and a disaster now would lose more than seconds. Or it cannot extend the object locks,
-            or delete markers hide objects of the vault, or the vault lacks files of this node.
-            `curl http://{{ $labels.instance }}/healthz` says which, and gives the error.
+            Either the agent {{ $labels.instance }} cannot record, store or copy the revision log, and a disaster now
+            would lose more than seconds. Or it cannot extend the object locks, or delete markers hide files of the
+            vault, or the vault lacks files of this node. `curl http://{{ $labels.instance }}/healthz` says which, and
+            gives the error. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       # Only the active agent has this metric. Recent samples come first, so that an agent that was
       # active before hides nothing. The older ones count when all agents are dead: their range, and
@@ -222,11 +230,11 @@ groups:
             {{ if eq $value 0.0 }}A backup in {{ $labels.store }} has no object lock{{ else }}The
             object locks in {{ $labels.store }} are not extended{{ end }}
           description: >-
-            {{ if eq $value 0.0 }}An object that a kept snapshot needs has no lock.{{ else }}More
-            than half of a lock's period is over.{{ end }} Without a lock, whoever has the agent's
-            credentials can destroy backups. `holdfast status` shows the weakest lock. See that an
-            agent runs; its /healthz says why it cannot extend the locks. If you have given up this
-            store or its locks, silence this alert for 30 days.
+            {{ if eq $value 0.0 }}A file that a kept snapshot needs has no lock.{{ else }}More than half of a lock's
+            period is over.{{ end }} Without a lock, whoever has the agent's credentials can destroy backups.
+            `holdfast status` shows the weakest lock. Check that an agent runs; its /healthz says why it cannot extend
+            the locks. If you have given up this storage or its locks, silence this alert for 30 days.
+            See docs/guide/object-lock.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastAlarm
         expr: last_over_time(holdfast_alarms[15m]) > 0
@@ -235,9 +243,10 @@ groups:
         annotations:
           summary: The backup agent found something that somebody must look at ({{ $labels.instance }})
           description: >-
-            Findings of the last round of the agent {{ $labels.instance }}: {{ $value }}, such as records that changed
-            or vanished in etcd, a member with damaged data, a store that was set back, or clocks that are apart.
+            The agent {{ $labels.instance }} has alarms ({{ $value }}). Examples are records that changed or vanished
+            in etcd, a member with damaged data, a vault that was rolled back, or clocks that are apart.
             `curl http://{{ $labels.instance }}/healthz` lists each with what to do.
+            See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastClockWrong
         expr: |
@@ -253,20 +262,21 @@ groups:
           summary: The clock of {{ $labels.instance }} is {{ humanizeDuration $value }} off
           description: >-
             The clocks of the agent {{ $labels.instance }} and of Prometheus are {{ humanizeDuration $value }} apart.
-            Backups get wrong times, and beyond 10 minutes the agent deletes no old backups any more, so the store
+            Backups get wrong times, and beyond 10 minutes the agent deletes no old backups any more, so the storage
             fills up. Run `timedatectl` on both machines and repair time synchronisation where it is off.
+            See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastDrillFailed
         expr: last_over_time(holdfast_drill_passed[15m]) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The last test restore of a backup failed ({{ $labels.instance }})
+          summary: The last drill failed ({{ $labels.instance }})
           description: >-
-            The agent {{ $labels.instance }} restored the newest backup in a sandbox, and it did not work; a real
-            recovery may fail in the same way. `curl http://{{ $labels.instance }}/healthz` says at which step and
-            why; often it is only a full disk in the drill's directory. When that is repaired, run `holdfast drill` on
-            that machine: the alert ends when a drill passes.
+            The agent {{ $labels.instance }} reports that a drill (a test restore) failed; a real recovery may fail in
+            the same way. `curl http://{{ $labels.instance }}/healthz` says at which step and why; often it is only a
+            full disk in the drill's directory. When that is repaired, run `holdfast drill` on that machine: the alert
+            ends when a drill passes. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastRestoreNotProven
         expr: |
@@ -280,8 +290,8 @@ groups:
             {{ humanizeDuration $value }} old{{ end }} ({{ $labels.instance }})
           description: >-
             Nobody knows whether the backups of the agent {{ $labels.instance }} can be restored today. Run
-            `holdfast drill` on that machine now, and see that `drill.schedule` is set in its agent.yaml, so that it
-            happens regularly.
+            `holdfast drill` on that machine now, and check that `drill.schedule` is set in its agent.yaml, so that it
+            happens regularly. See docs/guide/drills.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastPruneFails
         expr: |
@@ -298,8 +308,9 @@ groups:
           summary: Old backups of etcd are not deleted ({{ $labels.instance }})
           description: >-
             For hours the agent {{ $labels.instance }} has not been able to delete what retention no longer keeps, so
-            the store fills up. Backups go on. `curl http://{{ $labels.instance }}/healthz` shows the reason in a line
-            that begins with "warning"; often the bucket's credentials may not delete.
+            the storage fills up. Backups go on. `curl http://{{ $labels.instance }}/healthz` shows the reason in a
+            line that begins with "warning"; often the bucket's credentials may not delete.
+            See docs/guide/retention.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastCertificateExpires
         expr: last_over_time(holdfast_certificate_expiry_seconds[15m]) - time() < 14 * 86400
@@ -311,10 +322,11 @@ groups:
             certificate for etcd has expired{{ end }} ({{ $labels.instance }})
           description: >-
             {{ $labels.file }} on {{ $labels.instance }} {{ if gt $value 0.0 }}expires in
-            {{ humanizeDuration $value }}{{ else }}has expired{{ end }}. Without a valid one etcd cannot be backed up,
-            and etcd's own certificates are probably as old: when they expire, the control plane stops. On a kubeadm
-            node, `kubeadm certs check-expiration` shows all of them and `kubeadm certs renew all` renews them;
-            restart etcd and the control plane afterwards. The agent reads new files by itself.
+            {{ humanizeDuration $value }}{{ else }}has expired{{ end }}. Without a valid certificate etcd cannot be
+            backed up, and etcd's own certificates are probably as old: when they expire, the control plane stops. On
+            a kubeadm node, `kubeadm certs check-expiration` shows all of them and `kubeadm certs renew all` renews
+            them; restart etcd and the control plane afterwards. The agent reads new files by itself.
+            See docs/runbooks/expired-certificates.md in /usr/share/doc/holdfast.
 
       - alert: HoldfastCertificateExpires
         expr: last_over_time(holdfast_certificate_expiry_seconds[15m]) - time() < 3 * 86400
@@ -331,9 +343,10 @@ groups:
         annotations:
           summary: The etcd member {{ $labels.instance }} does not answer
           description: >-
-            Prometheus cannot read the metrics of the etcd member {{ $labels.instance }}. A cluster of three works on
-            with two, and stops when one more fails. Look at the machine and at etcd's log there (on a kubeadm node:
-            `crictl ps -a --name etcd`, then `crictl logs` with its id).
+            Prometheus cannot read the metrics of the etcd member {{ $labels.instance }}. A cluster of three keeps
+            working with two, and stops when one more fails. Look at the machine and at etcd's log there (on a kubeadm
+            node: `crictl ps -a --name etcd`, then `crictl logs` with its id).
+            See docs/runbooks/lost-node.md in /usr/share/doc/holdfast.
 
       - alert: EtcdQuorumLost
         expr: avg without (instance, pod, node) (up{job=~".*etcd.*"}) <= 0.5
@@ -343,8 +356,9 @@ groups:
           summary: Too few members of etcd answer ({{ $labels.job }})
           description: >-
             Only {{ humanizePercentage $value }} of etcd's members answer, and more than half are needed: Kubernetes
-            can change nothing. Start the members that are down. If their disks are lost, restore the cluster from the
-            newest backup: `holdfast status` tells what there is, and `holdfast restore --dry-run` shows the plan.
+            can change nothing. Start the members that are down. If their disks are lost, run
+            `holdfast recover --dry-run` on a surviving node to see how the cluster can be recovered.
+            See docs/runbooks/lost-quorum.md in /usr/share/doc/holdfast.
 
       - alert: EtcdNoLeader
         expr: last_over_time(etcd_server_has_leader[5m]) == 0
@@ -356,6 +370,7 @@ groups:
             {{ $labels.instance }} takes no writes, since it knows no leader. If all members say so, the control plane
             stands still: see whether more than half of them run and reach each other on port 2380. If only this one
             does, it is cut off from the others: check its network and its peer certificates.
+            See docs/runbooks/README.md in /usr/share/doc/holdfast.
 
       - alert: EtcdManyLeaderChanges
         expr: max without (instance, pod, node) (increase(etcd_server_leader_changes_seen_total[1h])) >= 4
@@ -365,8 +380,8 @@ groups:
           summary: etcd changes its leader again and again ({{ $labels.job }})
           description: >-
             The leader changed {{ printf "%.0f" $value }} times within an hour, and writes fail for a moment each
-            time. Mostly a disk is too slow (see EtcdSlowFsync), a machine is short of processor time, or the network
-            between the members loses packets.
+            time. Usually a disk is too slow (see EtcdSlowFsync), a machine is short of processor time, or the network
+            between the members loses packets. See docs/runbooks/README.md in /usr/share/doc/holdfast.
 
       - alert: EtcdQuotaNearlyUsed
         expr: |
@@ -381,7 +396,7 @@ groups:
             see what fills it: `holdfast ls -l` lists the keys of the newest backup with their sizes. Delete what is
             not needed, wait for Kubernetes' compaction (5 minutes), then free the space with `etcdctl defrag`, one
             member at a time, the leader last. If all of it is needed, raise `--quota-backend-bytes` (up to 8 GiB) on
-            each member.
+            each member. See docs/runbooks/nospace.md in /usr/share/doc/holdfast.
 
       - alert: EtcdQuotaNearlyUsed
         expr: |
@@ -403,7 +418,7 @@ groups:
           description: >-
             The rest is free space that still counts against the quota and makes backups read more. Free it with
             `etcdctl defrag --endpoints` and this member's address. The member answers nothing meanwhile, so take one
-            at a time, the leader last.
+            at a time, the leader last. See docs/runbooks/nospace.md in /usr/share/doc/holdfast.
 
       - alert: EtcdSlowFsync
         expr: |
@@ -415,7 +430,7 @@ groups:
           description: >-
             One of 100 writes to etcd's log takes {{ humanizeDuration $value }} or longer to reach the disk; below 10
             ms is healthy. Requests wait that long, and the leader may be lost. See what else uses this disk, and move
-            etcd to a local SSD of its own.
+            etcd to a local SSD of its own. See docs/runbooks/README.md in /usr/share/doc/holdfast.
 
       - alert: EtcdSlowCommit
         expr: |
@@ -428,3 +443,4 @@ groups:
             One of 100 commits to etcd's database takes {{ humanizeDuration $value }} or longer; below 25 ms is
             healthy. See what else uses this disk, and whether the database has grown (EtcdQuotaNearlyUsed,
             EtcdFragmented); move etcd to a local SSD of its own.
+            See docs/runbooks/README.md in /usr/share/doc/holdfast.

@@ -33,7 +33,7 @@ config:
   # pages have no TLS and no login. They show counts, times, the stores' addresses and errors.
   listen: 127.0.0.1:9979
 
-# Stores each node's certificate authorities, manifests and encryption keys, for `holdfast recover`.
+# Stores each node's CAs, manifests and encryption keys, for `holdfast recover`.
 # That makes the vault's key worth the whole cluster, so it is off unless you ask for it. Older
 # versions cannot read a vault that has such files: upgrade all agents first.
 controlPlane:

@@ -60,9 +60,10 @@ install -d "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/v
 gzip -9n "$root"/usr/share/man/man1/*
 
 install -d "$doc/examples"
-cp -R etc/agent.yaml etc/encryption.yaml etc/prometheus etc/grafana etc/kubernetes "$doc/examples"
-cp -R README.md SECURITY.md CHANGELOG.md docs "$doc"
-gzip -9n "$doc/CHANGELOG.md"
+cp -RL etc/{agent.yaml,encryption.yaml,prometheus,grafana,kubernetes,helm} "$doc/examples"
+# The manual links to these files by their places in the repository.
+cp -R --parents README.md SECURITY.md CHANGELOG.md CONTRIBUTING.md docs systemd vault/proto/vault.proto "$doc"
+ln -s examples "$doc/etc"
 cp etc/packages/debian/copyright "$doc/copyright"
 etc/packages/licences.py | gzip -9n >"$doc/third-party-licences.txt.gz"
 

@@ -35,7 +35,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       priorityClassName: {{ .Values.priorityClassName }}
-      # A round may finish or be abandoned cleanly.
+      # A backup may finish or be abandoned cleanly.
       terminationGracePeriodSeconds: 90
       securityContext:
         seccompProfile:
