@@ -119,8 +119,9 @@ class Chart(unittest.TestCase):
         del expected["/etc/holdfast"]
         reused = self.copy_of_chart()
         shutil.copy(RELEASED / "values.yaml", reused)
-        for page in ROOT / "docs/guide/install.md", CHART / "values.yaml":
-            flags = shlex.split(re.search(r"helm install \S+ \S+ (--.*)", page.read_text())[1])
+        for page in ROOT / "docs/guide/kubernetes.md", CHART / "values.yaml":
+            text = page.read_text().replace("\\\n", "")
+            flags = shlex.split(re.search(r"helm install \S+ \S+ (--.*)", text)[1])
             for chart in CHART, reused:
                 release = Release(*flags, chart=chart)
                 self.assertEqual(parse(release.config)[0]["controlPlane"], {"root": "/host"})
