@@ -123,8 +123,8 @@ def from_file():
     for node in NODES[1:]:
         recover(node, vault=first["next_command"].removeprefix("holdfast recover"))
     on("cp1", "kubectl get configmap since-the-file && exit 1; true")
-    # The agents report that the history has changed, until their next round.
-    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    # The agents report that the history has changed, until their next backup.
+    eventually(lambda: [on(node, "holdfast backup") for node in NODES] and protected())
     marks.check()
 
 
@@ -170,8 +170,8 @@ def back_in_time():
     on("cp1", "kubectl get namespace shop && exit 1; kubectl delete configmap later")
     for node in NODES:
         eventually(lambda node=node: expect(not recover(node, "--dry-run")["plan"]["is_needed"], f"{node} does not work"))
-    # The agents report that the history has changed, until their next round.
-    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    # The agents report that the history has changed, until their next backup.
+    eventually(lambda: [on(node, "holdfast backup") for node in NODES] and protected())
     marks.check()
 
 
@@ -270,7 +270,7 @@ def by_hand():
         follow(node, 3, 7)
     follow("cp1", 8)
     on("w1", "systemctl restart kubelet")
-    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    eventually(lambda: [on(node, "holdfast backup") for node in NODES] and protected())
     marks.check()
 
 
@@ -338,7 +338,7 @@ def installed_anew():
     on("w1", f"ip route add unreachable {first}")
     replace({node: address(node) for node in NODES})
     rig("init", "cp1")
-    on("cp1", f"holdfast setup s3://backups/prod {KEYS_FOR_VAULT} || holdfast agent --once --take-over")
+    on("cp1", f"holdfast setup s3://backups/prod {KEYS_FOR_VAULT} || holdfast backup --take-over")
     refuses("cp1", "another CA", f"--revision {revision} --lost cp2,cp3")
     # As the refusal says. kubelet keeps its certificate of that cluster.
     on("cp1", "holdfast recover --stop --yes; systemctl stop holdfast-agent; mv /etc/kubernetes /var/lib/etcd /root/")
@@ -397,7 +397,7 @@ def refusals():
         cp /shared/agent.env .
         echo '{{etcd: {{endpoints: "http://127.0.0.1:3379"}}, stateDirectory: state,
           vault: {{url: "{other}", encryptionConfig: /shared/sheet.yaml}}}}' >agent.yaml
-        holdfast vault init --config agent.yaml; holdfast agent --once --config agent.yaml""")
+        holdfast vault init --config agent.yaml; holdfast backup --config agent.yaml""")
     refuses("cp1", "another cluster", "--lost cp2,cp3", f"--from {other} {KEYS_FOR_VAULT}")
     on("cp1", "sed \"s|secret: .*|secret: $(head -c 32 /dev/urandom | base64)|\" /shared/sheet.yaml >wrong.yaml")
     refuses("cp1", "key", vault=VAULT.replace("/shared/sheet.yaml", "wrong.yaml"))
@@ -419,7 +419,7 @@ def refusals():
     on("cp1", f"ctl compaction --physical {current_revision()}")
     for node in NODES:
         on(node, "sed -i '/^etcd:/a\\  wholeReading: 0s' /etc/holdfast/agent.yaml; holdfast agent --reload")
-    eventually(lambda: [on(node, "holdfast agent --once") for node in NODES] and protected())
+    eventually(lambda: [on(node, "holdfast backup") for node in NODES] and protected())
     marks.check()
 
 

@@ -185,14 +185,14 @@ class EmptyClusterInTheVault(Recovery):
 
     def begin(self, site):
         self.begin_anew(site)
-        refused = "holdfast agent --once && false || test $? = 1"
+        refused = "holdfast backup && false || test $? = 1"
         expect(site.first.succeed(refused), "has begun anew")
         site.first.succeed(f"({CLIENT}; for n in 1 2 3; do holdfast ctl put /registry/namespaces/n$n new; done)")
         expect(site.first.succeed(refused), "only its first records")
         # It passes the old one's revision and size.
         site.first.succeed(f"({CLIENT}; for n in $(seq 15); do seq 999 | holdfast ctl put /registry/clusterroles/r$n; done)")
         expect(site.first.succeed("holdfast recover --dry-run"), "an empty cluster that started by itself")
-        site.first.succeed("holdfast agent --once --take-over")
+        site.first.succeed("holdfast backup --take-over")
 
     def end(self, site):
         expect(site.first.succeed("holdfast recover --yes"), "newest state is an empty cluster", "Restore from the vault")
@@ -208,7 +208,7 @@ class BackInTimeAndUndo(Recovery):
 
     def begin(self, site):
         site.first.succeed(f"(set -e; {CLIENT}; holdfast ctl put {self.SHOP} open; holdfast ctl del {self.SHOP}; "
-                           f"holdfast ctl put {LAST} there; holdfast agent --once)")
+                           f"holdfast ctl put {LAST} there; holdfast backup)")
         self.refuse(site, f"--before-delete {self.SHOP} --lost cp2,cp3", "still runs on cp2, cp3")
 
     def before(self, site, section):
@@ -326,7 +326,7 @@ class BackTooFar(Recovery):
 
     def write(self, site, value):
         said = site.first.succeed(f"({CLIENT}; for k in a b c; do printf 'k8s\\0{value}' | holdfast ctl put /events/$k; done; "
-                                  "holdfast agent --once)")
+                                  "holdfast backup)")
         return re.search(r"(?m)^snapshot (\d+)", said)[1]
 
     def end(self, site):
@@ -405,13 +405,13 @@ class NewerReplica(Recovery):
 
     def protect(self, site):
         site.back_up(stores_files=True)
-        site.first.succeed("sed -i '/^  url: /a\\  replicas: [s3://backups/second]' /etc/holdfast/agent.yaml; holdfast agent --once")
+        site.first.succeed("sed -i '/^  url: /a\\  replicas: [s3://backups/second]' /etc/holdfast/agent.yaml; holdfast backup")
 
     def end(self, site):
         vault = "/srv/s3/objects/backups/prod"
         site.hub.succeed(f"cp -a {vault} /srv/earlier")
         self.write_last(site, stored=False)
-        site.first.succeed("holdfast agent --once")
+        site.first.succeed("holdfast backup")
         site.hub.succeed(f"rm -r {vault}; mv /srv/earlier {vault}")
         node = site.new_machine("cp1")
         site.bring_keys()
@@ -432,7 +432,7 @@ class OlderPassword(Recovery):
         said = site.first.succeed(f"""(set -e; {CLIENT}; cd /etc/holdfast
             holdfast ctl user add root:old; holdfast ctl user grant-role root root; holdfast ctl auth enable
             echo old > password; sed -i '/^etcd:/a\\  user: root\\n  passwordFile: password' agent.yaml
-            holdfast agent --once; {change}; echo new > password; holdfast agent --once)""")
+            holdfast backup; {change}; echo new > password; holdfast backup)""")
         moment = "--snapshot " + re.search(r"(?m)^snapshot (\d+)", said)[1]
         self.refuse(site, moment, "refuses the agent's password")
         site.first.succeed(f"({CLIENT}; {change})")
@@ -500,7 +500,7 @@ class LostNode(Recovery):
 
     def protect(self, site):
         site.back_up(stores_files=True)
-        site.nodes["cp3"].succeed("holdfast agent --once")
+        site.nodes["cp3"].succeed("holdfast backup")
 
     def begin(self, site):
         site.new_machine("cp3")
@@ -634,7 +634,7 @@ class NoSpace(Emergency):
 
 class ExpiredCertificates(Emergency):
     page, kinds = "expired-certificates.md", ("systemd",)
-    sections = ("Recognise it", "Renew by hand", "Know that it worked", "The authority has expired")
+    sections = ("Recognise it", "Renew by hand", "Know that it worked", "The CA has expired")
 
     def begin(self, site):
         certificates(site.folder, expired=True)
