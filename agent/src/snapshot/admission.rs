@@ -98,6 +98,8 @@ impl Round<'_> {
         if !is_doubted && !has_shrunk {
             return Ok(None);
         }
+        found.evidence.base.cluster_id = vault.newest_facts().await?.etcd_cluster_id;
+        found.evidence.source.cluster_id = status.cluster_id;
         // Only a cluster with the vault's data is refused beside a living writer.
         let has_old_data =
             taken.was_restored() || found.is_installed || self.state.refused.is_some();
