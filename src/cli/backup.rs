@@ -36,7 +36,7 @@ pub(crate) struct BackupArguments {
     #[arg(long)]
     take_over: bool,
     /// The agent's configuration [default: /etc/holdfast/agent.yaml] [env: HOLDFAST_CONFIG]
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "keys", "cluster", "EtcdArguments"])]
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     credentials: CredentialsArgument,
@@ -70,6 +70,8 @@ impl BackupArguments {
                 loaded => Ok(loaded?),
             };
         }
+        // As a conflict in clap, this would switch off the rule that other flags need --to.
+        ensure!(self.config.is_none(), "give either --config or --to");
         let (draft, login) = self.target.draft()?;
         let mut config = draft.for_one_backup()?;
         config.etcd.login = login;

@@ -1,4 +1,4 @@
-//! Runs the commands of README.md, of the sample configuration and of holdfast's own output,
+//! Runs the commands of the manual, of the sample configuration and of holdfast's own output,
 //! exactly as they are written, on a control-plane node like those of kubeadm.
 //!
 //! The test reads the commands from the documents and from the output, so they cannot become
@@ -8,7 +8,7 @@
 mod documents;
 mod machines;
 
-use documents::{block, commands, in_tables};
+use documents::{block, commands};
 use holdfast_peers::{holdfast, peer};
 use holdfast_tests::pki::Pki;
 use machines::Machine;
@@ -149,43 +149,30 @@ fn grow(first: &Machine, others: &mut [(&str, Machine)], line: &str) {
     assert_eq!(started, others.len(), "{printed}");
 }
 
-/// Runs the commands of README.md for a healthy cluster.
-fn run_readme_commands(node: &mut Machine, readme: &str) {
-    for line in block(readme, "## Back up") {
-        if line.contains("vault init") {
-            continue; // The vault already exists.
-        }
-        if line == "holdfast agent" || line.ends_with("agent.yaml") {
-            node.start("agent", &line);
-            node.wait("exec 3<>/dev/tcp/127.0.0.1/9979");
-            node.stop();
-            continue;
-        }
+/// Runs the README's first backup, the daemon, and the examples in the help of everyday commands.
+fn run_everyday_commands(node: &mut Machine) {
+    for line in block(&document("README.md"), "## Back up") {
         node.succeed(&line);
     }
-    node.succeed("holdfast ctl put /registry/pods/default/p1 changed && holdfast agent --once");
+    node.start("agent", "holdfast agent");
+    node.wait("exec 3<>/dev/tcp/127.0.0.1/9979");
+    node.stop();
+    node.succeed("holdfast ctl put /registry/pods/default/p1 changed && holdfast backup");
     let numbers =
         "holdfast snapshots -o json | grep '\"number\"' | tr -dc '0-9\\n' | sort -n | tail -2";
     let numbers = node.succeed(numbers);
-    let (before_it, newest) = numbers.trim().split_once('\n').expect("two snapshots");
-    for line in in_tables(readme) {
-        // Skips commands that do not end, and one for a new vault.
-        if line.starts_with("holdfast server") || line.contains("init --recovery") {
-            continue;
-        }
-        let line = line.replace("diff 41 42", &format!("diff {before_it} {newest}"));
-        let line = line.replace("vault pin 42", &format!("vault pin {newest}"));
-        if line.starts_with("holdfast diff") {
-            let output = node.run(&line);
-            let printed = String::from_utf8_lossy(&output.stdout);
-            assert!(
-                output.status.code() == Some(1) && printed.contains("default/p1"),
-                "{output:?}"
-            );
-            continue;
-        }
-        node.succeed(&line);
+    let (older, newest) = numbers.trim().split_once('\n').expect("two snapshots");
+    assert!(refused(node, &format!("holdfast diff {older} {newest}")).contains("default/p1"));
+    let of_vault = ["check", "pin", "prune", "export", "keys", "rewrap"];
+    let of_vault = of_vault.map(|name| format!("vault {name}"));
+    for name in of_vault.iter().map(String::as_str).chain(["ls", "log", "store doctor"]) {
+        let help = node.succeed(&format!("holdfast {name} --help"));
+        let line = &commands(help.split_once("Examples:").unwrap().1, &["holdfast"])[0];
+        node.succeed(
+            &line.replace("42", newest).replace("/config/db", "/registry/pods/default/p1"),
+        );
     }
+    node.succeed("holdfast utl snapshot status snapshot.db");
 }
 
 #[test]
@@ -197,7 +184,6 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
     store.start("versitygw", VERSITYGW);
     store.wait("exec 3<>/dev/tcp/10.0.0.9/7070");
     let mut node = site.machine(Some((&store, 1)));
-    let readme = document("README.md");
     node.start("etcd", KUBEADM);
     node.wait(HEALTHY);
     node.succeed(SEED);
@@ -211,7 +197,8 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
         node.succeed(line);
     }
 
-    run_readme_commands(&mut node, &readme);
+    node.succeed("holdfast status");
+    run_everyday_commands(&mut node);
 
     // The disaster: the database is damaged, and etcd cannot start.
     node.stop();
@@ -220,7 +207,7 @@ fn documented_commands_back_up_restore_and_grow_a_cluster() {
     // 124: it ran until the timeout.
     assert!(!matches!(status.code(), Some(0 | 124)), "etcd must not start: {status}");
 
-    let night = block(&readme, "## Restore");
+    let night = block(&document("docs/guide/point-in-time.md"), "## Restore a cluster of three");
     let mut restored = String::new();
     for line in night.iter().filter(|line| !line.contains("holdfast grow")) {
         restored = node.succeed(line);

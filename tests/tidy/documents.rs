@@ -1,15 +1,17 @@
-//! Every link in the documents leads to a file that is there, and to a heading in it.
+//! Every link in the documents leads to a file that is there, and to a heading in it. The same
+//! holds for the pages that messages, comments, units and alert rules name.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn documents(path: &Path, found: &mut Vec<PathBuf>) {
+fn find(path: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(path).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            documents(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "md") {
+            find(&path, extensions, found);
+        } else if path.extension().is_some_and(|own| extensions.iter().any(|wanted| own == *wanted))
+        {
             found.push(path);
         }
     }
@@ -39,7 +41,7 @@ fn every_link_leads_to_a_file_and_a_heading() {
     let mut files = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]
         .map(|name| root.join(name))
         .to_vec();
-    documents(&root.join("docs"), &mut files);
+    find(&root.join("docs"), &["md"], &mut files);
     let (mut seen, mut broken) = (0, Vec::new());
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
@@ -57,4 +59,41 @@ fn every_link_leads_to_a_file_and_a_heading() {
     }
     assert!(seen > 50, "only {seen} links were found");
     assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn every_page_that_the_product_names_exists() {
+    let (root, mut files) = (crate::source::repository(), Vec::new());
+    for folder in ["src", "agent", "restore", "vault", "kube", "server", "ctl", "etc", "systemd"] {
+        let kinds = ["rs", "proto", "yaml", "json", "txt", "service", "conf"];
+        find(&root.join(folder), &kinds, &mut files);
+    }
+    let mut seen = 0;
+    for file in files.iter().filter(|file| !file.iter().any(|part| part == "golden")) {
+        let text = fs::read_to_string(file).unwrap_or_default();
+        for word in text.split(|c: char| !c.is_ascii_alphanumeric() && !"/.-_#:".contains(c)) {
+            let word = word.trim_start_matches("file://").trim_end_matches(['.', ':']);
+            let word = word.trim_start_matches("/usr/share/doc/holdfast/");
+            if word.starts_with("docs/") {
+                let (path, heading) = word.split_once('#').unwrap_or((word, ""));
+                let page = root.join(path);
+                let exists =
+                    page.exists() && (heading.is_empty() || anchors(&page).contains(heading));
+                assert!(exists, "{}: {word}", file.display());
+                seen += 1;
+            }
+        }
+    }
+    assert!(seen > 20, "only {seen} names were found");
+}
+
+#[test]
+fn the_guide_and_the_runbooks_stay_short() {
+    let mut pages = Vec::new();
+    for folder in ["docs/guide", "docs/runbooks"] {
+        find(&crate::source::repository().join(folder), &["md"], &mut pages);
+    }
+    let count = |page| fs::read_to_string(page).unwrap().split_whitespace().count();
+    let words: usize = pages.iter().map(count).sum();
+    assert!(words <= 20_000, "{words} words: move rare cases to docs/reference");
 }

@@ -210,7 +210,13 @@ fn key_file(path: &Path) -> Finding {
             "if others may have read it, change the key: SECURITY.md",
         );
     }
-    Finding::pass(check, format!("{} providers; the first one encrypts", config.providers.len()))
+    Finding::pass(
+        check,
+        format!(
+            "{}; the first one encrypts",
+            holdfast_restore::text::count(config.providers.len(), "provider")
+        ),
+    )
 }
 
 /// Checks a directory that the agent writes to: it exists or can be created, and has free space.

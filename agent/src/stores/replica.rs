@@ -25,7 +25,8 @@ use tokio::time::Instant;
 const COPY_EVERY: Duration = Duration::from_secs(900);
 
 /// The content of the object that keeps commands from committing to a replica.
-const MARKER: &str = "An agent copies its vault to this replica: docs/reference/stores.md, Replicas.\n";
+const MARKER: &str =
+    "An agent copies its vault to this replica: docs/reference/stores.md, Replicas.\n";
 
 #[derive(Debug, thiserror::Error)]
 enum ReplicaError {

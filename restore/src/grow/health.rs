@@ -104,7 +104,7 @@ pub(super) async fn reach(
     }
     let reason = format!(
         "cannot reach member {name} ({}): its --advertise-client-urls must work from this machine; \
-         otherwise give its URL with --endpoint, or with --client-url {name}=URL if it is being added",
+         otherwise give its URL with --endpoints, or with --client-url {name}=URL if it is being added",
         failures.join("; ")
     );
     Err(if may_pass { Problem::Passing(reason) } else { Problem::Lasting(reason) })

@@ -33,10 +33,3 @@ pub(crate) fn block(text: &str, heading: &str) -> Vec<String> {
     }
     found
 }
-
-/// The commands between backticks in tables.
-pub(crate) fn in_tables(text: &str) -> Vec<String> {
-    let rows = text.lines().filter(|line| line.starts_with("| "));
-    let quoted = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
-    quoted.filter(|words| words.starts_with("holdfast ")).map(str::to_owned).collect()
-}

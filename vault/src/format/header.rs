@@ -168,7 +168,10 @@ impl Header {
             reserve,
         };
         if header.data_seed.is_none() && header.data_commitment != [0; 32] {
-            return Err(damaged(named, "it has the commitment of a data key, but does not name that key"));
+            return Err(damaged(
+                named,
+                "it has the commitment of a data key, but does not name that key",
+            ));
         }
         Ok(header)
     }

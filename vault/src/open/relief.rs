@@ -26,7 +26,8 @@ use bytes::Bytes;
 const RELIEFS: &str = "relief";
 /// The largest number of names in a listing.
 const LIST_LIMIT: usize = 100_000;
-const CONTENT: &[u8] = b"A relief chain of a Holdfast vault: docs/internals/format.md, Relief chains.\n";
+const CONTENT: &[u8] =
+    b"A relief chain of a Holdfast vault: docs/internals/format.md, Relief chains.\n";
 
 /// A relief chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -49,7 +49,7 @@ impl Joining {
         let mut grow = ["holdfast", "grow"].map(str::to_owned).to_vec();
         let mut add = |flag: &str, value: String| grow.extend([flag.to_owned(), value]);
         if let Some(url) = member.client_urls.first() {
-            add("--endpoint", url.clone());
+            add("--endpoints", url.clone());
             if url.starts_with("https://") {
                 let files = tls.client.as_ref();
                 let file = |path: Option<&std::path::PathBuf>, name: &str| {

@@ -163,12 +163,10 @@ impl fmt::Display for RestorePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Restore of snapshot {} from {}", self.snapshot, self.vault)?;
         writeln!(f, "  selected     {}", self.reason)?;
-        writeln!(
-            f,
-            "  taken        {} from etcd {}",
-            text::time(self.taken_ms),
-            self.source_version
-        )?;
+        match (text::time(self.taken_ms), self.source_version.as_str()) {
+            (time, "") => writeln!(f, "  taken        {time}")?,
+            (time, version) => writeln!(f, "  taken        {time} from etcd {version}")?,
+        }
         let trimmed = if self.trim_to.is_some() { ", newer records are dropped" } else { "" };
         writeln!(f, "  revision     {}{trimmed}", self.revision)?;
         match self.bump.to {

@@ -126,7 +126,7 @@ fn plan_shows_how_other_members_join() {
     let text = plan.to_string();
     for piece in [
         format!("cp3: --initial-cluster={cp3} --initial-cluster-state=existing"),
-        "holdfast grow --endpoint https://10.0.0.1:2379".to_owned(),
+        "holdfast grow --endpoints https://10.0.0.1:2379".to_owned(),
         "--add cp2=https://10.0.0.2:2380 --add cp3=https://10.0.0.3:2380".to_owned(),
     ] {
         assert!(text.contains(&piece), "{piece} is not in\n{text}");

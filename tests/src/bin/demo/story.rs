@@ -181,7 +181,7 @@ async fn restore(stage: &Stage, results: &mut Results) -> Result<Member> {
 /// Does the operator's part: starts the members for which `holdfast grow` prints a command.
 async fn grow(stage: &Stage, first: &Member) -> Result<Vec<Member>> {
     let wanted: BTreeMap<&str, Ports> = [("cp2", free_ports()), ("cp3", free_ports())].into();
-    let mut arguments = vec!["grow".to_owned(), "--endpoint".to_owned(), first.url.clone()];
+    let mut arguments = vec!["grow".to_owned(), "--endpoints".to_owned(), first.url.clone()];
     for (name, ports) in &wanted {
         arguments.extend(["--add".to_owned(), format!("{name}=http://127.0.0.1:{}", ports.peer)]);
         arguments.extend([
