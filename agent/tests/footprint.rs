@@ -1,4 +1,4 @@
-//! Tests that the memory for a first backup is limited, whatever the database's size.
+//! Tests that the memory for a first backup is limited.
 
 use crate::support::{Etcd, Site, parts};
 use holdfast_agent::daemon::run::{Outcome, once};

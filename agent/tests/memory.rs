@@ -139,7 +139,10 @@ async fn a_failed_drill_is_remembered_until_one_passes() {
     running.await.unwrap().unwrap();
     let (mut second, shared) = worker(&site, &url, drill.clone());
     let failure = shared.lock().state.drill_failure.as_ref().unwrap().to_string();
-    assert_eq!(failure, "snapshot 2 at L5: HashKV differs");
+    assert_eq!(
+        failure,
+        "snapshot 2 at L5: HashKV differs (L5 is the check \"data equals etcd's\")"
+    );
     let known = shared.lock().state.drill_failure.clone().unwrap();
     assert!(known.at_ms >= now.as_millisecond() - 60_000, "{known:?}");
     assert_eq!((known.snapshot, known.level.as_str()), (2, "L5"));

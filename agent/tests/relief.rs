@@ -172,7 +172,7 @@ async fn restarts_without_the_key_service_begin_one_relief_chain_an_hour() {
     let stored = files(&place.site.path("vault"));
     for _ in 0..2 {
         let error = place.once().await.unwrap_err();
-        for words in ["no socket", "relief chain", "at the earliest", "kept in the spool"] {
+        for words in ["no socket", "fallback chain", "at the earliest", "kept in the spool"] {
             assert!(error.contains(words), "{words}: {error}");
         }
     }

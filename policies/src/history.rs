@@ -231,6 +231,11 @@ impl Evidence {
 }
 
 impl SourceFacts {
+    /// Whether the source has no record of the base, and hardly any of its many keys.
+    pub fn has_other_keys(&self) -> bool {
+        self.common == 0 && self.gone_keys > (2 * MINORITY).max(10 * self.shared_keys)
+    }
+
     /// The highest revision that both histories certainly share. It is below the first record that
     /// differs or is missing; records above that may be equal by chance.
     pub fn fork(&self) -> i64 {

@@ -125,7 +125,7 @@ async fn drill_report_names_the_keys_but_no_secret() {
             assert_eq!(wrap.provider_name, "test");
             let by = format!("seed {id} by aesgcm \"test\" with key id {:?}", wrap.key_id);
             assert!(report.opened_by.iter().any(|one| one.contains(&by)), "{by}: {text}");
-            assert!(report.to_string().contains(&by), "{by}: {text}");
+            assert!(report.to_string().contains(&wrap.key_id), "{by}: {text}");
         }
     }
     assert_eq!(report.opened_by.len(), 2, "{text}");

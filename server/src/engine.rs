@@ -6,8 +6,8 @@
 //!   ▲ Reply, by request id ◄─────────────────┘ └─ events ─► watch thread
 //! ```
 //!
-//! The invariants stand in the header of each file; docs/internals/decisions/0004 explains the
-//! threads.
+//! The invariants stand in the header of each file;
+//! docs/internals/decisions/0004-one-writer-three-threads.md explains the threads.
 
 mod applied;
 mod apply_thread;

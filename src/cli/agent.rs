@@ -156,7 +156,9 @@ fn print(report: &RoundReport, cluster: &str) {
         Some(false) => "HashKV DIFFERS from the member's",
         None => "no member returned a HashKV to compare with",
     };
-    outln!("  taken from {}, stream {}; {hash}", report.endpoint, text::bytes(report.stream_bytes));
+    let way = if report.stream_bytes == 0 { " (made from the revision log)" } else { "" };
+    let (endpoint, stream) = (&report.endpoint, text::bytes(report.stream_bytes));
+    outln!("  taken from {endpoint}, stream {stream}; {hash}{way}");
     if !cluster.is_empty() {
         outln!("  cluster {cluster}");
     }

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// The log filter. It leaves out the result, which the command prints itself.
-const QUIET: &str = "warn,holdfast_agent::daemon::jobs::round=off";
+const QUIET: &str = "warn,holdfast_agent::daemon::jobs::round=off,holdfast_agent::context=off";
 
 /// Arguments of `holdfast backup`.
 #[derive(Args)]

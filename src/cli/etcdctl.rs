@@ -97,12 +97,16 @@ impl EtcdctlArguments {
             or_variable(self.discovery_srv.as_ref(), "discovery-srv").is_none(),
             "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: give --endpoints"
         );
-        let given = Some(self.common.endpoints.join(",")).filter(|list| !list.is_empty());
+        let given =
+            Some(self.common.endpoints.join(",")).filter(|_| !self.common.endpoints.is_empty());
         let endpoints = or_variable(given.as_ref(), "endpoints");
         let endpoints = endpoints.as_deref().unwrap_or("127.0.0.1:2379");
         let mut section = Section::default();
         section.set("endpoints", Some(Vec::from_iter(endpoints.split(',').map(str::trim))));
-        self.add_tls(&mut section, endpoints.contains("https://"))?;
+        // As in etcdctl, http:// takes precedence over certificates.
+        if !endpoints.split(',').all(|url| url.trim().starts_with("http://")) {
+            self.add_tls(&mut section, endpoints.contains("https://"))?;
+        }
         section.set("dialTimeout", seconds(self.dial_timeout.as_ref(), "dial-timeout")?);
         section.set("snapshotTimeout", seconds(self.command_timeout.as_ref(), "command-timeout")?);
         let login = self.login(&mut section)?;

@@ -46,7 +46,8 @@ pub(crate) fn start(arguments: &LogArguments, configured: Option<&LogConfig>) {
     });
     let lines = tracing_subscriber::fmt::layer().with_writer(super::progress::log_writer);
     // In a file or a log collector, colour codes would stand between a field's name and its value.
-    let lines = lines.with_ansi(std::io::stderr().is_terminal());
+    let lines =
+        lines.with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none());
     let lines = match format {
         Format::Text => lines.with_target(false).and_then(filter).boxed(),
         Format::Json => lines.json().flatten_event(true).and_then(filter).boxed(),

@@ -46,11 +46,17 @@ impl PointArguments {
     /// A point in one word: `now`, a snapshot as in `--snapshot`, `@REVISION`, or a time.
     pub(crate) fn parse(word: &str) -> anyhow::Result<PointArguments> {
         let mut point = PointArguments::default();
+        let forms = "a snapshot's number, `latest`, a revision such as @1200, or a time";
+        let wrong = |error| anyhow!("`{word}` is not {forms}: {error}");
         match word.strip_prefix('@') {
-            Some(revision) => point.revision = Some(revision.parse().with_context(|| format!("`{revision}` is not a revision: write @1200 for the state at revision 1200"))?),
+            Some(number) => {
+                let advice =
+                    || format!("`{number}` is not a revision: write @1200 for revision 1200");
+                point.revision = Some(number.parse().with_context(advice)?);
+            }
             None if word == "now" => {}
             None if word.parse::<Selector>().is_ok() => point.snapshot = Some(word.to_owned()),
-            None => point.time = Some(parse_past_time(word).map_err(|error| anyhow!("`{word}` is not a snapshot's number, `latest`, a revision such as @1200, or a time: {error}"))?),
+            None => point.time = Some(parse_past_time(word).map_err(wrong)?),
         }
         Ok(point)
     }

@@ -330,7 +330,7 @@ fn supply(place: &VaultPlace) -> anyhow::Result<Supply> {
 
 fn confirm_lost(names: &[String]) -> anyhow::Result<()> {
     let answer = ask(&format!(
-        "No answer from {}. A member that is only cut off would go on beside this one.\nIf they are lost, or stopped until they join, type their names:",
+        "No answer from {}. If such a member is only cut off, you will have two clusters.\nIf they are lost, or stopped until they join, type their names:",
         names.join(", ")
     ))?;
     let typed = BTreeSet::from_iter(answer.split([',', ' ']).filter(|it| !it.is_empty()));

@@ -90,6 +90,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
         selected.notes.extend(member.warnings.iter().cloned());
         let state = StateReader::open(&mut vault, &selected).await?;
         let mut place = Place::inspect(&member.data_dir)?;
+        place.check_level()?;
         if let Some(wal_dir) = &member.wal_dir {
             place = place.with_log_dir(wal_dir)?;
         }

@@ -40,7 +40,7 @@ pub(crate) fn run_if_requested() -> Option<ExitCode> {
 
 /// Executes this program again in the same process with the same arguments and [`PURGE_DELAY`] set.
 /// Returns if the variable is set already or the program cannot be executed. See
-/// docs/internals/decisions/0006.
+/// docs/internals/decisions/0006-freed-memory-goes-back.md.
 pub(super) fn restart_with_purge_delay(ms: u32) {
     let mut arguments = std::env::args_os();
     let (None, Some(own_name), Ok(program)) =
@@ -59,7 +59,7 @@ pub(super) fn restart_with_purge_delay(ms: u32) {
 
 /// Lets an idle server return the memory that a load needed. The allocator returns old pages only
 /// when it frees others, so a thread frees some from time to time. See
-/// docs/internals/decisions/0006.
+/// docs/internals/decisions/0006-freed-memory-goes-back.md.
 pub(super) fn keep_returning_memory() {
     let free_some = || loop {
         std::thread::sleep(PURGE_INTERVAL);

@@ -13,6 +13,7 @@ use holdfast_agent::Config;
 use holdfast_agent::config::detect::{detect, quoted};
 use holdfast_agent::config::{credentials, machine};
 use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
+use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
 use holdfast_restore::control_plane::files::{
@@ -31,6 +32,7 @@ use holdfast_vault::{Vault, VaultOptions};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use tokio::runtime::Runtime;
 
 /// The folder of the file that lets the agent's unit write to a vault in a directory.
 const DROP_INS: &str = "/etc/systemd/system/holdfast-agent.service.d";
@@ -229,13 +231,30 @@ pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
     let sheet = arguments.sheet.clone().or(default).map(|path| absolute(&path));
     let sheet = sheet.map(|path| sheet::write(&path, &config, &vault, now_ms())).transpose()?;
 
+    let started = start(&config, &mut vault, &agent, &runtime);
+    // The sheet holds the key, whether or not the agent runs.
+    sheet.iter().for_each(|text| outln!("\n{text}"));
+    started
+}
+
+/// Takes a backup, tests it, and starts the agent.
+fn start(
+    config: &Config,
+    vault: &mut Vault,
+    agent: &Agent,
+    runtime: &Runtime,
+) -> anyhow::Result<ExitCode> {
+    // An agent from an earlier attempt may run with a configuration that has been corrected since.
+    let reload = Request::Reload { file: config.path.clone() };
+    if let Ok(Answer::Refused(reason)) = runtime.block_on(ask(&config.state_directory, &reload)) {
+        errln!("Warning: the running agent keeps its earlier configuration: {reason}");
+    }
     super::agent::once(config.clone(), false)?;
     runtime.block_on(async {
-        prove(&config, &mut vault).await?;
+        prove(config, vault).await?;
         agent.start().await?;
         agent.back_up(false).await.context("the agent is enabled, but takes no backups")
     })?;
     outln!("The agent runs, and has taken a snapshot of its own.");
-    sheet.iter().for_each(|text| outln!("\n{text}"));
     Ok(ExitCode::SUCCESS)
 }

@@ -85,7 +85,13 @@ pub(super) fn rows(mut text: &str, width: usize) -> Vec<String> {
     let mut rows: Vec<String> = Vec::new();
     while !text.is_empty() {
         let phrase = text.trim_start_matches(' ');
-        let (spaced, rest) = text.split_at(text.len() - phrase.len() + phrase_length(phrase));
+        // Within a sentence, another program's name may be an ordinary word.
+        let introductions = [":", ";", "run", "with"];
+        let may_begin = phrase.starts_with("holdfast ")
+            || rows.last().is_none_or(|row| introductions.iter().any(|end| row.ends_with(end)));
+        let length =
+            if may_begin && is_command(phrase) { phrase.len() } else { phrase_length(phrase) };
+        let (spaced, rest) = text.split_at(text.len() - phrase.len() + length);
         match rows.last_mut() {
             Some(row) if row.width() + spaced.width() <= width => row.push_str(spaced),
             _ => rows.push(spaced.trim_start_matches(' ').to_owned()),
@@ -95,15 +101,17 @@ pub(super) fn rows(mut text: &str, width: usize) -> Vec<String> {
     rows
 }
 
+fn is_command(text: &str) -> bool {
+    let Some((word, rest)) = text.split_once(' ') else { return false };
+    let is_server = ["etcd", "k3s", "rke2"].contains(&word)
+        && (rest.starts_with("--") || rest.starts_with("server --"));
+    PROGRAMS.contains(&word) || is_server || word.starts_with("--") && word.contains('=')
+}
+
 /// The bytes at the start of `text` that must stay in one row.
 fn phrase_length(text: &str) -> usize {
     let word_end = |from: usize| text[from..].find(' ').map_or(text.len(), |at| from + at);
     let Some((word, rest)) = text.split_once(' ') else { return text.len() };
-    let is_server = ["etcd", "k3s", "rke2"].contains(&word)
-        && (rest.starts_with("--") || rest.starts_with("server --"));
-    if PROGRAMS.contains(&word) || is_server || word.starts_with("--") && word.contains('=') {
-        return text.len();
-    }
     if let Some(open) = word.find(['`', '"'])
         && let Some(length) = text[open + 1..].find(&word[open..=open])
     {
@@ -137,7 +145,7 @@ mod tests {
             "\"2 hours ago\"",
             "etcd --name 'ü  b' --data-dir /var/lib/etcd",
         ];
-        let line = format!("  größe  {}", whole.join(" and 名前 "));
+        let line = format!("  größe  {}", whole.join(" and 名前: "));
         for width in 0..200 {
             let wrapped = wrap(&line, width);
             assert!(whole.iter().all(|part| wrapped.contains(part)), "{wrapped}");

@@ -4,7 +4,7 @@ use crate::daemon::logged::{active, prepare, put, write};
 use crate::daemon::running::{Agent, configure};
 use crate::tutorial::on_terminal;
 use holdfast_peers::any_etcd;
-use holdfast_tests::etcd::{Etcd, Options};
+use holdfast_tests::etcd::{Cluster, Etcd, Options};
 use holdfast_tests::pki::Pki;
 use holdfast_tests::site::Site;
 use holdfast_tests::workload::until;
@@ -174,6 +174,10 @@ async fn every_reader_takes_a_file_and_fits_the_terminal() {
     }
     let data = user.site.path("data");
     let restored = Etcd::start_with(Options::new(any_etcd()).with_data_dir(&data)).await;
+    for near in [".", "data/member"] {
+        let line = "restore --file s.db --name a --peer-url http://127.0.0.1:2380 --dry-run";
+        user.expect(&format!("{line} --data-dir {near}"), 1, "one level away");
+    }
     User::of(&restored).expect("ctl --dial-timeout 1m --command-timeout 1m get /colour", 0, "new-");
 
     user.expect(&format!("backup {TO} --init --name dc01"), 0, "");
@@ -186,4 +190,18 @@ async fn every_reader_takes_a_file_and_fits_the_terminal() {
         assert!(text.len() > 200 && !text.lines().any(is_wide), "{text}");
         assert!(user.expect(&line, 0, "").lines().any(is_wide), "{line}");
     }
+}
+
+#[tokio::test]
+async fn a_backup_of_a_member_without_a_quorum_is_not_called_current() {
+    let mut cluster = Cluster::start(Options::new(any_etcd()), 2).await;
+    let user = User::of(&cluster.members[0]);
+    write(&cluster.client(), [put("a", "", 0)]).await;
+    cluster.members[1].kill().await;
+    user.expect(&format!("backup {TO} --init"), 0, "had no quorum");
+    user.expect(&format!("status {FROM}"), 1, "had no quorum");
+    cluster.members[1].boot().await;
+    cluster.members[0].wait_ready().await;
+    user.expect(&format!("backup {TO}"), 0, "");
+    user.expect(&format!("status {FROM}"), 0, "");
 }

@@ -191,8 +191,8 @@ impl Health<'_> {
 
     fn describe_failures(&self) -> String {
         match (self.state.failures, one_line(&self.state.last_error)) {
-            (1, error) => format!("the last round failed: {error}"),
-            (count, error) => format!("the last {count} rounds failed; the latest error: {error}"),
+            (1, error) => format!("the last backup failed: {error}"),
+            (count, error) => format!("the last {count} backups failed; the latest error: {error}"),
         }
     }
 
@@ -384,12 +384,12 @@ mod tests {
         };
         assert!(reported(&state, 1, 0).is_empty());
         (state.failures, state.last_error) = (1, "no route".into());
-        assert_eq!(reported(&state, 1, 1), ["the last round failed: no route"]);
+        assert_eq!(reported(&state, 1, 1), ["the last backup failed: no route"]);
         assert!(reported(&state, 1, 2).is_empty());
         state.failures = 2;
         assert_eq!(
             reported(&state, 1, 2),
-            ["the last 2 rounds failed; the latest error: no route"]
+            ["the last 2 backups failed; the latest error: no route"]
         );
         assert_eq!(reported(&state, 1_000, 2).len(), 1, "late rounds are one problem");
     }

@@ -107,16 +107,7 @@ impl Round<'_> {
         found.evidence.difference = match history::admit(&found.evidence, doubts) {
             Admission::Continue => None,
             Admission::Suspect => {
-                let text = format!(
-                    "it is not known whether etcd has lost its data: it has fewer than half of the \
-                     keys of revision {}, and has compacted its history. If that is not intended, \
-                     restore that revision; snapshot {number} is kept",
-                    found.evidence.base.revision
-                );
-                let kept_ms = millis(self.config.agent_policy().retention.lineages);
-                let until_ms = self.now_ms.saturating_add(kept_ms);
-                vault.hold(number, "etcd may have lost its data", until_ms).await?;
-                alarms.push(Alarm::new(AlarmId::SnapshotFinding, text));
+                self.suspect_loss(vault, (number, found.evidence.base.revision), alarms).await?;
                 None
             }
             Admission::Refuse(reason) => {
@@ -128,6 +119,25 @@ impl Round<'_> {
             Admission::Differs(reason) => Some(reason),
         };
         Ok(Some(found))
+    }
+
+    /// Keeps the snapshot from before a possible loss of data, and raises an alarm.
+    pub(super) async fn suspect_loss(
+        &self,
+        vault: &mut Vault,
+        (number, revision): (u64, i64),
+        alarms: &mut Vec<Alarm>,
+    ) -> Result<(), RoundError> {
+        let text = format!(
+            "it is not known whether etcd has lost its data: it has fewer than half of the keys of \
+             revision {revision}, and has compacted its history. If that is not intended, restore \
+             that revision; snapshot {number} is kept"
+        );
+        let kept_ms = millis(self.config.agent_policy().retention.lineages);
+        let until_ms = self.now_ms.saturating_add(kept_ms);
+        vault.hold(number, "etcd may have lost its data", until_ms).await?;
+        alarms.push(Alarm::new(AlarmId::SnapshotFinding, text));
+        Ok(())
     }
 }
 

@@ -14,6 +14,9 @@ use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
 
+const NO_QUORUM: &str = "the member had no quorum during the last backup, so the cluster may have \
+                         newer data; list all members as endpoints, and back up again";
+
 type Verdicts = Vec<((i64, i64), Verdict)>;
 
 impl Round<'_> {
@@ -27,12 +30,19 @@ impl Round<'_> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
         let mut alarms =
             Vec::from_iter(taken.alarm.map(|text| Alarm::new(AlarmId::CorruptCluster, text)));
+        let base = vault.chain().catalogue().latest().map(|base| (base.number, base.revision));
         let outcome = self.timed("write", self.write(vault, taken, &options, &mut alarms)).await?;
         let (mut entry, mut summary) = committed_entry(vault, &taken.choice, outcome)?;
         let (mut hash_equal, mut verdicts) = (None, Vec::new());
         let (first, lost) =
             (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
         if let Some(summary) = &summary {
+            // The revision log has seen the keys go, and an alarm may have kept the base already.
+            let is_explained = matches!(taken.content, Content::Log(_))
+                || alarms.iter().any(|alarm| alarm.id == AlarmId::SnapshotFinding);
+            if let Some(base) = base.filter(|_| summary.counts.has_other_keys() && !is_explained) {
+                self.suspect_loss(vault, base, &mut alarms).await?;
+            }
             hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
             verdicts = self.decide_contested(vault, taken, summary).await;
         }
@@ -71,6 +81,8 @@ impl Round<'_> {
             state.follow(mark(vault, &taken.choice.status));
             state.unrelated = None;
         }
+        let mut warnings = Vec::from_iter(v2::warning(v2_keys, &state.round_warnings));
+        warnings.extend((!taken.linearizable).then(|| NO_QUORUM.to_owned()));
         let report = RoundReport {
             entry,
             stored: summary.is_some(),
@@ -79,7 +91,7 @@ impl Round<'_> {
             endpoint: taken.choice.endpoint.clone(),
             hash_equal,
             alarms,
-            warnings: Vec::from_iter(v2::warning(v2_keys, &state.round_warnings)),
+            warnings,
             verdicts,
             lost: lost.unwrap_or_default(),
         };

@@ -70,7 +70,7 @@ fn all_reasons_are_listed() {
     );
     assert_eq!(reasons(&decisions, 28), ["last 3 of 24"]);
     assert_eq!(reasons(&decisions, 1), ["pinned: audit"]);
-    assert_eq!(reasons(&decisions, 5), ["newest proven at level 6"]);
+    assert_eq!(reasons(&decisions, 5), ["newest proven at level 6 (etcd starts)"]);
     assert_eq!(
         reasons(&decisions, 2),
         [

@@ -119,7 +119,7 @@ pub struct Decision {
 pub enum Refusal {
     /// These members must be confirmed as lost.
     #[error(
-        "no answer from {}. A member that is only cut off would go on beside this one. If they can \
+        "no answer from {}. If such a member is only cut off, you will have two clusters. If they can \
          come back with their data, start them. If they are lost, or stopped until they join, say \
          so: --lost {}",
         details.join("; "), names.join(",")

@@ -9,6 +9,7 @@ use clap::Args;
 use holdfast_agent::Config;
 use holdfast_restore::plan::shell_line;
 use holdfast_vault::store::Address;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -39,7 +40,7 @@ pub(super) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let is_printed = file == Path::new("-");
     let is_for_unit = std::path::absolute(file)? == Path::new(DEFAULT_CONFIG);
     let vault = draft.for_one_backup()?.vault;
-    if !is_for_unit && !is_printed {
+    if !(is_for_unit || is_printed && is_root) {
         let subject = format!("agent {} {}", vault.url, vault.cluster_id.unwrap_or_default());
         draft.top.set_path("stateDirectory", Some(&user_state_directory(&subject)?))?;
     }
@@ -52,7 +53,7 @@ pub(super) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     write_new(file, &text)?;
     outln!("Wrote {}. Take a first backup, and then start the agent:", file.display());
     if is_for_unit {
-        outln!("  holdfast backup --init\n  systemctl enable --now holdfast-agent");
+        outln!("  holdfast backup --init\n  holdfast setup");
         warn_of_unit_limits(&config)?;
     } else {
         let flag = shell_line(&["--config".to_owned(), file.display().to_string()]);
@@ -66,6 +67,13 @@ fn warn_of_unit_limits(Config { etcd, vault, .. }: &Config) -> anyhow::Result<()
     let is_below = |path: &Path, tops: &[&str]| tops.iter().any(|top| path.starts_with(top));
     let files = [&etcd.ca_file, &etcd.cert_file, &etcd.key_file, &etcd.password_file];
     let mut paths = Vec::from_iter(files.into_iter().chain([&vault.encryption_config]).flatten());
+    for path in paths.iter().filter(|path| is_closed_to_unit(path)) {
+        errln!(
+            "Warning: the agent's unit cannot read {}, because only another user may. Make a copy \
+             that belongs to root, and correct the configuration.",
+            path.display()
+        );
+    }
     let address = vault.address()?;
     match &address {
         Address::Local(folder) if is_below(folder, &HIDDEN) => paths.push(folder),
@@ -85,4 +93,12 @@ fn warn_of_unit_limits(Config { etcd, vault, .. }: &Config) -> anyhow::Result<()
         );
     }
     Ok(())
+}
+
+/// The unit runs as root, but without the capability to ignore permissions.
+fn is_closed_to_unit(path: &Path) -> bool {
+    path.ancestors().filter_map(|part| part.metadata().ok()).any(|part| {
+        let rights = if part.gid() == 0 { part.mode() >> 3 } else { part.mode() };
+        part.uid() != 0 && rights & if part.is_dir() { 0o1 } else { 0o4 } == 0
+    })
 }

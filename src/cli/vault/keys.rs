@@ -31,8 +31,14 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         needs.add_replica(&replica.address, read, &uses);
     }
     let others = OtherNeeds::of_clusters(&place.place, &vault, &uses).await?;
-    let mut table =
-        Table::new(&["provider", "key id", "opens", "only it opens", "data encrypted with it", ""]);
+    let mut table = Table::new(&[
+        "provider",
+        "key id",
+        "opens",
+        "only it opens",
+        "data encrypted with it",
+        "status",
+    ]);
     for line in uses {
         let provider = match (&*line.provider_kind, &*line.provider_name) {
             (kind, "") => kind.to_owned(),

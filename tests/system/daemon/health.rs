@@ -232,7 +232,11 @@ async fn a_failed_drill_outlasts_its_report_and_a_page_without_keys_is_not_green
     let (etcd, site) = cluster().await;
     let flags = cause(Fault::KeyFile, &etcd, &site).await;
     let simple = format!("drill --report {}", site.path("page.html").display());
-    assert!(printed(&site, &simple).await.contains("L6, BUT it could not decrypt 1 value"));
+    assert!(
+        printed(&site, &simple)
+            .await
+            .contains("L6 (etcd starts), BUT it could not decrypt 1 value")
+    );
     assert!(std::fs::read_to_string(site.path("page.html")).unwrap().contains("verdict unknown"));
     assert!(!on_vault(&site, &format!("drill{flags}")).await.succeeded);
     let mut vault = super::trust::open(&site, None).await;

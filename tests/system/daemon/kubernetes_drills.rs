@@ -152,7 +152,7 @@ async fn a_real_cluster_passes_l7_with_its_keys_and_fails_with_a_file_that_lacks
         assert_says(&report["failure"], reason);
     }
     let text = site.succeed(&site.on_vault(&["drill"])).await.out;
-    assert!(text.contains("verified up to L7, without an API server"), "{text}");
+    assert!(text.contains("verified up to L7 (objects readable), without an API server"), "{text}");
 
     site.assert_not_printed(&[b"VRsWi8cgPRUCW6DrAMlZdD1Dtl9QRTBs8V0J"]);
 }
@@ -249,7 +249,11 @@ async fn the_page_tells_each_result_and_keeps_names_as_text() {
     let path = site.path("report.html").display().to_string();
     let page = || std::fs::read_to_string(&path).unwrap();
     drill(&site, &["--report", &path]).await;
-    assert!(page().contains("Passed: verified up to L7, without an API server"), "{}", page());
+    assert!(
+        page().contains("Passed: verified up to L7 (objects readable), without an API server"),
+        "{}",
+        page()
+    );
 
     let sealed = format!("k8s:enc:aescbc:v1:{HOSTILE}:x");
     let secret = put(&format!("/own/secrets/a/{HOSTILE}"), &sealed, 0);

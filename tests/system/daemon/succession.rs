@@ -435,3 +435,17 @@ async fn refused_copies_stay_refused_while_production_pauses() {
     active(&site).await.stored(put_each(&production, &["again"]).await).await;
     assert_eq!(printed(&site, "ls").await, "again\nfirst\n");
 }
+
+#[tokio::test]
+async fn a_wiped_cluster_with_as_many_other_keys_does_not_displace_the_last_good_snapshot() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    let keys = |name| (0..30).map(move |at| put(&format!("{name}{at}"), "", 0));
+    write(&etcd.client(), keys("old")).await;
+    prepare_empty(&site, &etcd).await;
+    wipe(&mut etcd, &site).await;
+    put_each(&etcd, &["busy"; 30]).await;
+    contents::compact(&etcd.client(), write(&etcd.client(), keys("new")).await).await.unwrap();
+    assert!(site.back_up().await.out.contains("whether etcd has lost its data"));
+    printed(&site, "vault prune --keep-last 1").await;
+    assert!(printed(&site, "ls --snapshot 2").await.contains("old29"));
+}

@@ -244,7 +244,7 @@ impl Access {
     /// that this process created are not included.
     pub fn opened_by(&self) -> Vec<String> {
         let list = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        list.iter().map(|(seed, (kind, key))| format!("{kind} key {seed} by {key}")).collect()
+        list.iter().map(|(seed, (kind, key))| format!("{kind} seed {seed} by {key}")).collect()
     }
 
     /// The vault and cluster that the seeds belong to.

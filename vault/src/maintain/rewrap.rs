@@ -219,7 +219,7 @@ impl Vault {
         is_lacking.then(|| {
             format!(
                 "some data is not wrapped for the recovery key {}.{vaults} Set `vault.recoveryRecipient` \
-                 on every node to the key whose paper you have, restart the agents, and run \
+                 on every node to the key whose paper you have, reload the agents, and run \
                  `holdfast vault rewrap --config FILE`",
                 key_id.escape_debug()
             )

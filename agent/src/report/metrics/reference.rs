@@ -7,8 +7,8 @@ use std::time::Duration;
 
 const INTRODUCTION: &str = "# Metrics
 
-The agent serves these at `/metrics`. Timestamps are seconds since 1970. Names that end in `_total` \
-are counters, which start at 0 with each process. The others are gauges, and most of them keep \
+The agent serves these at `/metrics`. Timestamps are seconds since 1970. Names that end in \
+`_total` are counters, which start at 0 with each process. Most of the gauges keep \
 their values over a restart. A value that is not known yet has no sample. If a backup is overdue \
 and there is none, its timestamp is 0.
 

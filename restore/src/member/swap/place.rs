@@ -76,6 +76,24 @@ impl Place {
         })
     }
 
+    /// Fails for a directory just above or below a member's data directory, such as Debian's
+    /// /var/lib/etcd. A restore would move that member away, even while it runs.
+    ///
+    /// # Errors
+    /// [`SwapError::Path`].
+    pub fn check_level(&self) -> Result<(), SwapError> {
+        let has_member = |dir: &PathBuf| exists(&dir.join("member/snap/db"));
+        let below = fs::read_dir(&self.data_dir).into_iter().flatten().flatten();
+        let above = self.data_dir.ends_with("member").then(|| self.data_dir.with_file_name(""));
+        let mut near = below.map(|entry| entry.path()).chain(above);
+        if !has_member(&self.data_dir) && near.any(|dir| has_member(&dir)) {
+            let reason = "an etcd has its data one level away from it; give the directory that \
+                          contains `member`, or an empty one";
+            return Err(SwapError::Path { path: self.data_dir.clone(), reason });
+        }
+        Ok(())
+    }
+
     /// Sets the directory of the write-ahead log (`etcd --wal-dir`).
     ///
     /// # Errors

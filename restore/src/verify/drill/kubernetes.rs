@@ -136,8 +136,9 @@ impl DrillRun<'_> {
         {
             let skipped = self.given.api_server.as_ref().map(|_| ", and no API server was started");
             self.note(&format!(
-                "L7 (objects readable) is not proven{}: {obstacle}",
-                skipped.unwrap_or_default()
+                "L7 is not proven{}: {obstacle} {}",
+                skipped.unwrap_or_default(),
+                holdfast_policies::level::legend(7)
             ));
             return Ok(());
         }

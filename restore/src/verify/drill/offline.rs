@@ -120,7 +120,7 @@ impl DrillRun<'_> {
                 );
             }
             None => self.note(
-                "L4 (revision log complete) does not apply: the log adds nothing to this state",
+                "L4 does not apply: the revision log adds nothing to this state (L4 checks that log)",
             ),
         }
         Ok(())
@@ -156,10 +156,10 @@ impl DrillRun<'_> {
                 &format!("{:08x} at revision {}, equal to the source's", one.hash, one.revision),
             ),
             None if self.report.file.is_some() => {
-                self.note("L5 (data equals etcd's) does not apply: a file has no HashKV of its cluster to compare with");
+                self.note("L5 does not apply: a file has no HashKV of its cluster to compare with (L5 compares HashKV)");
             }
             None => self.note(
-                "cannot verify L5 (data equals etcd's), because the source returned no HashKV",
+                "cannot verify L5, because the source returned no HashKV (L5 compares HashKV)",
             ),
         }
         Ok(ours)

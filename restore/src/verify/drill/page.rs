@@ -4,7 +4,7 @@
 mod markup;
 mod pictures;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, assess};
@@ -158,8 +158,7 @@ fn summary(out: &mut Markup, report: &DrillReport, history: &History) {
         fact("Data", &format!("{size}, {}, {compared}", text::count(records, "record")));
         fact("Server", &report.server);
     }
-    let keys = report.opened_by.iter().map(|it| it.split_once(" by ").map_or(&**it, |it| it.1));
-    BTreeSet::from_iter(keys).iter().for_each(|key| fact("Opened with", key));
+    report.keys_used().iter().for_each(|key| fact("Opened with", key));
     if let Some(coverage) = &report.control_plane {
         fact("Control plane", &coverage.summary());
         coverage.expiry(report.finished_ms).iter().for_each(|it| fact("Certificates", it));

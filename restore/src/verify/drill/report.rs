@@ -1,5 +1,6 @@
 //! The result of a drill, as text, JSON and protobuf message.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use holdfast_policies::level::{explained, legend};
@@ -21,7 +22,8 @@ pub(super) const HASH_STEP: &str = "compare HashKV";
 pub(super) const API_SERVER_STEP: &str = "API server";
 
 /// The note for a file without a SHA-256.
-pub const NO_CHECKSUM: &str = "L1 and L2 (checksums match, data decrypts) do not apply: the file has no SHA-256, so a changed value would not be noticed";
+pub const NO_CHECKSUM: &str = "L1 and L2 do not apply: the file has no SHA-256, so a changed value would not be noticed \
+     (these levels compare checksums)";
 
 /// Verification levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -164,6 +166,12 @@ impl DrillReport {
         self.notes.iter().any(|note| note.kind() == NoteKind::NoChecksum)
     }
 
+    /// The keys of the key file that have opened the backup.
+    pub(super) fn keys_used(&self) -> BTreeSet<&str> {
+        let lines = self.opened_by.iter();
+        lines.map(|line| line.split_once(" by ").map_or(&**line, |(_, key)| key)).collect()
+    }
+
     pub(super) fn has_step(&self, name: &str) -> bool {
         self.steps.iter().any(|step| step.name == name)
     }
@@ -251,7 +259,7 @@ impl fmt::Display for DrillReport {
             self.sampled,
             self.server
         )?;
-        self.opened_by.iter().try_for_each(|opened| writeln!(f, "  opened with: {opened}"))?;
+        self.keys_used().iter().try_for_each(|opened| writeln!(f, "  opened with: {opened}"))?;
         if let Some(objects) = self.kubernetes.as_ref().filter(|it| !it.kinds.is_empty()) {
             let mut kinds = Vec::from_iter(&objects.kinds);
             kinds.sort_by_key(|(_, count)| std::cmp::Reverse(**count));

@@ -59,7 +59,7 @@ impl DigestKey {
         DigestKey(hmac::Key::new(hmac::HMAC_SHA256, bytes))
     }
 
-    /// The digest of a record, as stored in a vault's index (docs/internals/format.md, "segment index").
+    /// The digest of a record, as in a vault's index (docs/internals/format.md, "segment index").
     pub fn digest(&self, record: &Record<'_>) -> u32 {
         let mut mac = hmac::Context::with_key(&self.0);
         let head = head(record);

@@ -27,7 +27,7 @@ pub(crate) enum Cause {
 }
 
 /// From the tables in docs/reference/messages.md.
-const WORDS: [(Cause, &[&str]); 12] = [
+const WORDS: [(Cause, &[&str]); 13] = [
     (Cause::Emptied, &["this is not the cluster in the vault"]),
     (Cause::Wiped, &["this is not the cluster in the vault"]),
     (Cause::LostFile, &["the vault lacks files of this node"]),
@@ -43,6 +43,7 @@ const WORDS: [(Cause, &[&str]); 12] = [
         &["history differs", "does not continue", "is behind the vault", "another history"],
     ),
     (Cause::Outage, &["cannot follow etcd", "no member can give", "cannot take over the"]),
+    (Cause::Outage, &["check that the member runs", "had no quorum"]),
 ];
 
 /// The causes that a message names.

@@ -228,7 +228,7 @@ async fn a_wrap_with_any_forged_field_does_not_open() {
     let forgeries: [(&str, Forge); 12] = [
         ("another vault", |wrap| wrap.vault_id = vec![1; 16].into()),
         ("another cluster", |wrap| wrap.cluster_id = vec![1; 16].into()),
-        ("another seed", |wrap| wrap.seed_id = vec![1; 16].into()),
+        ("another data key", |wrap| wrap.seed_id = vec![1; 16].into()),
         ("", |wrap| wrap.wrap_id = vec![1; 16].into()),
         ("unknown kind", |wrap| wrap.seed_kind = 0),
         ("", |wrap| wrap.seed_kind = SeedKind::Data as i32),
