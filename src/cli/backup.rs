@@ -3,14 +3,14 @@
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect};
 use super::logging::{self, LogArguments};
 use super::target::{TargetArguments, path_in, user_state_directory};
-use super::{agent, creation, runtime};
-use anyhow::{Context, bail, ensure};
+use super::{agent, creation, describe, runtime};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::LogConfig;
-use holdfast_agent::vaults::{self, VaultPlace};
+use holdfast_agent::vaults::{self, OpenError, VaultPlace};
 use holdfast_vault::ownership::create_private_folders;
-use holdfast_vault::{Vault, VaultOptions};
+use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -54,7 +54,12 @@ pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Re
             config.state_directory.push(vault.access().cluster().to_string());
         }
     }
-    agent::once(config, arguments.take_over)?;
+    // Some errors advise a change in this directory, whose name the user cannot guess.
+    let own = (!config.has_file()).then(|| config.state_directory.clone());
+    agent::once(config, arguments.take_over).map_err(|error| match own {
+        Some(path) => anyhow!("{} (state directory: {})", describe(&error), path.display()),
+        None => error,
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -108,7 +113,15 @@ impl BackupArguments {
                 file.display()
             );
         }
-        let vault = vaults::open(config, &connect(), None).await?;
+        let vault = match vaults::open(config, &connect(), None).await {
+            // An interrupted --init leaves a vault without a cluster, which a second one completes.
+            Err(OpenError::Vault(error @ VaultError::Cluster { .. }))
+                if self.init && !config.state_directory.exists() =>
+            {
+                return self.create(config).await.map_err(|_| error.into());
+            }
+            opened => opened?,
+        };
         ensure!(
             config.has_file() || !vault.store().exists(&vault.access().names().replica()).await?,
             "{address} is a replica, and a backup to it would end its updates; give the vault itself"

@@ -35,8 +35,8 @@ pub(super) async fn lacks_vault(config: &Config) -> anyhow::Result<bool> {
     let place = VaultPlace::keyless(&config.vault, &connect())?;
     let is_new =
         place.address.is_missing_folder() || !place.store(false)?.exists(ROOT_NAME).await?;
-    let has_backed_up =
-        AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
+    let has_backed_up = config.has_file()
+        && AgentState::load(&config.state_directory).is_ok_and(|it| it.witness.is_some());
     ensure!(
         !is_new || !has_backed_up,
         "{} has no vault, but this node has backed up before: see docs/runbooks/stolen-credentials.md, or remove agent.json in {} to begin anew",

@@ -13,6 +13,8 @@ use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 const HEADING: &str = "Connection to etcd, with --to (also from ETCDCTL_* variables)";
+/// The longest time limit that a backup takes.
+const MAX_SECONDS: u128 = 4 * 3600;
 /// Where distributions keep the CAs that they trust.
 const SYSTEM_CAS: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -37,7 +39,7 @@ pub(super) struct EtcdctlArguments {
     /// Time limit for connecting [default: 5s]
     #[arg(long, value_name = "DURATION")]
     dial_timeout: Option<String>,
-    /// Time limit for receiving the snapshot [default: 1h]
+    /// Time limit for receiving the snapshot, at most 4h [default: 1h]
     #[arg(long, value_name = "DURATION")]
     command_timeout: Option<String>,
     /// Accept any server certificate
@@ -51,6 +53,10 @@ pub(super) struct EtcdctlArguments {
     _keepalive: Vec<String>,
     #[arg(long, hide = true)]
     discovery_srv: Option<String>,
+    #[arg(long = "debug", hide = true, num_args = 0..=1, require_equals = true)]
+    _debug: Option<String>,
+    #[arg(short = 'w', long = "write-out", hide = true)]
+    _write_out: Option<String>,
 }
 
 fn needing_to(flag: Arg) -> Arg {
@@ -81,7 +87,7 @@ fn seconds(given: Option<&String>, flag: &str) -> anyhow::Result<Option<String>>
     let time = text.parse().ok().filter(SignedDuration::is_positive).with_context(|| {
         format!("--{flag}, or its variable, is {text:?}: write a duration such as 30s")
     })?;
-    Ok(Some(format!("{}s", time.unsigned_abs().as_millis().div_ceil(1000))))
+    Ok(Some(format!("{}s", time.unsigned_abs().as_millis().div_ceil(1000).min(MAX_SECONDS))))
 }
 
 fn system_cas() -> anyhow::Result<PathBuf> {

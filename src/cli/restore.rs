@@ -107,6 +107,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
             RestorePlan::make(&snapshot, &request(arguments, member, &selected).await?, &host)?;
         outln!("{plan}\n");
         if arguments.plan_only {
+            errln!("Nothing was changed. Stop etcd, and run this again without --dry-run.");
             return Ok(ExitCode::SUCCESS);
         }
         let progress = Progress::reading("Restoring", vault.store(), state.reader.fetch_bytes());

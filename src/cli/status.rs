@@ -233,7 +233,7 @@ fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> St
             "NOT ENCRYPTED: anyone who can read the store can read the cluster's secrets",
         );
     }
-    terminal::wrap(&out.text, terminal::table_width().unwrap_or(usize::MAX))
+    terminal::fit(std::io::stdout(), out.text)
 }
 
 fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
@@ -311,6 +311,9 @@ fn next_backup(findings: &Findings, now: i64) -> String {
     };
     let who = format!("by the agent on {}", status.host);
     match status.next_run_ms {
+        _ if status.has_stopped => {
+            format!("none planned: the agent on {} has stopped", status.host)
+        }
         0 => format!("none planned {who}"),
         next if next > now => format!("{} (in {}) {who}", text::time(next), text::span(next - now)),
         next => format!(

@@ -98,7 +98,7 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.render(terminal::table_width()))
+        f.write_str(&self.render(terminal::width(std::io::stdout())))
     }
 }
 

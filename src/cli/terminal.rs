@@ -41,11 +41,6 @@ pub(super) fn width(stream: impl AsFd) -> Option<usize> {
     Some(requested_width().unwrap_or(own))
 }
 
-/// The width for tables, which follow `COLUMNS` in a pipe too, as under `watch`.
-pub(super) fn table_width() -> Option<usize> {
-    width(std::io::stdout()).or_else(requested_width)
-}
-
 /// Wraps `text` if the stream is a terminal.
 pub(crate) fn fit(stream: impl AsFd, text: String) -> String {
     match width(stream) {

@@ -1,6 +1,6 @@
 //! `holdfast backup` and `holdfast config init`, and the commands that a new user runs next.
 
-use crate::daemon::logged::{active, prepare, put, write};
+use crate::daemon::logged::{active, prepare, put, reconfigure, write};
 use crate::daemon::running::{Agent, configure};
 use crate::tutorial::on_terminal;
 use holdfast_peers::any_etcd;
@@ -61,6 +61,12 @@ async fn only_init_creates_a_vault_or_a_key_and_it_overwrites_nothing() {
     user.expect("backup --to new --keys lost.yaml --init", 1, "no new key would open");
     assert!(!path("lost.yaml").exists());
 
+    // As after an --init that was killed.
+    fs::remove_dir_all(path("new/c")).unwrap();
+    user.expect(&format!("{line} --init"), 1, "no cluster");
+    fs::remove_dir_all(path("user")).unwrap();
+    user.expect(&format!("{line} --init --debug --command-timeout 6h"), 0, "Created a vault");
+
     fs::remove_dir_all(path("new")).unwrap();
     user.expect(line, 1, "is no longer at");
     user.expect(&format!("{line} --init"), 0, "Warning: the vault that earlier backups used");
@@ -89,6 +95,9 @@ async fn the_same_tls_flags_give_a_backup_and_a_daemon_that_ignores_variables() 
     user.expect(&format!("backup {flags}"), 1, "certificate");
     user.variables.push(("ETCDCTL_CACERT", pki.ca().display().to_string()));
     user.expect(&format!("backup {flags} --dial-timeout 30500ms --command-timeout=2m"), 0, "");
+
+    let member = "--name a --data-dir data --peer-url http://127.0.0.1:2380";
+    user.expect(&format!("restore {FROM} {member} --dry-run"), 0, "NO TLS");
 
     let init = format!("config init --config agent.yaml {flags}");
     user.expect(&init, 0, "holdfast agent --config agent.yaml");
@@ -139,6 +148,7 @@ async fn a_backup_with_flags_leaves_an_agents_policy_deadlines_and_replica_alone
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         status["agent"]["overdue_ms"].as_i64()
     };
+    reconfigure(&user.site, "recoveryPoint: 1s", "recoveryPoint: 1s\n  window: 3d");
     let agent = active(&user.site).await;
     until("a deadline", || deadline(&user).is_some()).await;
     drop(agent);
@@ -151,6 +161,11 @@ async fn a_backup_with_flags_leaves_an_agents_policy_deadlines_and_replica_alone
     assert!(deadline(&user).is_some());
     let plan = user.expect(&format!("vault prune {FROM} --dry-run"), 0, "the newest 100");
     assert!(!plan.contains("hourly"), "{plan}");
+    user.expect(&format!("config init --config new.yaml {TO}"), 0, "except the newest 100.");
+    assert!(fs::read_to_string(user.site.path("new.yaml")).unwrap().contains("window: \"3d\""));
+
+    reconfigure(&user.site, "[replica]", "[./vault]");
+    user.expect("backup --config agent.yaml", 0, "this is the vault itself");
 }
 
 #[tokio::test]

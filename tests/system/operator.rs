@@ -66,8 +66,6 @@ impl Site {
         ];
         let mut machine = Machine::create(place, &programs);
         for (name, value) in [
-            // A wide terminal, so that messages are not wrapped.
-            ("COLUMNS", "1000"),
             ("AWS_ACCESS_KEY_ID", "AKIAHOLDFASTTEST"),
             ("AWS_SECRET_ACCESS_KEY", "test-secret-of-an-operator"),
             ("AWS_ENDPOINT_URL", STORE),

@@ -396,7 +396,11 @@ impl Daemon {
         match &done.report {
             Some(report) => {
                 let mut summary = RoundSummary::from(report);
-                summary.warnings = self.context.shared.lock().state.warnings();
+                let state = &self.context.shared.lock().state;
+                summary.warnings = state.warnings();
+                for (part, error) in state.alarms.outages() {
+                    summary.warnings.push(format!("the agent still has an alarm: {part}: {error}"));
+                }
                 Answer::Round(Box::new(summary))
             }
             None => Answer::Failed(done.error.clone().unwrap_or_default()),

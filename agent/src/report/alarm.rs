@@ -94,7 +94,7 @@ impl Alarms {
         }
     }
 
-    pub(super) fn outages(&self) -> &BTreeMap<String, String> {
+    pub(crate) fn outages(&self) -> &BTreeMap<String, String> {
         &self.outages
     }
 }

@@ -42,6 +42,8 @@ enum ReplicaError {
     Unavailable(String),
     #[error("there is no vault; {0}")]
     NoVault(String),
+    #[error("this is the vault itself; correct vault.replicas")]
+    SameAddress,
 }
 
 struct Replica<'a> {
@@ -160,6 +162,9 @@ impl Replica<'_> {
         let config = &self.context.config.vault;
         let places = VaultPlace::configured(config, &self.context.connect)?.replicas(config)?;
         let place = &places[self.index];
+        if place.address == config.address()? {
+            return Err(ReplicaError::SameAddress);
+        }
         if place.is_unused_folder() {
             return Err(ReplicaError::NoVault(place.first_copy_advice()));
         }

@@ -394,6 +394,15 @@ impl Findings {
         let unknown = |text| Observation::unknown(Check::Stores, Subject::Cluster, text);
         all.extend(self.proven.is_none().then(|| unknown("no drill has proven a restore yet")));
         all.extend(self.status.is_none().then(|| unknown("it is not known whether an agent runs")));
+        // Agents with an id have an object of their own, by which they are missed.
+        let is_silent =
+            |status: &Status| status.agent == 0 && (1..now_ms).contains(&status.overdue_ms);
+        all.extend(
+            self.status
+                .as_ref()
+                .is_some_and(is_silent)
+                .then(|| unknown("the agent has missed its backups")),
+        );
         let mut verdict = assess(&all, &self.inventory, now_ms);
         verdict.broken.extend(
             self.stores.iter().take(1).flat_map(|own| &own.holdings).flat_map(|own| &own.broken),

@@ -1,13 +1,16 @@
 //! `holdfast config init`: writes the daemon's configuration from the flags of `holdfast backup`.
 
-use crate::cli::access::DEFAULT_CONFIG;
-use crate::cli::creation::write_new;
+use crate::cli::access::{DEFAULT_CONFIG, connect};
+use crate::cli::creation::{lacks_vault, write_new};
 use crate::cli::setup::HIDDEN;
 use crate::cli::target::{TargetArguments, user_state_directory};
+use crate::cli::{describe, runtime};
 use anyhow::ensure;
 use clap::Args;
-use holdfast_agent::Config;
+use holdfast_agent::config::credentials::Credentials;
+use holdfast_agent::{Config, vaults};
 use holdfast_restore::plan::shell_line;
+use holdfast_vault::Vault;
 use holdfast_vault::store::Address;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -39,7 +42,17 @@ pub(super) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let file = arguments.config.as_deref().unwrap_or(usual);
     let is_printed = file == Path::new("-");
     let is_for_unit = std::path::absolute(file)? == Path::new(DEFAULT_CONFIG);
-    let vault = draft.for_one_backup()?.vault;
+    let mut given = draft.for_one_backup()?;
+    given.vault.credentials = Credentials::beside(&file.with_file_name(""));
+    match runtime()?.block_on(existing_vault(&given)) {
+        Ok(vault) => vault.iter().for_each(|vault| draft.keep_policy_of(vault)),
+        Err(error) => errln!(
+            "Warning: if the vault has snapshots already, set `retention` before the first backup. \
+             Its policy cannot be read: {}",
+            describe(&error)
+        ),
+    }
+    let vault = given.vault;
     if !(is_for_unit || is_printed && is_root) {
         let subject = format!("agent {} {}", vault.url, vault.cluster_id.unwrap_or_default());
         draft.top.set_path("stateDirectory", Some(&user_state_directory(&subject)?))?;
@@ -51,7 +64,9 @@ pub(super) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     write_new(file, &text)?;
-    outln!("Wrote {}. Take a first backup, and then start the agent:", file.display());
+    let (name, kept) = (file.display(), config.agent_policy().retention);
+    outln!("Wrote {name}. With it, a backup deletes all snapshots except {kept}.");
+    outln!("Take a first backup, and then start the agent:");
     if is_for_unit {
         outln!("  holdfast backup --init\n  holdfast setup");
         warn_of_unit_limits(&config)?;
@@ -60,6 +75,15 @@ pub(super) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         outln!("  holdfast backup --init {flag}\n  holdfast agent {flag}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Without a key file, the vault is yet to be created.
+async fn existing_vault(config: &Config) -> anyhow::Result<Option<Vault>> {
+    let has_keys = config.vault.encryption_config.as_deref().is_some_and(Path::exists);
+    if !has_keys || lacks_vault(config).await? {
+        return Ok(None);
+    }
+    Ok(Some(vaults::open(config, &connect(), None).await?))
 }
 
 /// Says what works in this shell, but will not work under holdfast-agent.service.

@@ -103,6 +103,17 @@ pub(super) fn warnings(
                 .to_owned(),
         );
     }
+    let has_tls = |urls: &[String]| urls.iter().any(|url| url.starts_with("https://"));
+    let own =
+        if request.client_urls.is_empty() { &request.peer_urls } else { &request.client_urls };
+    if facts.members.iter().any(|old| has_tls(&old.client_urls)) && !has_tls(own) {
+        notes.push(
+            "the source served its clients with TLS, but the printed start command has NO TLS and \
+             asks for no certificates: start etcd with its old settings, or give --client-url \
+             with https:// and the certificates"
+                .to_owned(),
+        );
+    }
     if request.token.is_some() {
         notes.push(
             "if this cluster token was used before, old members could rejoin and corrupt the data"
