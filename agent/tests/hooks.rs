@@ -64,7 +64,7 @@ async fn a_webhook_gets_each_change_once_also_over_restarts() {
     let (head, body) = (&call.head, call.json());
     assert!(head.starts_with("POST /hooks/secret-path ") && head.contains("Bearer t0k"), "{head}");
     assert_eq!((body["state"].as_str(), body["snapshot"].is_null()), (Some("failing"), true));
-    assert!(body["problems"][0].as_str().unwrap().contains("round"), "{body}");
+    assert!(body["problems"][0].as_str().unwrap().contains("backup"), "{body}");
     assert_eq!(body["vault"], site.url());
 
     // A restart is not reported. A member that works again ends the failures.
