@@ -275,7 +275,8 @@ pub async fn over_the_network(config: &Config, connect: &ConnectKms, token: &str
             _ => None,
         });
         for service in services {
-            let check = format!("KMS {}", service.name);
+            // Scripts select a finding in the JSON by this name.
+            let check = format!("key service {}", service.name);
             findings.push(match connect(service).status().await {
                 Ok(status) if status.healthz == "ok" => {
                     Finding::pass(check, format!("ok, key id {}", status.key_id))
