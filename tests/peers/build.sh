@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds the upstream programs that the tests compare Holdfast with, into one folder. All sources come
 # from the Go module proxy; for some large programs a build from conda-forge is tried first.
+# Only etcd-3.4 (with etcdctl-3.4) is unpacked from Debian 12's packages, which apt-get must offer.
 #
 #   tests/peers/build.sh              all that the tests need (make peers)
 #   tests/peers/build.sh etcd-3.6     only the named ones
 #
-# Names: etcd-3.5 etcd-3.6 etcd-3.7 (each builds etcd-X, etcdctl-X, etcdutl-X), bbolt, bolt-peer,
+# Names: etcd-3.4, etcd-3.5 etcd-3.6 etcd-3.7 (each builds etcd-X, etcdctl-X, etcdutl-X), bbolt, bolt-peer,
 # versitygw, minio, azurite (from npm), kms-plugin-ref, raft-scripts, raft-testdata (a folder: the text files of upstream's
 # raft tests), k8s-fixtures (a folder: the test data of k8s.io/api for each supported release).
 # Built only when named: etcd-suites (a folder: upstream's own test programs and their
@@ -27,7 +28,7 @@ mkdir -p "$peers/.stamps"
 peers=$(cd "$peers" && pwd)
 
 declare -A version=(
-  [etcd-3.5]=v3.5.35 [etcd-3.6]=v3.6.16 [etcd-3.7]=v3.7.3
+  [etcd-3.4]=3.4.23 [etcd-3.5]=v3.5.35 [etcd-3.6]=v3.6.16 [etcd-3.7]=v3.7.3
   [bbolt]=v1.4.3 [versitygw]=v1.8.0 [kms-plugin-ref]=1 [raft-testdata]=v3.6.0 [raft-scripts]=1
   [bolt-peer]=1 [etcd-suites]=v3.6.16 [etcd-robustness]=v3.6.16
   [k8s-fixtures]=$(xargs <"$here/../../kube/schema/releases.txt") [kube-controller-manager]=v1.34.4
@@ -43,7 +44,7 @@ declare -A conda_package=(
   [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
   [kube-controller-manager]=kubernetes-server=1.34.3
 )
-order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts k8s-fixtures minio azurite)
+order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts k8s-fixtures minio azurite etcd-3.4)
 
 # Ignore the caller's Go workspace, use no C compiler, and download no other toolchain.
 export GOWORK=off CGO_ENABLED=0 GOTOOLCHAIN=local
@@ -204,6 +205,22 @@ fetch_azurite() { # version
   ln -sf .npm/node_modules/.bin/azurite-blob "$peers/azurite"
 }
 
+# Unpacks Debian's packages without installing them. The package lists are its own, because the
+# machine's may be missing or stale, and only root can update those.
+fetch_debian_etcd() ( # series version
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  cd "$work"
+  mkdir -p lists/partial
+  apt=(apt-get -o "Dir::State::Lists=$work/lists" -o "Dir::Cache=$work")
+  retry "${apt[@]}" update
+  retry "${apt[@]}" download "etcd-server=$2-*" "etcd-client=$2-*" ||
+    { say "apt-get offers no etcd $2; add Debian 12 (bookworm) to its sources"; exit 1; }
+  for package in ./*.deb; do dpkg-deb -x "$package" files; done
+  mv -f files/usr/bin/etcd "$peers/etcd-$1"
+  mv -f files/usr/bin/etcdctl "$peers/etcdctl-$1"
+)
+
 # Fails if the program has to be built after all.
 fetch_from_conda() { # name
   local package=${conda_package[$1]:-} prefix=$peers/.conda/$1
@@ -225,17 +242,19 @@ build() {
   case $name in
     etcd-suites) made=(etcd-suites/common.test etcd-suites/e2e.test) ;;
     etcd-robustness) made=(etcd-robustness/robustness.test) ;;
+    etcd-3.4) made+=(etcdctl-3.4) ;;
     etcd-*) made+=("etcdctl-${name#etcd-}" "etcdutl-${name#etcd-}") ;;
   esac
   # An interrupted build or a full disk leaves empty files, which are built again.
   for file in "${made[@]}"; do [ -s "$peers/$file" ] && [ -x "$peers/$file" ] || whole=no; done
   if [ "$whole" = yes ] && [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then return; fi
-  [ "$name" = cargo-deny ] || command -v go >/dev/null || { say "Go is not installed; it is needed to build upstream's etcd"; exit 1; }
+  [[ $name = cargo-deny || $name = etcd-3.4 ]] || command -v go >/dev/null || { say "Go is not installed; it is needed to build upstream's etcd"; exit 1; }
   say "building $name $wanted"
   rm -f "$stamp"
   fetch_from_conda "$name" || case $name in
     etcd-suites)    in_a_module build_suites "$wanted" ;;
     etcd-robustness) in_a_module build_robustness "$wanted" ;;
+    etcd-3.4)       fetch_debian_etcd 3.4 "$wanted" ;;
     etcd-*)         in_a_module build_etcd "${name#etcd-}" "$wanted" ;;
     benchmark)      in_a_module build_benchmark "$wanted" ;;
     cargo-deny)     build_crate "$name" "$wanted" ;;
