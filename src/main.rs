@@ -11,6 +11,7 @@ mod cli;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+use holdfast_agent::config::sandbox;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -30,7 +31,7 @@ fn main() -> ExitCode {
     match cli::dispatch(arguments) {
         Ok(code) => code,
         Err(error) => {
-            errln!("holdfast: {}", cli::describe(&error));
+            errln!("holdfast: {}", sandbox::explain(cli::describe(&error)));
             ExitCode::FAILURE
         }
     }

@@ -70,17 +70,24 @@ clean_debian() {
   tar -C "$root" -xpf "$kept"
 }
 
+# Runs the script on standard input in the clean Debian.
+in_root() {
+  unshare --mount --net --pid --fork --mount-proc="$root/proc" \
+    sh -c 'ip link set lo up && exec chroot "$0" /bin/bash -euo pipefail -s' "$root"
+}
+
 # The commands of the installed units, as systemd would run them, but one after the other.
 package() {
   say "making the package and a clean Debian"
   etc/packages/debian/build.sh "$work/packages" none
   clean_debian
-  cp "$work"/packages/*.deb "$root/tmp"
+  cp "$work"/packages/*.deb tests/installing/released-agent.service "$root/tmp"
   echo '127.0.0.1 localhost' >"$root/etc/hosts" # debootstrap leaves this to an installer
   find "$root" -xdev | sort >"$work/before"
   say "installing the package, and running the commands of its units"
-  unshare --mount --net --pid --fork --mount-proc="$root/proc" \
-    sh -c 'ip link set lo up && exec chroot "$0" /bin/bash -euo pipefail -s' "$root" <tests/installing/package.sh
+  in_root <tests/installing/package.sh
+  say "installing the package after \`setup\` with the single binary"
+  in_root <tests/installing/single-binary.sh
   find "$root" -xdev | sort >"$work/after"
   # dpkg's own records, and what the commands wrote, stay.
   comm -13 "$work/before" "$work/after" |

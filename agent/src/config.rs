@@ -19,6 +19,7 @@ pub mod machine;
 mod object_lock;
 mod reference;
 mod revision_log;
+pub mod sandbox;
 mod sections;
 mod size;
 mod timings;
@@ -41,6 +42,8 @@ use holdfast_policies::document::{Document, LONGEST_BYTES, read_document};
 use holdfast_policies::retention::RetentionPolicy;
 use holdfast_policies::schedule::Schedule;
 use holdfast_policies::zone::Zone;
+use holdfast_vault::Vault;
+use holdfast_vault::access::Inherited;
 use holdfast_vault::prune::AgentPolicy;
 use sections::defaults;
 use serde::Deserialize;
@@ -121,7 +124,7 @@ pub struct Config {
     /// Stores this node's certificate authorities, manifests and keys; left out: only etcd's data.
     #[serde(default, deserialize_with = "control_plane::present")]
     pub control_plane: Option<ControlPlaneConfig>,
-    /// What to keep; left out: the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly.
+    /// What to keep; left out: what the vault records, see [`Config::policy_for`].
     #[serde(default)]
     pub retention: Option<RetentionPolicy>,
     /// How to delete.
@@ -155,6 +158,12 @@ pub struct Config {
     /// The file itself.
     #[serde(skip)]
     pub path: PathBuf,
+    /// The parts of the retention policy that the file leaves to the vault.
+    #[serde(skip)]
+    pub inherited: Inherited,
+    /// Whether the file leaves the log's window to the vault.
+    #[serde(skip)]
+    pub inherits_window: bool,
 }
 
 impl Config {
@@ -188,6 +197,12 @@ impl Config {
             let path = path.to_owned();
             ConfigError::Contradiction { path, field, reason }
         })?;
+        let lacks = |section, name| document.root.field(section).field(name).scalar().is_none();
+        if config.retention.is_none() {
+            let (zone, grace) = (lacks("schedule", "timeZone"), lacks("prune", "grace"));
+            config.inherited = Inherited { retention: true, zone, grace };
+        }
+        config.inherits_window = lacks("revisionLog", "window");
         path.clone_into(&mut config.path);
         config.resolve(path.parent().unwrap_or_else(|| Path::new("")));
         Ok(config)
@@ -204,7 +219,24 @@ impl Config {
         self.spool.directory.as_deref().unwrap_or(&self.state_directory)
     }
 
-    /// The retention policy, as the agent records it in its commits.
+    /// The retention policy that the agent applies to `vault`, and records in its commits. `None`:
+    /// the recorded policy applies, but cannot be used on this machine.
+    pub fn policy_for(&self, vault: &Vault) -> Option<AgentPolicy> {
+        if self.retention.is_some() {
+            return Some(self.agent_policy());
+        }
+        let (own, recorded) = (self.agent_policy().to_proto(), vault.head().agent_policy.as_ref());
+        AgentPolicy::from_proto(&self.inherited.apply(&own, recorded))
+    }
+
+    /// How far back the agent keeps the revision log of `vault`. A recorded window counts only if
+    /// it is longer than the default, because a single `vault prune --keep-log` records one too.
+    pub fn log_window_ms_for(&self, vault: &Vault) -> Option<i64> {
+        let recorded = vault.head().revision_log.as_ref().filter(|_| self.inherits_window);
+        Some(self.log_window_ms()?.max(recorded.map_or(0, |log| log.window_ms)))
+    }
+
+    /// The retention policy for a vault that records none.
     pub fn agent_policy(&self) -> AgentPolicy {
         AgentPolicy {
             retention: self.retention.clone().unwrap_or_default(),
@@ -223,7 +255,7 @@ impl Config {
         ticks.windows(2).map(|pair| pair[1].duration_since(pair[0]).unsigned_abs()).min()
     }
 
-    /// How far back the revision log is kept, if there is one.
+    /// How far back the revision log is kept, if there is one and the vault records no window.
     pub fn log_window_ms(&self) -> Option<i64> {
         self.revision_log.map(|log| holdfast_policies::duration::millis(log.window))
     }

@@ -2,6 +2,7 @@
 //! loop carries that out. The revision log and the replicas run beside the jobs.
 
 mod background;
+pub mod checks;
 pub mod cycle;
 pub mod drill;
 pub mod jobs;

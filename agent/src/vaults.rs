@@ -364,6 +364,7 @@ pub async fn open(
     }
     let options = VaultOptions {
         agent_policy: config.has_file().then_some(policy),
+        inherited: config.inherited,
         ..with_witness(place.options(), witness)?
     };
     let address = place.address.to_string();

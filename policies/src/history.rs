@@ -166,10 +166,13 @@ pub fn admit(evidence: &Evidence, doubts: Doubts) -> Admission {
     let Doubts { has_differed, was_refused, has_shrunk, has_old_data } = doubts;
     let ((relation, reason), (kept, lost)) = (compare(evidence), evidence.kept_and_lost());
     let may_be_new = relation == Relation::Unknown && lost > kept && !has_old_data;
+    let has_other_keys = evidence.source.has_other_keys();
     match relation {
+        Relation::Same if has_other_keys => Admission::Suspect,
         Relation::Same => Admission::Continue,
         _ if may_be_new && (has_differed || was_refused) => Admission::Refuse(reason),
         _ if may_be_new && has_shrunk && lost > 2 * MINORITY => Admission::Suspect,
+        Relation::Unknown if has_other_keys && !has_differed => Admission::Suspect,
         Relation::Unknown | Relation::Behind if !has_differed => Admission::Continue,
         _ => Admission::Differs(reason),
     }

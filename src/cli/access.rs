@@ -54,6 +54,11 @@ pub(crate) struct CredentialsArgument {
 }
 
 impl CredentialsArgument {
+    /// Whether the flag or its variable names a file.
+    pub(crate) fn is_given(&self) -> bool {
+        self.credentials.is_some()
+    }
+
     /// Those in the file, or else `usual`.
     pub(crate) fn or(&self, usual: Credentials) -> anyhow::Result<Credentials> {
         Ok(self.credentials.as_deref().map_or(Ok(usual), Credentials::named)?)

@@ -6,10 +6,10 @@ use super::progress::Progress;
 use anyhow::bail;
 use clap::Args;
 use holdfast_agent::config::ConfigError;
+use holdfast_agent::daemon::checks::{Check, Report};
 use holdfast_agent::daemon::reload::Reload;
 use holdfast_agent::daemon::socket::{self, Answer, AskError, Request};
 use holdfast_agent::etcd::progress::stream_progress;
-use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::snapshot::RoundReport;
 use holdfast_agent::{Config, Mode, Outcome, Parts};
@@ -36,7 +36,7 @@ pub(crate) struct AgentArguments {
     #[arg(long, requires = "once")]
     take_over: bool,
     /// Send a test message to the webhooks and the command in `hooks:` and exit, with 0 if all
-    /// accepted it
+    /// accepted it. If the agent runs, the agent sends it
     #[arg(long, conflicts_with = "once")]
     test_hooks: bool,
     /// Make the running agent read its configuration again, and exit with 0 if that is in force. If
@@ -121,9 +121,8 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
     if config.hooks.is_none() {
         bail!("{} has no `hooks:` section: add one with a url, a command, or both", file.display());
     }
-    // The message contains parts of the agent's state, which may be missing or unreadable here.
-    let state = AgentState::load(&config.state_directory).unwrap_or_default();
-    let results = super::runtime()?.block_on(hooks::test(config, &state));
+    let Report { runner, hooks: results, .. } =
+        super::runtime()?.block_on(Check::Hooks.run(config, &super::access::connect()))?;
     for result in &results {
         let milliseconds = result.took.as_millis();
         match &result.answer {
@@ -136,6 +135,7 @@ fn test_hooks(config: &Config, file: &Path) -> anyhow::Result<ExitCode> {
     if config.hooks.as_ref().is_some_and(|hooks| hooks.heartbeat().is_some()) {
         outln!("heartbeat: not tested, because a call means that the cluster is protected");
     }
+    outln!("{runner}");
     let all_accepted = results.iter().all(|result| result.answer.is_ok());
     Ok(if all_accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

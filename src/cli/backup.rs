@@ -14,8 +14,8 @@ use holdfast_vault::{Vault, VaultError, VaultOptions};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The log filter. It leaves out the result, which the command prints itself.
-const QUIET: &str = "warn,holdfast_agent::daemon::jobs::round=off,holdfast_agent::context=off";
+/// The part of the log filter that leaves out the result, which the command prints itself.
+const NO_RESULT: &str = "holdfast_agent::daemon::jobs::round=off,holdfast_agent::context=off";
 
 /// Arguments of `holdfast backup`.
 #[derive(Args)]
@@ -47,7 +47,10 @@ pub(crate) struct BackupArguments {
 pub(crate) fn run(arguments: &BackupArguments, log: &LogArguments) -> anyhow::Result<ExitCode> {
     let mut config = arguments.config()?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
-    logging::start(log, Some(&LogConfig { level: QUIET.to_owned(), ..config.log }));
+    // The default level is meant for a daemon.
+    let is_default = config.log.level == LogConfig::default().level;
+    let level = format!("{NO_RESULT},{}", if is_default { "warn" } else { &config.log.level });
+    logging::start(log, Some(&LogConfig { level, ..config.log }));
     if arguments.init || !config.has_file() {
         let vault = runtime()?.block_on(arguments.open(&config))?;
         if !config.has_file() {

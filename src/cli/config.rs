@@ -7,7 +7,8 @@ use super::store::Output;
 use super::{runtime, table::Table};
 use clap::{Args, Subcommand};
 use holdfast_agent::Config;
-use holdfast_agent::daemon::preflight::{Finding, on_this_machine, over_the_network};
+use holdfast_agent::daemon::checks::{Check, Report, Runner};
+use holdfast_agent::daemon::preflight::Finding;
 use holdfast_vault::store::doctor::Verdict;
 use serde_json::json;
 use std::path::PathBuf;
@@ -52,28 +53,26 @@ fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode> {
     let mut config = Config::load(arguments.config.as_ref().unwrap_or(&arguments.file))?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     let token = super::random_token()?;
-    let findings = runtime()?.block_on(async {
-        let mut findings = on_this_machine(&config);
-        if arguments.connect {
-            findings.extend(over_the_network(&config, &connect(), &token).await);
-        }
-        findings
-    });
+    let check = if arguments.connect { Check::Connections { token } } else { Check::Machine };
+    let Report { runner, findings, .. } = if arguments.connect && arguments.credentials.is_given() {
+        let reason = "--credentials or HOLDFAST_CREDENTIALS names the credentials".to_owned();
+        runtime()?.block_on(check.run_here(&config, &connect(), Runner::Command { reason }))
+    } else {
+        runtime()?.block_on(check.run(&config, &connect()))?
+    };
     let file = config.path.display().to_string();
     match arguments.output {
         Output::Json => {
-            println!(
-                "{}",
-                serde_json::to_string_pretty(&json!({"file": file, "findings": findings}))?
-            );
+            let report = json!({"file": file, "findings": findings, "checked_by": runner});
+            println!("{}", serde_json::to_string_pretty(&report)?);
         }
-        Output::Table => print(&file, &findings, arguments.connect),
+        Output::Table => print(&file, &findings, &runner, arguments.connect),
     }
     let failed = findings.iter().any(|finding| finding.verdict == Verdict::Fail);
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn print(file: &str, findings: &[Finding], connected: bool) {
+fn print(file: &str, findings: &[Finding], runner: &Runner, connected: bool) {
     let mut table = Table::new(&["check", "result", "details", "what to do"]);
     for finding in findings {
         let verdict = match finding.verdict {
@@ -84,6 +83,7 @@ fn print(file: &str, findings: &[Finding], connected: bool) {
         table.add_row([&finding.check, verdict, &finding.detail, &finding.advice]);
     }
     outln!("{file}\n{table}");
+    outln!("{runner}");
     if !connected {
         outln!(
             "Network connections were not tested; --connect also tests etcd, the store and the keys."

@@ -4,6 +4,7 @@
 //! leaves no configuration behind. No file is overwritten, and each step is skipped if it is done.
 
 mod sheet;
+mod variables;
 
 use super::access::{CredentialsArgument, DEFAULT_CONFIG, connect, given};
 use super::{creation, now_ms, random_token, runtime};
@@ -11,13 +12,13 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::detect::{detect, quoted};
-use holdfast_agent::config::{credentials, machine};
+use holdfast_agent::config::{machine, sandbox};
 use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
 use holdfast_restore::control_plane::files::{
-    Disk, FileSet, Files, Planned, absolute, private_file, resolve,
+    Disk, FileSet, Files, Planned, absolute, private_file,
 };
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
@@ -31,13 +32,12 @@ use holdfast_vault::store::doctor::Verdict;
 use holdfast_vault::{Vault, VaultOptions};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use tokio::runtime::Runtime;
 
+const UNIT: &str = "holdfast-agent";
 /// The folder of the file that lets the agent's unit write to a vault in a directory.
 const DROP_INS: &str = "/etc/systemd/system/holdfast-agent.service.d";
-/// What that unit does not see.
-pub(super) const HIDDEN: [&str; 5] = ["/root", "/home", "/run/user", "/tmp", "/var/tmp"];
 
 /// Arguments of `holdfast setup`.
 #[derive(Args)]
@@ -101,7 +101,7 @@ impl SetupArguments {
                 "write s3://{word} for a bucket, or an absolute path for a directory"
             );
             ensure!(
-                !HIDDEN.iter().any(|it| path.starts_with(it)),
+                !sandbox::hides(path),
                 "the agent's unit does not see {}: choose a directory such as /srv/vault",
                 path.display()
             );
@@ -181,23 +181,41 @@ async fn check(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Plans the store's credentials and the unit.
+/// Whether systemctl has done it. In a chroot it ignores the command, and exits with 0.
+fn systemctl(words: &[&str]) -> bool {
+    Command::new("systemctl").args(words).output().is_ok_and(|output| {
+        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("ignoring")
+    })
+}
+
+/// Plans the unit, which systemd must be there to start.
 fn plan_agent(config: &Config, files: &mut Planned) -> anyhow::Result<Agent> {
-    let variables = config.vault.credentials.environment().as_file();
-    match config.vault.address()? {
-        Address::Local(path) => {
-            errln!(
-                "Warning: a vault in a directory is lost with this machine, unless that is mounted from elsewhere."
-            );
-            let path = quoted(&format!("-{}", path.display())).replace('%', "%%");
-            let file = format!("{DROP_INS}/vault-{}.conf", hex(&sha256(path.as_bytes())[..4]));
-            files.put(private_file(&file, format!("[Service]\nReadWritePaths={path}\n")));
-        }
-        _ if variables.is_empty() => {}
-        _ => files
-            .put(private_file(&resolve(DEFAULT_CONFIG, credentials::FILE), variables.as_bytes())),
+    let agent = Agent::plan(files, &machine::host(), DEFAULT_CONFIG)?;
+    ensure!(
+        !agent.has_unit
+            || Path::new("/run/systemd/system").is_dir()
+            || systemctl(&["daemon-reload"]),
+        "systemd does not run on this machine, so nothing was set up. Use `holdfast config init` \
+         and `holdfast backup --init`, and let your service manager run `holdfast agent`"
+    );
+    if let Address::Local(path) = config.vault.address()? {
+        errln!(
+            "Warning: a vault in a directory is lost with this machine, unless that is mounted from elsewhere."
+        );
+        let path = quoted(&format!("-{}", path.display())).replace('%', "%%");
+        let file = format!("{DROP_INS}/vault-{}.conf", hex(&sha256(path.as_bytes())[..4]));
+        files.put(private_file(&file, format!("[Service]\nReadWritePaths={path}\n")));
     }
-    Ok(Agent::plan(files, &machine::host(), DEFAULT_CONFIG)?)
+    Ok(agent)
+}
+
+/// A running agent reads the proxy's variables only when it starts.
+fn apply_proxy(agent: &Agent) {
+    if !agent.has_unit {
+        errln!("Warning: the agent's pod gets a proxy only from `env` in its manifest.");
+    } else if systemctl(&["is-active", UNIT]) && !systemctl(&["restart", UNIT]) {
+        errln!("Warning: cannot restart the agent with the proxy; see `journalctl -u {UNIT}`.");
+    }
 }
 
 async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
@@ -220,12 +238,16 @@ pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
     let mut files = Planned { disk: Disk::own(), writes: FileSet::default() };
     let mut config = arguments.config(&mut files)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
-    let (mut vault, is_new) = runtime.block_on(arguments.open(&mut config.clone(), &mut files))?;
     let agent = plan_agent(&config, &mut files)?;
+    let (mut vault, is_new) = runtime.block_on(arguments.open(&mut config.clone(), &mut files))?;
+    let has_new_proxy = variables::provide(&config, &mut files)?;
     write(&mut files)?;
     if let Some(path) = &agent.binary {
         agent.install_binary(&destination(&files.disk, path)?)?;
         outln!("Wrote {path}");
+    }
+    if has_new_proxy {
+        apply_proxy(&agent);
     }
     let default = (is_new || arguments.keys.is_none()).then(|| "holdfast-recovery.yaml".into());
     let sheet = arguments.sheet.clone().or(default).map(|path| absolute(&path));

@@ -6,11 +6,13 @@
 mod alerts;
 mod clouds;
 mod continuation;
+mod delegated_checks;
 mod deletions;
 mod drills;
 mod faults;
 mod handover;
 mod health;
+mod inherited_policy;
 mod key_index;
 mod keyless;
 mod kubernetes_drills;

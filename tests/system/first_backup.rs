@@ -104,7 +104,7 @@ async fn the_same_tls_flags_give_a_backup_and_a_daemon_that_ignores_variables() 
     user.expect(&init, 1, "was not changed");
     let names = ["ETCDCTL_ENDPOINTS", "ETCDCTL_CERT", "ETCDCTL_DIAL_TIMEOUT", "HOLDFAST_KEYS"];
     user.variables = names.map(|name| (name, "unix:///wrong".to_owned())).into();
-    user.expect("backup --config agent.yaml", 0, "cluster dc01");
+    assert!(!user.expect("backup --config agent.yaml", 0, "cluster dc01").contains("INFO"));
     for flag in ["--endpoints unix:///wrong", "--dial-timeout 3s", "--keys other"] {
         user.expect(&format!("backup --config agent.yaml {flag}"), 2, "--to");
     }
@@ -161,11 +161,11 @@ async fn a_backup_with_flags_leaves_an_agents_policy_deadlines_and_replica_alone
     assert!(deadline(&user).is_some());
     let plan = user.expect(&format!("vault prune {FROM} --dry-run"), 0, "the newest 100");
     assert!(!plan.contains("hourly"), "{plan}");
-    user.expect(&format!("config init --config new.yaml {TO}"), 0, "except the newest 100.");
-    assert!(fs::read_to_string(user.site.path("new.yaml")).unwrap().contains("window: \"3d\""));
+    user.expect(&format!("config init --config new.yaml {TO}"), 0, "records another policy");
 
     reconfigure(&user.site, "[replica]", "[./vault]");
-    user.expect("backup --config agent.yaml", 0, "this is the vault itself");
+    let log = user.expect("backup --config agent.yaml", 0, "this is the vault itself");
+    assert!(log.contains("DEBUG"), "log.level counts: {log}");
 }
 
 #[tokio::test]

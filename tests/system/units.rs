@@ -134,7 +134,9 @@ fn services_are_sandboxed_and_write_no_core_dumps() {
         let modes = vec!["0700"; unit.values("StateDirectory").len()];
         assert_eq!(unit.values("StateDirectoryMode"), modes, "{}", unit.name);
         if unit.name != SERVER {
-            assert_eq!(unit.values("CapabilityBoundingSet"), [""], "{}", unit.name);
+            let is_agent = unit.name == "holdfast-agent.service";
+            let allowed = if is_agent { "CAP_DAC_READ_SEARCH" } else { "" };
+            assert_eq!(unit.values("CapabilityBoundingSet"), [allowed], "{}", unit.name);
         }
     }
     let threshold = format!("--threshold={EXPOSURE_LIMIT}");
@@ -198,6 +200,7 @@ fn agent_unit_matches_the_example_configuration() {
     for path in [config.spool_directory(), &config.drill.as_ref().unwrap().directory] {
         assert!(path.starts_with(&state), "the unit may not write to {path:?}");
     }
+    assert_eq!(unit.values("StartLimitIntervalSec"), ["0"], "systemd must never give up");
     let seconds = |setting| duration::parse(unit.values(setting)[0]).unwrap();
     let grace = config.shutdown_grace;
     assert!(
@@ -223,7 +226,7 @@ fn own_user() -> Vec<String> {
 #[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_agent_with_its_own_user() {
     let settings = own_user();
-    assert!(settings.len() >= 3 && settings[0].starts_with("User="), "{settings:?}");
+    assert!(settings.len() >= 2 && settings[0].starts_with("User="), "{settings:?}");
     let mut units = units();
     units.retain(|unit| unit.name == "holdfast-agent.service");
     // Uses a user that exists on every machine instead of a new one.

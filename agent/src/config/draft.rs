@@ -2,13 +2,9 @@
 
 use super::credentials::Credentials;
 use super::{Config, ConfigError};
-use holdfast_policies::duration;
-use holdfast_vault::Vault;
-use holdfast_vault::prune::AgentPolicy;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// Some fields of a section, in their order.
 #[derive(Debug, Clone, Default)]
@@ -46,8 +42,6 @@ pub struct Draft {
     pub etcd: Section,
     /// The section `vault:`.
     pub vault: Section,
-    /// The section `revisionLog:`.
-    pub revision_log: Section,
     /// Fields outside of any section.
     pub top: Section,
     /// Whether the node's files are stored too.
@@ -60,34 +54,8 @@ impl Draft {
         format!("etcd:\n{}vault:\n{}{}", etcd.text("  "), vault.text("  "), top.text(""))
     }
 
-    /// Takes over how long the vault's earlier agent has kept snapshots and the log. With the
-    /// defaults, the first backup could delete most of them.
-    pub fn keep_policy_of(&mut self, vault: &Vault) {
-        if let Some(AgentPolicy { retention: kept, zone, grace, .. }) = vault.agent_policy() {
-            let mut retention = json!({
-                "last": kept.last, "hourly": kept.hourly, "daily": kept.daily,
-                "weekly": kept.weekly, "monthly": kept.monthly, "yearly": kept.yearly,
-                "lineages": duration::text(kept.lineages),
-            });
-            if let Some(within) = kept.within {
-                retention["within"] = duration::text(within).into();
-            }
-            self.top.set("retention", Some(retention));
-            self.top.set("schedule", Some(json!({"timeZone": zone.to_string()})));
-            self.top.set("prune", Some(json!({"grace": duration::text(grace)})));
-        }
-        let window_ms =
-            vault.head().revision_log.as_ref().map(|log| log.window_ms).filter(|ms| *ms > 0);
-        let window = window_ms.map(|ms| duration::text(Duration::from_millis(ms.unsigned_abs())));
-        self.revision_log.set("window", window);
-    }
-
     /// The file for a daemon with hourly snapshots, the revision log and a daily drill.
     pub fn for_daemon(&self) -> String {
-        let log = match self.revision_log.text("  ") {
-            none if none.is_empty() => " {}\n".to_owned(),
-            fields => format!("\n{fields}"),
-        };
         let files = "\
 # Stores this node's CAs, manifests and keys, so that `holdfast recover` works
 # on new machines. That makes the vault's key worth the whole cluster.
@@ -97,7 +65,8 @@ controlPlane: {}
             "\
 # The agent takes a snapshot every hour and deletes old ones.
 # docs/reference/configuration.md lists all fields.
-{}{}revisionLog:{log}drill:
+{}{}revisionLog: {{}}
+drill:
   schedule: \"30 4 * * *\"
 listen: 127.0.0.1:9979
 ",

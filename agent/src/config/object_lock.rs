@@ -70,6 +70,16 @@ impl VaultConfig {
 }
 
 impl Config {
+    /// How the objects of `vault` are locked, with the times that the file leaves to the vault.
+    pub(crate) fn lock_policy_for(&self, vault: &holdfast_vault::Vault) -> Option<LockPolicy> {
+        let own = self.lock_policy()?;
+        Some(LockPolicy {
+            window_ms: self.log_window_ms_for(vault).unwrap_or(0),
+            grace_ms: self.policy_for(vault).map_or(own.grace_ms, |policy| millis(policy.grace)),
+            ..own
+        })
+    }
+
     /// How objects are locked, if they are.
     pub fn lock_policy(&self) -> Option<LockPolicy> {
         self.vault.object_lock.as_ref().map(|lock| LockPolicy {

@@ -1,10 +1,12 @@
 //! The work that goes on beside the jobs: the revision log, and the stores, each on a thread.
 
+use super::preflight;
 use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::set_outage;
 use crate::stop::Shutdown;
 use crate::stores::{files, findings, locks, monitor, replica};
+use holdfast_vault::store::doctor::Verdict;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -12,6 +14,8 @@ use tokio::sync::watch;
 
 /// How long the last log object may take to be stored. After that it stays in the spool.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
+/// The time between two looks for the program of `hooks.command`.
+const HOOK_PROGRAM_EVERY: Duration = Duration::from_secs(2);
 
 /// The running threads.
 pub(crate) struct Background {
@@ -40,7 +44,7 @@ impl Background {
                 locks::keep(context, &link),
                 files::keep(context, &link),
             );
-            shutdown.unless(all).await;
+            shutdown.unless(futures::future::join(all, watch_hook_program(context))).await;
         });
         background
     }
@@ -77,5 +81,17 @@ impl Background {
             self.halt.send_replace(());
             let _ = tokio::time::timeout(STOP_LIMIT, self.halt.closed()).await;
         }
+    }
+}
+
+/// A missing hook is an alarm at once. Otherwise it would show only when it fails to deliver one.
+async fn watch_hook_program(context: &Context) {
+    let mut outage = context.outage("the command hook cannot run");
+    while let Some(finding) = context.config.hooks.as_ref().and_then(preflight::hook_program) {
+        match finding.verdict {
+            Verdict::Fail => outage.raise(&format!("{}; {}", finding.detail, finding.advice)),
+            Verdict::Pass | Verdict::Warn => outage.ended(),
+        }
+        tokio::time::sleep(HOOK_PROGRAM_EVERY).await;
     }
 }

@@ -338,6 +338,10 @@ impl Daemon {
                 }
                 _ => return self.examine(Some(answer)),
             },
+            Request::Check(request) => {
+                request.start(self.context.clone(), self.reload.clone(), answer);
+                return Event::Wake;
+            }
             Request::Drilled => {
                 self.link.check_wanted.send_replace(());
                 (Answer::Noted, Event::DrillReported)

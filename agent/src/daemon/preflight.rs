@@ -2,7 +2,7 @@
 //!
 //! Nothing of the user's is changed: a store is tried with objects below `doctor/`, which are
 //! removed. Every finding that is not a pass says what to do. Without `--connect` nothing is asked
-//! over a network. The disk is checked with the rights of the user who runs the command.
+//! over a network. The disk is checked with the rights of the process that runs the checks.
 
 use crate::config::{Config, HooksConfig, Sealing};
 use crate::etcd::survey;
@@ -18,7 +18,8 @@ use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_con
 use holdfast_vault::store::doctor::{self, Verdict};
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, VaultError};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Less free space than this is a warning, whatever the database's size.
@@ -28,7 +29,7 @@ const LITTLE_SPACE_BYTES: u64 = 1 << 30;
 const CREATE: &str = "create the vault: holdfast vault init";
 
 /// One line of the check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// What was checked: a field of the configuration, with the member or file if there are
     /// several.
@@ -142,15 +143,13 @@ fn hooks(hooks: &HooksConfig) -> Finding {
     if let Err(detail) = crate::report::hooks::check_files(hooks) {
         return Finding::fail("hooks", detail, "correct the file, its name or its permissions");
     }
-    match &hooks.command {
-        Some(command) => {
-            program("hooks.command", &command.parts().0, "install it, or correct its path")
-        }
-        None => Finding::pass(
-            "hooks",
-            "configured; send a test message with `holdfast agent --test-hooks`",
-        ),
-    }
+    let untested = "configured; send a test message with `holdfast agent --test-hooks`";
+    hook_program(hooks).unwrap_or_else(|| Finding::pass("hooks", untested))
+}
+
+pub(super) fn hook_program(hooks: &HooksConfig) -> Option<Finding> {
+    let (path, _) = hooks.command.as_ref()?.parts();
+    Some(program("hooks.command", &path, "install it, or correct its path"))
 }
 
 /// Checks the certificates and the password of etcd's client.
@@ -250,17 +249,21 @@ fn free_bytes(folder: &Path) -> u64 {
 
 /// Checks a program. A name without a slash is looked up in PATH.
 fn program(check: &str, path: &Path, advice: &str) -> Finding {
-    let found = if path.components().count() > 1 {
-        path.is_file()
+    let mut files = if path.components().count() > 1 {
+        vec![path.to_owned()]
     } else {
         let folders = std::env::var_os("PATH").unwrap_or_default();
-        std::env::split_paths(&folders).any(|folder| folder.join(path).is_file())
+        std::env::split_paths(&folders).map(|folder| folder.join(path)).collect()
     };
-    if found {
-        return Finding::pass(check, path.display().to_string());
+    files.retain(|file| file.is_file());
+    let name = path.display();
+    if files.is_empty() {
+        return Finding::fail(check, format!("{name} does not exist"), advice);
     }
-    let detail = format!("{} does not exist", path.display());
-    Finding::fail(check, detail, advice)
+    if files.iter().filter_map(|file| file.metadata().ok()).all(|file| file.mode() & 0o111 == 0) {
+        return Finding::fail(check, format!("{name} is not executable"), "run chmod +x on it");
+    }
+    Finding::pass(check, name.to_string())
 }
 
 /// Checks etcd, the key services and the store.

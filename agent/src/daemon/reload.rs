@@ -6,7 +6,7 @@
 
 use super::preflight::{self, Finding};
 use super::socket::Answer;
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, sandbox};
 use crate::context::Context;
 use crate::report::http;
 use crate::vaults;
@@ -49,7 +49,7 @@ pub(super) async fn examine(
     match check(&context, &*reload).await {
         Ok(config) => Some(Accepted { config, client }),
         Err(reason) => {
-            refuse(client, reason);
+            refuse(client, sandbox::explain(reason));
             None
         }
     }
@@ -61,10 +61,16 @@ pub(super) fn refuse(client: Option<oneshot::Sender<Answer>>, reason: String) {
     let _ = client.map(|client| client.send(Answer::Refused(reason)));
 }
 
-async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String> {
-    let (old, mut new) = (&context.config, reload.read().map_err(|error| error.to_string())?);
+/// The configuration as its file has it now.
+pub(super) fn read_again(old: &Config, reload: &dyn Reload) -> Result<Config, String> {
+    let mut new = reload.read().map_err(|error| error.to_string())?;
     // They remember which variables of this process came from the file.
     new.vault.credentials = old.vault.credentials.with_new_servers();
+    Ok(new)
+}
+
+async fn check(context: &Context, reload: &dyn Reload) -> Result<Config, String> {
+    let (old, new) = (&context.config, read_again(&context.config, reload)?);
     if new.state_directory != old.state_directory {
         return Err("another stateDirectory needs a restart".to_owned());
     }

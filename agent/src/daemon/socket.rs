@@ -9,7 +9,7 @@
 //! - Only users who may write the state directory can send requests.
 //! - A request is short and must arrive within [`REQUEST_TIMEOUT`]. At most [`MOST_REQUESTS`] are
 //!   open at once. A request whose client has disconnected is dropped.
-//! - The answer comes when the round is complete.
+//! - The answer comes when the round or the check is complete.
 //! - The state directory's path may have any length. A socket's address has room for 107 bytes, so
 //!   a longer path is replaced by one through an open handle of the directory.
 
@@ -19,6 +19,7 @@ mod server;
 pub use client::{AskError, ask, notify_of_findings};
 pub use server::{Listener, PendingRequest, SocketError, serve};
 
+use crate::daemon::checks::{CheckRequest, Report};
 use crate::daemon::summary::RoundSummary;
 use holdfast_api::client::MOST_SOCKET_PATH_BYTES;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_REQUESTS: usize = 8;
 const REQUEST_LIMIT_BYTES: u64 = 8 << 10;
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
+/// How the refusal of an unknown request begins, also in earlier releases.
+pub(super) const UNREADABLE: &str = "this agent cannot read the request";
+/// The refusal of a request that the main loop has dropped.
+pub(super) const ENDING: &str = "it is stopping or reloading; try again";
 
 /// A request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +60,8 @@ pub enum Request {
         /// The file that the client means, as an absolute path.
         file: PathBuf,
     },
+    /// Check the configuration file as it is now, without putting it in force.
+    Check(CheckRequest),
 }
 
 /// An answer.
@@ -63,9 +70,11 @@ pub enum Request {
 pub enum Answer {
     /// The round is complete.
     Round(Box<RoundSummary>),
-    /// The round failed, for this reason.
+    /// The check is complete.
+    Checked(Report),
+    /// The round or the check failed, for this reason.
     Failed(String),
-    /// There will be no round or no reload, for this reason.
+    /// There will be no round, reload or check, for this reason.
     Refused(String),
     /// The request was received.
     Noted,

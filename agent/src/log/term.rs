@@ -114,7 +114,11 @@ impl Log<'_> {
             lineage_id: latest.lineage_id,
             after_revision: end.revision,
             served_revision,
-            window_ms: millis(self.config.window),
+            window_ms: self
+                .context
+                .config
+                .log_window_ms_for(vault)
+                .unwrap_or(millis(self.config.window)),
             host: machine::host(),
         };
         let writer = vault.begin_epoch(&new).await?;

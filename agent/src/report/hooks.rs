@@ -18,12 +18,13 @@ mod webhook;
 pub use message::{Event, HookStatus, Message};
 
 use super::shared::Shared;
-use crate::config::{Config, Format, HooksConfig, Receiver};
+use crate::config::{Config, Format, HooksConfig, Receiver, sandbox};
 use crate::report::state::AgentState;
 use command::CommandHook;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
 use message::event;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,10 +83,11 @@ impl Hook {
 
     /// Sends a message once; gives the hook's answer, if there was anything to send.
     async fn send(&self, message: &Message, notified: &[String]) -> Result<Option<String>, String> {
-        match self {
+        let sent = match self {
             Hook::Webhook(webhook) => webhook.send(message, notified).await,
             Hook::Command(command) => command.send(message).await.map(Some),
-        }
+        };
+        sent.map_err(sandbox::explain)
     }
 }
 
@@ -320,7 +322,7 @@ fn pause(failed: u32) -> Duration {
 }
 
 /// The result of a test message.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookTest {
     /// The hook's name.
     pub hook: String,

@@ -1,7 +1,7 @@
 //! Failures of something that is tried until it works. They become an alarm when they last.
 
 use super::shared::Shared;
-use crate::config::Config;
+use crate::config::{Config, sandbox};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ impl<'a> Outage<'a> {
     pub(crate) fn raise(&mut self, error: &str) {
         self.since.get_or_insert_with(Instant::now);
         if self.raised.replace(cause(error)) != self.raised {
-            set_outage(self.shared, &self.part, Some(error.to_owned()));
+            set_outage(self.shared, &self.part, Some(sandbox::explain(error.to_owned())));
         }
     }
 

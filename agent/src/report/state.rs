@@ -172,6 +172,9 @@ pub struct AgentState {
     /// An outage that lasted when the daemon last ran.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_outage: String,
+    /// The alarm about a possible loss of data, until a completed round has reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreported_loss: Option<String>,
     /// Its last results of the checks that other agents make too, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub observed: Vec<Observation>,

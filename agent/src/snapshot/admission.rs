@@ -13,6 +13,7 @@ use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
 use holdfast_vault::restorable::Restorable;
+use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
 use std::ops::Range;
 
 impl Round<'_> {
@@ -121,8 +122,31 @@ impl Round<'_> {
         Ok(Some(found))
     }
 
-    /// Keeps the snapshot from before a possible loss of data, and raises an alarm.
-    pub(super) async fn suspect_loss(
+    /// Takes the snapshot. If the comparison of all records suggests a loss of data, the snapshot
+    /// before it is secured first.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn admit_and_commit(
+        &self,
+        vault: &mut Vault,
+        taken: &MemberSnapshot,
+        options: &SnapshotOptions,
+        alarms: &mut Vec<Alarm>,
+    ) -> Result<Outcome, RoundError> {
+        // The revision log has seen the keys go, and an alarm may have kept the base already.
+        let is_explained = matches!(taken.content, Content::Log(_))
+            || alarms.iter().any(|alarm| alarm.id == AlarmId::SnapshotFinding);
+        if !is_explained {
+            let wary = SnapshotOptions { if_suspect: IfSuspect::Stop, ..options.clone() };
+            let outcome = vault.snapshot(taken.content.source(), &wary).await?;
+            let Outcome::Suspect { number, revision } = outcome else { return Ok(outcome) };
+            self.suspect_loss(vault, (number, revision), alarms).await?;
+        }
+        Ok(vault.snapshot(taken.content.source(), options).await?)
+    }
+
+    /// Keeps the snapshot from before a possible loss of data, and raises an alarm. Both must
+    /// outlast a crash: once the new snapshot is committed, no round finds the loss again.
+    async fn suspect_loss(
         &self,
         vault: &mut Vault,
         (number, revision): (u64, i64),
@@ -133,10 +157,15 @@ impl Round<'_> {
              revision {revision}, and has compacted its history. If that is not intended, restore \
              that revision; snapshot {number} is kept"
         );
-        let kept_ms = millis(self.config.agent_policy().retention.lineages);
+        let kept_ms = millis(self.config.policy_for(vault).unwrap_or_default().retention.lineages);
         let until_ms = self.now_ms.saturating_add(kept_ms);
         vault.hold(number, "etcd may have lost its data", until_ms).await?;
-        alarms.push(Alarm::new(AlarmId::SnapshotFinding, text));
+        alarms.push(Alarm::new(AlarmId::SnapshotFinding, &text));
+        let mut current = self.context.shared.lock();
+        current.state.unreported_loss = Some(text);
+        if let Err(error) = current.save(&self.config.state_directory) {
+            tracing::error!(%error, "Cannot write the state file.");
+        }
         Ok(())
     }
 }

@@ -78,6 +78,9 @@ pub(super) fn committed_entry(
         Outcome::Late { reason } => {
             Err(RoundError::Late { endpoint: choice.endpoint.clone(), reason })
         }
+        Outcome::Suspect { number, .. } => Err(RoundError::Unrelated {
+            reason: format!("it has hardly any key of snapshot {number}"),
+        }),
         Outcome::Unrelated { reason } => Err(RoundError::Unrelated { reason }),
         Outcome::Diverged { fork, reason } => Err(RoundError::Unrelated {
             reason: format!(

@@ -30,19 +30,12 @@ impl Round<'_> {
         let options = SnapshotOptions { linearizable: taken.reached, ..options };
         let mut alarms =
             Vec::from_iter(taken.alarm.map(|text| Alarm::new(AlarmId::CorruptCluster, text)));
-        let base = vault.chain().catalogue().latest().map(|base| (base.number, base.revision));
         let outcome = self.timed("write", self.write(vault, taken, &options, &mut alarms)).await?;
         let (mut entry, mut summary) = committed_entry(vault, &taken.choice, outcome)?;
         let (mut hash_equal, mut verdicts) = (None, Vec::new());
         let (first, lost) =
             (summary.as_ref().map(|one| one.number), summary.as_ref().map(lost_objects));
         if let Some(summary) = &summary {
-            // The revision log has seen the keys go, and an alarm may have kept the base already.
-            let is_explained = matches!(taken.content, Content::Log(_))
-                || alarms.iter().any(|alarm| alarm.id == AlarmId::SnapshotFinding);
-            if let Some(base) = base.filter(|_| summary.counts.has_other_keys() && !is_explained) {
-                self.suspect_loss(vault, base, &mut alarms).await?;
-            }
             hash_equal = raise_alarms(&taken.client, taken, summary, &mut alarms).await;
             verdicts = self.decide_contested(vault, taken, summary).await;
         }
@@ -114,7 +107,7 @@ impl Round<'_> {
         let differs = differs.or(is_chosen.then(|| "it was refused before".to_owned()));
         let options =
             &SnapshotOptions { left_log: options.left_log.clone().or(differs), ..options.clone() };
-        let (fork, mut reason) = match vault.snapshot(taken.content.source(), options).await? {
+        let (fork, mut reason) = match self.admit_and_commit(vault, taken, options, alarms).await? {
             Outcome::Diverged { reason, .. } | Outcome::Unrelated { reason }
                 if matches!(taken.content, Content::Log(_)) =>
             {

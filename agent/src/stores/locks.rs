@@ -175,6 +175,10 @@ impl LockedStore<'_> {
         if self.passed.is_some() {
             return Ok(());
         }
+        let current = self.context.config.lock_policy_for(vault);
+        if let Some(policy) = current.filter(|policy| *policy != self.policy) {
+            (self.policy, self.locker) = (policy, Locker::new(policy));
+        }
         let done = self.locker.extend(vault.chain()).await?;
         let margin_ms = lock_margin_ms(self.policy.period_ms);
         self.context.metrics.locks.set(&self.address, done.until_ms, margin_ms);

@@ -72,8 +72,9 @@ pub fn options(
     let longest =
         history.policies.iter().map(|recorded| recorded.grace).fold(policy.grace, Duration::max);
     let grace = request.grace.or(own.map(|config| config.prune.grace)).unwrap_or(longest);
+    let with_window = config.filter(|config| !config.inherits_window);
     let log_window_ms =
-        request.log_window.map(duration::millis).or(config.and_then(Config::log_window_ms));
+        request.log_window.map(duration::millis).or(with_window.and_then(Config::log_window_ms));
     // The pruning machine's configuration need not have the agent's schedule.
     let first = history.policies.iter().find_map(|recorded| recorded.interval);
     let intervals = first.into_iter().chain([policy.interval()]).collect();

@@ -2,6 +2,7 @@
 
 use super::logged::*;
 use super::running::Agent;
+use holdfast_agent::report::state::AgentState;
 use holdfast_peers::any_etcd;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options};
@@ -445,7 +446,22 @@ async fn a_wiped_cluster_with_as_many_other_keys_does_not_displace_the_last_good
     wipe(&mut etcd, &site).await;
     put_each(&etcd, &["busy"; 30]).await;
     contents::compact(&etcd.client(), write(&etcd.client(), keys("new")).await).await.unwrap();
+    super::running::configure(&site, "prune: {enabled: false}\n", "");
     assert!(site.back_up().await.out.contains("whether etcd has lost its data"));
+    let vault = super::trust::open(&site, None).await;
+    let newest = vault.chain().catalogue().latest().unwrap().number;
+    assert_eq!((vault.head().number, vault.head().holds.len()), (newest, 1), "the hold is first");
     printed(&site, "vault prune --keep-last 1").await;
     assert!(printed(&site, "ls --snapshot 2").await.contains("old29"));
+}
+
+#[tokio::test]
+async fn a_suspected_loss_is_reported_although_the_agent_was_killed_after_its_commit() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let mut state = AgentState::load(&site.path("state")).unwrap();
+    state.unreported_loss = Some("etcd may have lost its data".to_owned());
+    state.save(&site.path("state")).unwrap();
+    assert!(site.back_up().await.out.contains("ALARM: etcd may have lost"));
+    assert!(!site.back_up().await.out.contains("ALARM"));
 }

@@ -5,11 +5,13 @@
 //! under the newest index seed that the head lists.
 
 mod error;
+mod inherited;
 mod messages;
 mod wrapping;
 mod wraps;
 
 pub use error::AccessError;
+pub use inherited::Inherited;
 pub use messages::MESSAGE_LIMIT;
 pub use wraps::WRAP_LIMIT;
 pub(crate) use wraps::is_recovery;
@@ -49,6 +51,7 @@ pub struct Access {
     unsealed: bool,
     limits: ChainLimits,
     agent_policy: Option<AgentPolicy>,
+    pub(crate) inherited: Inherited,
 }
 
 impl std::fmt::Debug for Access {
@@ -101,6 +104,7 @@ impl Access {
             unsealed: parts.unsealed,
             limits: parts.limits,
             agent_policy: parts.agent_policy,
+            inherited: Inherited::default(),
         }
     }
 

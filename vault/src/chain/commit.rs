@@ -50,7 +50,8 @@ impl Chain {
         }
         self.check_writable()?;
         let mut draft = draft.clone();
-        draft.agent_policy = access.agent_policy().cloned();
+        let recorded = self.head().agent_policy.as_ref();
+        draft.agent_policy = access.agent_policy().map(|own| access.inherited.apply(own, recorded));
         let now_ms = access.clock().now_ms();
         let edit = draft.numbered_edit(&self.state, now_ms, store_ms);
         let catalogue = self.catalogue.edited(&edit, access.limits().page_entries);

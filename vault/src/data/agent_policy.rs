@@ -1,8 +1,8 @@
 //! The agent's retention policy, stored in its commits so that a prune by hand can use it.
 //!
-//! It is only a default for people and their tools, and encrypted like the rest of the chain. Each
-//! commit copies it from the one before, and each commit of the agent sets it again. So if an older
-//! version leaves it out, it is soon back.
+//! It is a default for people and for agents without a policy, and encrypted like the rest of the
+//! chain. Each commit copies it from the one before, and each commit of the agent sets it again. So
+//! if an older version leaves it out, it is soon back.
 
 use crate::data::vault::Vault;
 use crate::proto;

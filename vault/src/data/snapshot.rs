@@ -25,7 +25,7 @@ pub use naming::{Name, Naming};
 pub use read::{ReadOptions, RecordStream, SnapshotReader, VerifiedSnapshot};
 
 pub use source::{Differences, Entry, Source, SourceBucket, SourceError};
-pub use take::{Outcome, SnapshotOptions, Summary, take};
+pub use take::{IfSuspect, Outcome, SnapshotOptions, Summary, take};
 pub use uploads::Uploaded;
 pub use walk::{Finding, LiveTotals, SourceItem, SourceRecord, WalkResult};
 

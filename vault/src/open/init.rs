@@ -8,7 +8,7 @@
 mod error;
 mod first_commit;
 
-use crate::chain::access::{Access, AccessError, AccessParts};
+use crate::chain::access::{Access, AccessError, AccessParts, Inherited};
 use crate::chain::rules::ChainLimits;
 use crate::chain::{Chain, ChainError, Witness};
 use crate::data::agent_policy::AgentPolicy;
@@ -49,6 +49,8 @@ pub struct VaultOptions {
     /// The agent's retention policy. Its commits record it, so that a manual prune can use it.
     /// `None`: this process is not an agent.
     pub agent_policy: Option<AgentPolicy>,
+    /// The parts of that policy that give way to what the vault records.
+    pub inherited: Inherited,
 }
 
 impl VaultOptions {
@@ -65,6 +67,7 @@ impl VaultOptions {
             fingerprint: None,
             limits: ChainLimits::default(),
             agent_policy: None,
+            inherited: Inherited::default(),
         }
     }
 }
@@ -175,7 +178,7 @@ pub(crate) fn make_access(
         name: ROOT_NAME.to_owned(),
         detail: "its vault id does not have 16 bytes".to_owned(),
     })?;
-    Ok(Access::new(AccessParts {
+    let mut access = Access::new(AccessParts {
         store,
         vault,
         cluster,
@@ -185,5 +188,7 @@ pub(crate) fn make_access(
         unsealed: root.unsealed,
         limits: options.limits,
         agent_policy: options.agent_policy.map(|policy| policy.to_proto()),
-    }))
+    });
+    access.inherited = options.inherited;
+    Ok(access)
 }

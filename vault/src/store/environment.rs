@@ -34,11 +34,18 @@ const SECRETS: [&str; 8] = [
     "GOOGLE_SERVICE_ACCOUNT",
     "GOOGLE_BEARER_TOKEN",
 ];
+/// The variables that choose a proxy, in either case. HTTP clients read them from the process.
+const PROXIES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"];
+/// Stands above them in a file, and keeps that file out of the vault. The proxy's password cannot
+/// serve for that: kubeadm and k3s copy it into files that a recovery needs.
+const PROXY_HEADING: &str = "# The proxy of the Holdfast agent. This file is never backed up.";
 
 /// The store settings of a process: its variables, and the home directory with ~/.aws.
 #[derive(Clone, Default)]
 pub struct Environment {
     variables: BTreeMap<String, String>,
+    /// Only those of the process, since no others take effect.
+    proxies: BTreeMap<String, String>,
     pub(super) home: Option<PathBuf>,
 }
 
@@ -54,7 +61,14 @@ impl Environment {
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
-        Environment::new(variables, std::env::home_dir())
+        let (proxies, variables): (BTreeMap<_, _>, _) =
+            variables.partition(|(name, value)| Environment::is_proxy(name) && !value.is_empty());
+        Environment { proxies, ..Environment::new(variables, std::env::home_dir()) }
+    }
+
+    /// Whether a variable of this name chooses a proxy.
+    pub fn is_proxy(name: &str) -> bool {
+        PROXIES.iter().any(|proxy| name.eq_ignore_ascii_case(proxy))
     }
 
     /// Uses these variables, except empty ones and those that concern no store.
@@ -66,7 +80,7 @@ impl Environment {
             .into_iter()
             .map(|(name, value)| (name, value.trim().to_owned()))
             .filter(|(name, value)| family(name).is_some() && !value.is_empty());
-        Environment { variables: variables.collect(), home }
+        Environment { variables: variables.collect(), proxies: BTreeMap::new(), home }
     }
 
     /// Adds the variables of `other`, except those of a service for which there are some already:
@@ -76,6 +90,7 @@ impl Environment {
             .variables
             .retain(|name, _| self.variables.keys().all(|own| family(own) != family(name)));
         self.variables.append(&mut other.variables);
+        self.proxies.append(&mut other.proxies);
         Environment { home: self.home.or(other.home), ..self }
     }
 
@@ -156,7 +171,7 @@ impl Environment {
             || SECRETS.iter().any(|secret| name.starts_with(secret))
     }
 
-    /// The secret values, and the contents of the files with credentials.
+    /// The secret values, the contents of the files with credentials, and the proxy's heading.
     pub fn secrets(&self) -> Vec<Zeroizing<Vec<u8>>> {
         let home = self.home.iter().map(|home| home.join(".aws/credentials"));
         let (mut files, mut secrets) = (Vec::from_iter(home), Vec::new());
@@ -168,18 +183,35 @@ impl Environment {
             }
         }
         secrets.extend(files.iter().filter_map(|file| read_file(file).ok()));
+        secrets.push(Zeroizing::new(PROXY_HEADING.into()));
         secrets
     }
 
-    /// The variables as the lines of an environment file.
+    /// The variables, with those of the proxy, as the lines of an environment file.
     pub fn as_file(&self) -> Zeroizing<String> {
-        let room = self.variables.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
-        let mut text = Zeroizing::new(String::with_capacity(room));
+        let proxy = self.proxy_as_file();
+        let room = self.variables.iter().map(|(name, value)| name.len() + value.len() + 4);
+        let mut text = Zeroizing::new(String::with_capacity(room.sum::<usize>() + proxy.len()));
         for (name, value) in &self.variables {
             text.extend([name, "='"]);
             // A key in JSON may have several lines.
             text.extend(value.chars().map(|it| if it.is_control() { ' ' } else { it }));
             text.push_str("'\n");
+        }
+        text.push_str(&proxy);
+        text
+    }
+
+    /// Only the lines about the proxy; empty if the process has none.
+    pub fn proxy_as_file(&self) -> Zeroizing<String> {
+        let mut text = Zeroizing::new(String::new());
+        if !self.proxies.is_empty() {
+            text.extend([PROXY_HEADING, "\n"]);
+        }
+        for (name, value) in &self.proxies {
+            // A quote can only be part of a URL's user or password.
+            let value = value.replace('\'', "%27").replace(char::is_control, " ");
+            text.extend([name.as_str(), "='", value.as_str(), "'\n"]);
         }
         text
     }

@@ -1,4 +1,4 @@
-//! Prunes the vault by the configured retention policy.
+//! Prunes the vault by the configured retention policy, or else by the recorded one.
 //!
 //! The decisions are the policy's; this file only gathers its input. The search for orphans lists
 //! every object, so it runs at most once a week. A snapshot that is known to be broken does not
@@ -6,11 +6,13 @@
 //! deleted and the prune fails with that reason.
 
 use super::{JobResult, Worker};
+use crate::context::Context;
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::stores::findings;
 use holdfast_policies::prune::Grace;
+use holdfast_vault::Vault;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::prune::{PruneOptions, PruneReport};
 use std::time::Duration;
@@ -18,28 +20,32 @@ use std::time::Duration;
 /// The time between two searches for orphans.
 const ORPHANS_EVERY_MS: i64 = 7 * 86_400_000;
 
+const UNUSABLE_POLICY: &str = "nothing was deleted: the policy that the vault records keeps \
+    nothing, or has a time zone that is unknown here; add `retention` to the configuration";
+
 impl Worker {
     pub(super) async fn prune(&mut self) -> JobResult {
         let now_ms = SystemClock.now_ms();
-        let mut options = self.prune_options(now_ms);
         let context = self.context.clone();
         let pruning = async {
             let vault = self.opened().await?;
             vault.refresh().await?;
+            let Some(mut options) = prune_options(&context, vault, now_ms) else { return Ok(None) };
             let verdict = findings::examine(&context, vault, 0).await?;
             options.broken.clone_from(&verdict.broken);
             let report = vault.prune(&options).await?;
             if report.stopped.is_none() {
                 findings::sweep(&context, vault.chain(), &verdict).await;
             }
-            Ok(report)
+            Ok(Some((report, options.orphans)))
         };
         let pruned = pruning.await;
         let metrics = &self.context.metrics;
         let (kind, text) = match pruned {
-            Ok(report) => match report.stopped.clone() {
+            Ok(None) => ("policy", UNUSABLE_POLICY.to_owned()),
+            Ok(Some((report, orphans))) => match report.stopped.clone() {
                 None => {
-                    self.pruned(&report, options.orphans.then_some(now_ms));
+                    self.pruned(&report, orphans.then_some(now_ms));
                     return JobResult {
                         job: Job::Prune,
                         ending: Ending::Done,
@@ -55,24 +61,6 @@ impl Worker {
         metrics.failed("prune", kind);
         tracing::error!(kind, error = text, "Prune failed.");
         JobResult { job: Job::Prune, ending: Ending::Failed, report: None, error: Some(text) }
-    }
-
-    fn prune_options(&self, now_ms: i64) -> PruneOptions {
-        let config = &self.context.config;
-        let policy = config.agent_policy();
-        let current = self.context.shared.lock();
-        let longest_ms = u64::try_from(current.state.longest_restore_ms).unwrap_or(0);
-        let since_ms = now_ms.saturating_sub(current.state.last_orphans_ms);
-        PruneOptions {
-            zone: policy.zone,
-            log_window_ms: config.log_window_ms(),
-            grace: Grace {
-                configured: policy.grace,
-                longest_restore: (longest_ms > 0).then(|| Duration::from_millis(longest_ms)),
-            },
-            orphans: !(0..ORPHANS_EVERY_MS).contains(&since_ms),
-            ..PruneOptions::new(policy.retention)
-        }
     }
 
     fn pruned(&self, report: &PruneReport, orphans_ms: Option<i64>) {
@@ -101,4 +89,22 @@ impl Worker {
             "Prune complete."
         );
     }
+}
+
+fn prune_options(context: &Context, vault: &Vault, now_ms: i64) -> Option<PruneOptions> {
+    let config = &context.config;
+    let policy = config.policy_for(vault)?;
+    let current = context.shared.lock();
+    let longest_ms = u64::try_from(current.state.longest_restore_ms).unwrap_or(0);
+    let since_ms = now_ms.saturating_sub(current.state.last_orphans_ms);
+    Some(PruneOptions {
+        zone: policy.zone,
+        log_window_ms: config.log_window_ms_for(vault),
+        grace: Grace {
+            configured: policy.grace,
+            longest_restore: (longest_ms > 0).then(|| Duration::from_millis(longest_ms)),
+        },
+        orphans: !(0..ORPHANS_EVERY_MS).contains(&since_ms),
+        ..PruneOptions::new(policy.retention)
+    })
 }

@@ -2,6 +2,7 @@
 //! the metrics, the log and the state.
 
 use super::{JobResult, RoundRequest, Worker};
+use crate::config::sandbox;
 use crate::daemon::cycle::{Ending, Job};
 use crate::etcd::contested::Side;
 use crate::log::Role;
@@ -116,7 +117,10 @@ impl Worker {
         Ok(entry.map(|entry| RoundReport { entry, ..RoundReport::default() }))
     }
 
-    fn round_done(&mut self, report: RoundReport, now_ms: i64) -> JobResult {
+    fn round_done(&mut self, mut report: RoundReport, now_ms: i64) -> JobResult {
+        let loss = self.context.shared.lock().state.unreported_loss.clone();
+        let loss = loss.map(|text| Alarm::new(AlarmId::SnapshotFinding, text));
+        report.alarms.extend(loss.filter(|alarm| !report.alarms.contains(alarm)));
         let metrics = &self.context.metrics;
         let entry = &report.entry;
         metrics.last_success.set(seconds(now_ms));
@@ -168,6 +172,7 @@ impl Worker {
         drop(current);
         let was_examined = |id| id != AlarmId::HashMismatch || report.hash_equal.is_some();
         self.context.set_alarms(was_examined, report.alarms.iter().cloned());
+        self.context.shared.lock().state.unreported_loss = None;
         self.context.set_alarms(|_| false, self.link.incident().map(|open| open.alarm()));
         // Counted last, so that everything else is up to date for a reader that waits for the
         // count.
@@ -180,7 +185,7 @@ impl Worker {
 
     fn round_failed(&mut self, error: &RoundError) -> JobResult {
         let metrics = &self.context.metrics;
-        let text = error.to_string();
+        let text = sandbox::explain(error.to_string());
         metrics.failures_in_a_row.set(metrics.failures_in_a_row.get().saturating_add(1));
         if error.is_store() {
             metrics.store_reachable.set(0);

@@ -1,7 +1,8 @@
 //! The agent's side of its socket: creates the socket's file and hands requests to the main loop.
 
 use super::{
-    Answer, MOST_REQUESTS, REQUEST_LIMIT_BYTES, REQUEST_TIMEOUT, Request, SOCKET, address, line,
+    Answer, ENDING, MOST_REQUESTS, REQUEST_LIMIT_BYTES, REQUEST_TIMEOUT, Request, SOCKET,
+    UNREADABLE, address, line,
 };
 use std::fs::{File, Permissions};
 use std::io;
@@ -110,10 +111,10 @@ async fn connection(stream: UnixStream, requests: mpsc::Sender<PendingRequest>) 
     let mut limited = (&mut reading).take(REQUEST_LIMIT_BYTES);
     tokio::time::timeout(REQUEST_TIMEOUT, limited.read_until(b'\n', &mut received)).await??;
     let answer = match serde_json::from_slice(&received) {
-        Err(error) => Answer::Refused(format!("this agent cannot read the request: {error}")),
+        Err(error) => Answer::Refused(format!("{UNREADABLE}: {error}")),
         Ok(request) => {
             let (answer, mut answered) = oneshot::channel();
-            let ending = || Answer::Refused("it is stopping or reloading; try again".to_owned());
+            let ending = || Answer::Refused(ENDING.to_owned());
             if requests.send(PendingRequest { request, answer }).await.is_err() {
                 ending()
             } else {

@@ -18,7 +18,7 @@ fn answering(directory: &Path) -> tokio::task::JoinHandle<()> {
         while let Some(asked) = requests.recv().await {
             let answer = match asked.request {
                 Request::Round { vault, .. } => Answer::Refused(vault),
-                Request::Drilled | Request::Reload { .. } => Answer::Noted,
+                Request::Drilled | Request::Reload { .. } | Request::Check(_) => Answer::Noted,
             };
             let _ = asked.answer.send(answer);
         }

@@ -4,7 +4,7 @@
 //! environment. When the timeout ends the program, everything it started ends too.
 
 use super::Message;
-use crate::config::HooksConfig;
+use crate::config::{HooksConfig, sandbox};
 use holdfast_vault::store::Environment;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
@@ -65,7 +65,14 @@ impl CommandHook {
         group.0 = None;
         match ended {
             Ok(status) if status.success() => Ok(status.to_string()),
-            Ok(status) => Err(format!("{name}: {status}")),
+            Ok(status) => Err(match sandbox::unit() {
+                Some(unit) => format!(
+                    "{name}: {status}; `journalctl -u {unit}` has its output. It sees no home \
+                     directory, and {}",
+                    sandbox::write_advice(&unit)
+                ),
+                None => format!("{name}: {status}"),
+            }),
             Err(error) => Err(format!("{name}: {error}")),
         }
     }

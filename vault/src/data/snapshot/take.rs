@@ -10,7 +10,7 @@ mod differences;
 mod types;
 mod walking;
 
-pub use types::{Outcome, SnapshotOptions, Summary};
+pub use types::{IfSuspect, Outcome, SnapshotOptions, Summary};
 pub(super) use walking::compute;
 
 use super::build::{BuildSettings, SegmentBuilders};
@@ -25,6 +25,7 @@ use crate::chain::{Chain, ChainError, Round};
 use crate::format::{LineageId, ObjectId, TagKey};
 use crate::proto::{Facts, Lineage, ObjectRef, SegmentRef};
 use commit::{assemble, commit};
+use holdfast_policies::history::{Admission, Doubts, Evidence, admit};
 use std::collections::BTreeMap;
 use walking::{Task, run};
 
@@ -253,7 +254,13 @@ fn refusal(
             format!("revision {} is below the last snapshot's {}", facts.revision, entry.revision);
         return Some(Outcome::Late { reason });
     }
+    let evidence = Evidence { base: base_facts, source, ..Evidence::default() };
+    let is_stopped = options.if_suspect == IfSuspect::Stop
+        && admit(&evidence, Doubts::default()) == Admission::Suspect;
     match history::compare(&base_facts, &source) {
+        HistoryMatch::Same if is_stopped && options.left_log.is_none() => {
+            Some(Outcome::Suspect { number: entry.number, revision: entry.revision })
+        }
         HistoryMatch::Same => {
             options.left_log.clone().map(|reason| Outcome::Diverged { fork: source.fork(), reason })
         }

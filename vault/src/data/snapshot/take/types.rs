@@ -30,6 +30,8 @@ pub struct SnapshotOptions {
     pub is_confirmed: bool,
     /// Set if the source's history is known to differ from the log's after the newest snapshot.
     pub left_log: Option<String>,
+    /// What happens to a source that may have lost its data.
+    pub if_suspect: IfSuspect,
     /// What the other members answered about contested records, by revision. It is recorded in the
     /// body.
     pub verdicts: BTreeMap<(i64, i64), String>,
@@ -37,6 +39,15 @@ pub struct SnapshotOptions {
     pub inline: bool,
     /// How often to try again if another writer commits first.
     pub repeats: u32,
+}
+
+/// What happens to a source that may have lost its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfSuspect {
+    /// It is stored like any other source.
+    Commit,
+    /// Nothing is committed, and the outcome is [`Outcome::Suspect`].
+    Stop,
 }
 
 impl Default for SnapshotOptions {
@@ -50,6 +61,7 @@ impl Default for SnapshotOptions {
             new_lineage: None,
             is_confirmed: false,
             left_log: None,
+            if_suspect: IfSuspect::Commit,
             verdicts: BTreeMap::new(),
             inline: false,
             repeats: 3,
@@ -79,6 +91,13 @@ pub enum Outcome {
         fork: i64,
         /// Why.
         reason: String,
+    },
+    /// The source may have lost its data. Put a hold on the newest snapshot, then store the source.
+    Suspect {
+        /// The number of the newest snapshot.
+        number: u64,
+        /// Its revision.
+        revision: i64,
     },
     /// The source is another cluster. It was refused.
     Unrelated {
