@@ -256,6 +256,11 @@ async fn add(
 }
 
 async fn members(client: &Client) -> Result<Vec<Member>, ClientError> {
+    // etcd 3.4 ignores `linearizable`. The read needs a quorum, and brings the member up to date.
+    // A refusal, for an alarm or a missing permission, must not keep members from being listed.
+    if let Some(error) = client.serving().await.err().filter(ClientError::is_temporary) {
+        return Err(error);
+    }
     let answer = client.cluster().member_list(MemberListRequest { linearizable: true }).await;
     Ok(client.check("MemberList", answer)?.members)
 }

@@ -168,7 +168,7 @@ async fn restored(version: &str, pki: &Arc<Pki>) -> (Site, Server, Contents) {
 
 /// Adds the members `names`. With `interrupted_at`, `holdfast grow` is killed when that member is
 /// to be started, and then run again with the same arguments.
-async fn check_growth(version: &str, names: &[&str], interrupted_at: Option<&str>) {
+pub(crate) async fn check_growth(version: &str, names: &[&str], interrupted_at: Option<&str>) {
     let pki = Arc::new(Pki::new());
     let (site, first, before) = restored(version, &pki).await;
     let mut operator = Operator {
@@ -203,8 +203,7 @@ async fn check_growth(version: &str, names: &[&str], interrupted_at: Option<&str
 /// Checks that all members have the original data and equal HashKV, and that each accepts a write.
 async fn assert_members_equal(endpoints: &[String], pki: &Pki, before: &Contents) {
     let all = client(endpoints.to_vec(), pki);
-    let revision = contents::revision(&all).await.unwrap();
-    let hashes = contents::hashes(&all, revision).await.unwrap();
+    let hashes = contents::hashes(&all, 0).await.unwrap();
     assert_eq!(hashes.len(), endpoints.len());
     assert!(hashes.iter().all(|(_, _, hash)| *hash == hashes[0].2), "{hashes:?}");
     for endpoint in endpoints {

@@ -13,6 +13,7 @@ mod cluster;
 mod contested;
 mod daemon;
 mod endpoints;
+mod etcd_3_4;
 mod first_backup;
 mod growth;
 mod harness;

@@ -91,7 +91,15 @@ pub async fn other_hashes(client: &Client, first: &Choice, hash: &HashKv) -> Oth
 }
 
 async fn ask_one(member: &Member, revision: i64) -> Result<HashKvResponse, ClientError> {
-    let answer = member.maintenance().hash_kv(HashKvRequest { revision }).await;
+    let ask = async |revision| member.maintenance().hash_kv(HashKvRequest { revision }).await;
+    let answer = ask(revision).await;
+    // etcd 3.4 refuses to hash its compaction revision by number, even if that is its newest.
+    if answer.as_ref().is_err_and(|status| status.message().ends_with("has been compacted"))
+        && let Ok(newest) = ask(0).await
+        && newest.get_ref().header.is_some_and(|header| header.revision == revision)
+    {
+        return Ok(newest.into_inner());
+    }
     member.check("HashKV", answer)
 }
 

@@ -6,6 +6,7 @@
 use crate::etcd::member::Choice;
 use crate::etcd::stream::Received;
 use holdfast_core::database::DatabaseFacts;
+use holdfast_core::versions::{V3_5, is_before};
 use holdfast_policies::duration;
 use holdfast_vault::proto::{Facts, Member};
 
@@ -46,13 +47,20 @@ impl StreamFacts {
 /// Puts the facts together.
 pub(super) fn facts(choice: &Choice, counted: &DatabaseCounts<'_>, stream: &StreamFacts) -> Facts {
     let answer = &choice.status;
+    let mut stored = of_database(counted, stream);
+    // etcd 3.4 saves its index only with some entries and at its own raft snapshots, so the files
+    // of equal members can be far apart, which would look like a rollback. The stream has all that
+    // the member had applied before.
+    if is_before(&answer.version, V3_5) {
+        stored.raft_index = stored.raft_index.max(answer.applied_index);
+    }
     Facts {
         etcd_cluster_id: answer.cluster_id,
         etcd_member_id: answer.member_id,
         endpoint: choice.endpoint.clone(),
         server_version: answer.version.clone(),
         quota_bytes: answer.quota_bytes,
-        ..of_database(counted, stream)
+        ..stored
     }
 }
 

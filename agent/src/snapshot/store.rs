@@ -10,6 +10,7 @@ use crate::etcd::contested::{self, Side, Verdict};
 use crate::etcd::failures::FailedMember;
 use crate::etcd::{hash, v2};
 use crate::report::alarm::{Alarm, AlarmId};
+use holdfast_core::versions::too_old_warning;
 use holdfast_policies::clocks::Agreement;
 use holdfast_vault::Vault;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions, Summary};
@@ -76,6 +77,7 @@ impl Round<'_> {
         }
         let mut warnings = Vec::from_iter(v2::warning(v2_keys, &state.round_warnings));
         warnings.extend((!taken.linearizable).then(|| NO_QUORUM.to_owned()));
+        warnings.extend(too_old_warning(&taken.choice.status.version));
         let report = RoundReport {
             entry,
             stored: summary.is_some(),

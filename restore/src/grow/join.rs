@@ -17,6 +17,7 @@ use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::{Member, MemberListRequest};
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::ids;
+use holdfast_core::versions::{V3_5, is_before};
 
 use super::narrator::{Narrator, Report, narrate};
 use super::plan::{check_wanted, display_name, is_same};
@@ -73,7 +74,15 @@ impl Join {
                 client.check("MemberList", client.cluster().member_list(request_list).await)?;
             let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
             let steps = Steps { request: &request, client: client.clone(), narrator };
-            let quota = steps.quota(&listed.members).await;
+            let statuses = steps.statuses(&listed.members).await;
+            if let Some(old) = statuses.iter().find(|status| is_before(&status.version, V3_5)) {
+                return Err(refuse(format!(
+                    "the bundled server cannot run in a cluster with etcd {}; add a member of that \
+                     version with `holdfast grow`, or first upgrade all members to 3.5",
+                    old.version
+                )));
+            }
+            let quota = ClusterQuota::of(&statuses);
             let data = dirs.data().display();
             if let Some(found) = listed.members.iter().find(|it| own == Some((cluster_id, it.id))) {
                 if !is_same(found, &member) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::etcdserverpb::{
-    Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest,
+    Member, MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, StatusResponse,
 };
 use holdfast_core::ids;
 use tokio::time::{Instant, sleep, timeout};
@@ -111,12 +111,17 @@ impl Steps<'_> {
 
     /// What the voters that answer say about their databases.
     pub(super) async fn quota(&self, all: &[Member]) -> ClusterQuota {
+        ClusterQuota::of(&self.statuses(all).await)
+    }
+
+    /// The statuses of the voters that answer.
+    pub(super) async fn statuses(&self, all: &[Member]) -> Vec<StatusResponse> {
         let (config, wanted) = (&self.request.client, &self.request.members);
         let asked = all.iter().filter(|member| !member.is_learner);
         let asked =
             asked.map(|member| timeout(STATUS_WITHIN, health::reach(config, member, wanted)));
         let answers = join_all(asked).await.into_iter().flatten().flatten();
-        ClusterQuota::of(&answers.map(|(_, status)| status).collect::<Vec<_>>())
+        answers.map(|(_, status)| status).collect()
     }
 
     /// The new member's entry in the member list, and the whole list. Adds the member if necessary,

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use holdfast_core::disk::free_bytes;
 use holdfast_core::ids;
 use holdfast_core::membership::{Founding, InitialClusterError};
-use holdfast_core::versions::{EtcdVersion, VersionError};
+use holdfast_core::versions::{EtcdVersion, V3_4, VersionError};
 use holdfast_vault::format::hex;
 use holdfast_vault::proto::{Facts, HighWater};
 use serde::Serialize;
@@ -190,8 +190,8 @@ pub enum PlanError {
     Version(#[from] VersionError),
     /// The target version is unknown.
     #[error(
-        "cannot tell the etcd version from the snapshot ({found:?}): give the etcd that will be \
-         started, with --server PATH or --target VERSION"
+        "the snapshot's etcd version ({found:?}) is unknown or not supported: give the etcd that \
+         will be started, with --server PATH or --target VERSION"
     )]
     NoTarget {
         /// The version in the snapshot.
@@ -252,6 +252,7 @@ impl RestorePlan {
     ) -> Result<RestorePlan, PlanError> {
         let PlannedSnapshot { vault, selected, facts, high_water, size } = snapshot;
         let target = target(request, facts)?;
+        check_data_version(facts, target)?;
         let founding = founding(request, host)?;
         let revision = selected.revision(facts.revision);
         let bump = BumpDecision::decide(
@@ -367,6 +368,17 @@ fn target(request: &RestoreRequest, facts: &Facts) -> Result<EtcdVersion, PlanEr
     let known =
         versions.iter().find_map(|text| text.parse::<EtcdVersion>().ok()?.check_target().ok());
     known.ok_or_else(|| PlanError::NoTarget { found: facts.server_version.clone() })
+}
+
+/// Refuses data of 3.5 or later for 3.4. During an upgrade, the data has the cluster's version.
+pub(crate) fn check_data_version(facts: &Facts, target: EtcdVersion) -> Result<(), VersionError> {
+    let parse = |text: &str| text.parse::<EtcdVersion>().ok();
+    // A cluster has version 3.0 until all members have told theirs.
+    let cluster = parse(&facts.cluster_version).filter(|version| version.minor > 0);
+    match cluster.or_else(|| parse(&facts.server_version)).max(parse(&facts.storage_version)) {
+        Some(data) if target == V3_4 && data > target => Err(VersionError::DataTooNew { data }),
+        _ => Ok(()),
+    }
 }
 
 fn founding(request: &RestoreRequest, host: &Host) -> Result<Founding, PlanError> {

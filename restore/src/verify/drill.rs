@@ -36,6 +36,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use holdfast_core::disk::free_bytes;
+use holdfast_core::versions::too_old_warning;
 use holdfast_policies::duration;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::{ObjectId, ReportId};
@@ -228,6 +229,9 @@ impl DrillRun<'_> {
             Ok(reader) => reader,
             Err(failure) => return Ok(Err(failure)),
         };
+        let facts = reader.reader.facts();
+        crate::member::plan::check_data_version(&facts, self.version.version)?;
+        self.report.notes.extend(too_old_warning(&facts.server_version).map(Note::warning));
         self.check_space(&reader)?;
         Ok(self.verify(vault.chain(), &reader).await)
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
+use holdfast_core::versions::too_old_warning;
 use holdfast_policies::duration;
 use holdfast_policies::health::{
     Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
@@ -370,6 +371,9 @@ impl Findings {
             let text = format!("the newest snapshot is {} old", text::span(self.age_ms(now_ms)));
             all.push(Observation { since_ms, ..failed(Check::Stores, text) });
         }
+        let too_old =
+            self.newest.iter().filter_map(|newest| too_old_warning(&newest.source_version));
+        all.extend(too_old.map(|text| failed(Check::Upkeep, text)));
         all.extend(self.gaps.iter().map(|gap| failed(Check::Stores, gap.clone())));
         all.extend(
             self.control_plane.iter().flat_map(|coverage| coverage.observations(&[], now_ms)),
@@ -481,6 +485,13 @@ mod tests {
         assert!(fresh().evaluate(NOW, None).is_ok());
         let unknown = Findings { status: None, ..fresh() };
         assert!(unknown.evaluate(NOW, None).is_ok());
+    }
+
+    #[test]
+    fn snapshot_of_etcd_3_3_needs_attention() {
+        let mut findings = fresh();
+        findings.newest.as_mut().unwrap().source_version = "3.3.25".into();
+        assert!(texts(&findings, NOW).1.starts_with("etcd 3.3.25 is not supported"));
     }
 
     #[test]

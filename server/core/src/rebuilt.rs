@@ -16,7 +16,7 @@ use crate::buckets::{self, Alarm, Lease, SmallBuckets};
 use crate::membership::Founding;
 use crate::meta::{self, CompactionMarks, ConfState, MetaError};
 use crate::revision::{BucketKey, BucketKeyBytes, Revision};
-use crate::versions::{EtcdVersion, TargetVersions, VersionError};
+use crate::versions::{EtcdVersion, TargetVersions, V3_5, VersionError};
 
 /// The raft term of a new cluster's first entries.
 pub const FOUNDING_TERM: u64 = 1;
@@ -128,7 +128,7 @@ pub fn rebuild(
     work.add_leases(plan.made_up_leases);
     work.drop_alarms();
     work.rewrite_members(plan.founding);
-    work.rewrite_raft(plan.founding);
+    work.rewrite_raft(plan.founding, plan.target);
     work.rewrite_versions(plan.target)?;
     let bump_record = plan.bump.map(|bump| work.bump(bump)).transpose()?;
     Ok(RebuiltBuckets { small: work.small, bump_record, changes: work.changes })
@@ -220,14 +220,24 @@ impl Work<'_> {
         }
     }
 
-    fn rewrite_raft(&mut self, founding: &Founding) {
+    fn rewrite_raft(&mut self, founding: &Founding, target: EtcdVersion) {
         let state = ConfState::of_voters(founding.member_ids());
         let index = founding.members().len() as u64;
         let json = serde_json::to_vec(&state).expect("numbers always serialize");
-        self.rewrite(meta::CONF_STATE, json, "the new cluster's voters");
-        let applied = index.to_be_bytes();
-        self.rewrite(meta::CONSISTENT_INDEX, applied.to_vec(), "the new log's applied index");
-        self.rewrite(meta::TERM, FOUNDING_TERM.to_be_bytes().to_vec(), "the new log's term");
+        let entries = [
+            (meta::CONF_STATE, json, "the new cluster's voters"),
+            (meta::CONSISTENT_INDEX, index.to_be_bytes().to_vec(), "the new log's applied index"),
+            (meta::TERM, FOUNDING_TERM.to_be_bytes().to_vec(), "the new log's term"),
+        ];
+        for (key, value, what) in entries {
+            // 3.4 updates only the index, so an upgrade would find stale voters and a stale term.
+            if target >= V3_5 || key == meta::CONSISTENT_INDEX {
+                self.rewrite(key, value, what);
+            } else if self.small.create(buckets::META).remove(key).is_some() {
+                let what = "etcd 3.4 does not use it".to_owned();
+                self.changes.push(change(ChangeKind::Dropped, buckets::META, key, what));
+            }
+        }
     }
 
     fn rewrite(&mut self, key: &[u8], value: Vec<u8>, what: &str) {

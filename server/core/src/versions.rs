@@ -6,6 +6,8 @@
 //! their own version; 3.5 reads it from the v2 store instead. A server raises both by itself. So a
 //! rebuild writes the lower of the source's and the target's version for each, and no storage
 //! version for 3.5. Tested with 3.5.35, 3.6.16 and 3.7.3, in all nine pairs.
+//!
+//! 3.4 treats both as 3.5 does. Its data is restored to all later versions, but not the reverse.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,10 +17,12 @@ use std::str::FromStr;
 pub struct EtcdVersion {
     /// 3.
     pub major: u16,
-    /// 5, 6 or 7 in versions that data directories can be written for.
+    /// 4 to 7 in versions that data directories can be written for.
     pub minor: u16,
 }
 
+/// etcd 3.4.
+pub const V3_4: EtcdVersion = EtcdVersion { major: 3, minor: 4 };
 /// etcd 3.5.
 pub const V3_5: EtcdVersion = EtcdVersion { major: 3, minor: 5 };
 /// etcd 3.6.
@@ -49,13 +53,36 @@ pub enum VersionError {
         text: String,
     },
     /// The layout of this version's data directory is not known.
-    #[error(
-        "cannot write a data directory for etcd {version}: only 3.5, 3.6 and 3.7 are supported"
-    )]
+    #[error("cannot write a data directory for etcd {version}: only 3.4 to 3.7 are supported")]
     UnknownTarget {
         /// The target asked for.
         version: EtcdVersion,
     },
+    /// The target is 3.4, and a later version wrote the data.
+    #[error(
+        "cannot restore data of etcd {}.{} for etcd 3.4: use etcd 3.5 or later, or a backup from \
+         before the upgrade",
+        data.major, data.minor
+    )]
+    DataTooNew {
+        /// The version of the data.
+        data: EtcdVersion,
+    },
+}
+
+/// Whether `text` is a version below `limit`. An unknown version is not.
+pub fn is_before(text: &str, limit: EtcdVersion) -> bool {
+    text.parse().is_ok_and(|version: EtcdVersion| version < limit)
+}
+
+/// The warning about a server that is too old to be the target of a restore.
+pub fn too_old_warning(server_version: &str) -> Option<String> {
+    is_before(server_version, V3_4).then(|| {
+        format!(
+            "etcd {server_version} is not supported: its backups can be restored only for etcd 3.4 \
+             or later"
+        )
+    })
 }
 
 impl EtcdVersion {
@@ -64,7 +91,7 @@ impl EtcdVersion {
     /// # Errors
     /// [`VersionError::UnknownTarget`].
     pub fn check_target(self) -> Result<Self, VersionError> {
-        let known = [V3_5, V3_6, V3_7].contains(&self);
+        let known = [V3_4, V3_5, V3_6, V3_7].contains(&self);
         if known { Ok(self) } else { Err(VersionError::UnknownTarget { version: self }) }
     }
 }
@@ -120,6 +147,12 @@ mod tests {
         for bad in ["", "3", "3.x", "3.6.1.2", "v3.6"] {
             assert!(bad.parse::<EtcdVersion>().is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn only_versions_before_3_4_are_too_old() {
+        assert!(too_old_warning("3.3.25").is_some_and(|text| text.contains("3.3.25")));
+        assert_eq!(["3.4.0", "3.10.1", ""].map(too_old_warning), [None, None, None]);
     }
 
     #[test]

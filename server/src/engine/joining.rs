@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use holdfast_core::bootstrap::{self, Action, Flags, InitialState, MemberDirs, RestartPlan};
 use holdfast_core::disk::FileSystem;
 use holdfast_core::membership::{Founding, Member};
-use holdfast_core::versions::NEWEST_TAKEN_OVER;
+use holdfast_core::versions::{NEWEST_TAKEN_OVER, V3_5};
 use holdfast_core::wal::WalMetadata;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -144,8 +144,15 @@ async fn ask(client: &PeerClient, wanted: &Founding, url: &String) -> Result<Sta
         spell_like(&mut member.peer_urls, &listed).await;
     }
     let node_id = bootstrap::match_existing(wanted, &members).map_err(to_text)?;
-    let (_, version) =
+    let (server, version) =
         queries::versions(client, std::slice::from_ref(url)).await.map_err(silent)?;
+    // 3.4 panics at the entry with which this server publishes its name.
+    if server < V3_5 {
+        return Err(format!(
+            "the member at {url} runs etcd {}.{}; upgrade all members to 3.5 before this server joins",
+            server.major, server.minor
+        ));
+    }
     if let Some(version) = version.filter(|version| *version > NEWEST_TAKEN_OVER) {
         return Err(format!(
             "the cluster has version {version}, and this server supports up to {NEWEST_TAKEN_OVER}"

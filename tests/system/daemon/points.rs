@@ -51,6 +51,12 @@ async fn snapshots_come_from_the_log(version: &str) {
 
 #[tokio::test]
 #[ignore = "needs upstream's etcd"]
+async fn snapshots_come_from_the_log_of_3_4() {
+    snapshots_come_from_the_log("3.4").await;
+}
+
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
 async fn snapshots_come_from_the_log_of_3_5() {
     snapshots_come_from_the_log("3.5").await;
 }

@@ -7,10 +7,13 @@ use crate::etcd::leases::{self, KnownLeases};
 use crate::etcd::member::MemberStatus;
 use crate::snapshot::audit::AuditError;
 use holdfast_api::client::{ClientError, Member};
-use holdfast_api::etcdserverpb::{AuthStatusRequest, MemberListRequest};
+use holdfast_api::etcdserverpb::{
+    AuthRoleListRequest, AuthStatusRequest, AuthUserListRequest, MemberListRequest,
+};
 use holdfast_core::buckets::{AUTH, LEASE, Lease, META, SmallBuckets};
 use holdfast_core::meta::{CONSISTENT_INDEX, FINISHED_COMPACT_REV, SCHEDULED_COMPACT_REV};
 use holdfast_core::revision::Revision;
+use holdfast_core::versions::{V3_5, is_before};
 use holdfast_restore::fetch::small_buckets;
 use holdfast_vault::SnapshotReader;
 use holdfast_vault::proto::{Facts, LeaseList, LogLease};
@@ -71,11 +74,12 @@ async fn changed(
     facts: &Facts,
     small: &SmallBuckets,
 ) -> Result<Option<&'static str>, ClientError> {
-    let auth = member.check("AuthStatus", member.auth().auth_status(AuthStatusRequest {}).await)?;
-    let revision = small
-        .get(AUTH, b"authRevision")
-        .and_then(|bytes| bytes.try_into().ok())
-        .map_or(1, u64::from_be_bytes);
+    let auth = if is_before(&status.version, V3_5) {
+        let unknown = "etcd 3.4 does not tell whether users or roles have changed";
+        (has_accounts(member, facts).await?, unknown)
+    } else {
+        (has_auth_changed(member, facts, small).await?, "users or roles have changed")
+    };
     let listed = member
         .check("MemberList", member.cluster().member_list(MemberListRequest::default()).await)?;
     let now: BTreeSet<_> = listed
@@ -89,13 +93,34 @@ async fn changed(
         .map(|one| (one.member_id, &one.name, &one.peer_urls, &one.client_urls, one.learner))
         .collect();
     let changes = [
-        (
-            (auth.enabled, auth.auth_revision) != (facts.auth_enabled, revision),
-            "users or roles have changed",
-        ),
+        auth,
         (now != before || status.cluster_id != facts.etcd_cluster_id, "the members have changed"),
         (status.version != facts.server_version, "etcd's version has changed"),
         (!status.errors.is_empty() || !facts.alarms.is_empty(), "there is or was an alarm"),
     ];
     Ok(changes.into_iter().find_map(|(changed, what)| changed.then_some(what)))
+}
+
+async fn has_auth_changed(
+    member: &Member,
+    facts: &Facts,
+    small: &SmallBuckets,
+) -> Result<bool, ClientError> {
+    let auth = member.check("AuthStatus", member.auth().auth_status(AuthStatusRequest {}).await)?;
+    let revision = small
+        .get(AUTH, b"authRevision")
+        .and_then(|bytes| bytes.try_into().ok())
+        .map_or(1, u64::from_be_bytes);
+    Ok((auth.enabled, auth.auth_revision) != (facts.auth_enabled, revision))
+}
+
+/// Whether the snapshot or the cluster has users or roles. Without `AuthStatus`, a new password does
+/// not show, so only their absence proves that nothing has changed.
+async fn has_accounts(member: &Member, facts: &Facts) -> Result<bool, ClientError> {
+    if facts.user_count > 0 || facts.role_count > 0 {
+        return Ok(true);
+    }
+    let users = member.check("UserList", member.auth().user_list(AuthUserListRequest {}).await)?;
+    let roles = member.check("RoleList", member.auth().role_list(AuthRoleListRequest {}).await)?;
+    Ok(!users.users.is_empty() || !roles.roles.is_empty())
 }

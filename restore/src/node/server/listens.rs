@@ -15,7 +15,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,6 +53,8 @@ pub struct Ports {
 pub struct Sockets {
     directory: PathBuf,
     open: Arc<File>,
+    /// The end of the sockets' names.
+    suffix: &'static str,
 }
 
 impl From<Ports> for Listens {
@@ -83,7 +85,16 @@ impl Sockets {
                 "a directory for a server's sockets must belong to this user and have mode 0700",
             )));
         }
-        Ok(Sockets { directory, open: Arc::new(open) })
+        Ok(Sockets { directory, open: Arc::new(open), suffix: "" })
+    }
+
+    /// For etcd 3.4, which accepts only socket names of the form `host:port`. Clients use a link
+    /// with the usual name.
+    pub(crate) fn with_port_in_names(self) -> Result<Sockets, ServerError> {
+        let (suffix, path) = (":0", self.directory.join(CLIENT_SOCKET));
+        symlink(format!("{CLIENT_SOCKET}{suffix}"), &path)
+            .map_err(|source| ServerError::File { path, source })?;
+        Ok(Sockets { suffix, ..self })
     }
 
     /// The directory.
@@ -125,10 +136,10 @@ impl Listens {
                 let client = self.client_url(tls);
                 (client.clone(), client, self.peer_url(tls))
             }
-            Listens::Sockets(_) => (
-                format!("unix://{CLIENT_SOCKET}"),
+            Listens::Sockets(Sockets { suffix, .. }) => (
+                format!("unix://{CLIENT_SOCKET}{suffix}"),
                 UNREACHABLE_URL.to_owned(),
-                format!("unix://{PEER_SOCKET}"),
+                format!("unix://{PEER_SOCKET}{suffix}"),
             ),
         };
         [

@@ -12,6 +12,7 @@ use crate::read::state::StateReader;
 use crate::read::state::source_hash;
 use crate::support::text;
 use holdfast_api::client::{Client, ClientConfig};
+use holdfast_core::versions::V3_5;
 use std::time::Instant;
 
 impl DrillRun<'_> {
@@ -36,11 +37,15 @@ impl DrillRun<'_> {
         // A quota that is not known must not fail the drill's write.
         let ample = self.report.size_bytes.saturating_mul(2).max(8 << 30);
         let quota = u64::try_from(source_quota).ok().filter(|quota| *quota > 0).unwrap_or(ample);
+        let mut sockets = Sockets::in_directory(self.sandbox.path())?;
+        if self.version.version < V3_5 {
+            sockets = sockets.with_port_in_names()?;
+        }
         Ok(ServerSpec {
             program: self.request.server.clone(),
             data_dir: self.sandbox.data_dir(),
             name: NAME.to_owned(),
-            listens: Listens::Sockets(Sockets::in_directory(self.sandbox.path())?),
+            listens: Listens::Sockets(sockets),
             initial_cluster: String::new(),
             joins: false,
             token: format!("drill-{}", self.report.id),
