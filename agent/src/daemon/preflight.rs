@@ -322,6 +322,9 @@ pub(super) async fn members(config: &Config) -> Vec<Finding> {
                 disk, or raise spool.sizeLimit";
             return Finding::fail(check, detail, advice);
         }
+        if let Some(warning) = holdfast_core::versions::too_old_warning(&status.version) {
+            return Finding::warn(check, warning, "upgrade etcd");
+        }
         Finding::pass(check, detail)
     };
     client.members().iter().zip(statuses).map(finding).collect()
