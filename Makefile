@@ -115,9 +115,9 @@ runbooks: packages development-binary
 	tests/peers/build.sh etcd-3.6 versitygw
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/runbooks.py
 
-recovery: packages development-binary
-	tests/peers/build.sh etcd-3.6 versitygw helm
-	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/recovery.py $(T)
+recovery: packages deb
+	tests/peers/build.sh etcd-3.6 etcd-3.5 versitygw helm
+	HOLDFAST_BIN=$$(ls -t $(TARGET)/packages/holdfast_*.deb | head -n 1) tests/recovery.py $(T)
 
 installing: packages development-binary
 	tests/peers/build.sh helm

@@ -9,7 +9,7 @@ import shutil
 import time
 
 import pages
-from kubeadm_cluster import HELM, SETUP, Failed, eventually, expect, on, rig
+from machines import FOLDER, HELM, SETUP, Failed, eventually, expect, expect_in, on, rig
 
 TESTS = pathlib.Path(__file__).parent.parent
 PAGE = TESTS.parent / "docs/runbooks/deleted.md"
@@ -41,11 +41,6 @@ def patch(target: str, change: dict) -> None:
     run(f"kubectl patch -n shop {target} -p '{json.dumps(change)}'")
 
 
-def expect_in(text: str, *parts: str) -> None:
-    for part in parts:
-        expect(part in text, f"no {part!r} in:\n{text}")
-
-
 def expect_same(before: object, now: object) -> None:
     lines = [json.dumps(it, indent=1, sort_keys=True).splitlines() for it in (before, now)]
     expect(before == now, "\n".join(difflib.unified_diff(*lines, "before", "now", n=12, lineterm="")))
@@ -74,7 +69,7 @@ def create() -> None:
     rig("down")
     rig("cluster", "cp1")
     rig("store")
-    shared = pathlib.Path(os.environ["RIG"], "shared")
+    shared = FOLDER / "shared"
     shutil.copytree(TESTS / "data/objects", shared, dirs_exist_ok=True)
     shutil.copy(TESTS / "runbooks/terminal.py", shared)
     shutil.copy(HELM, shared)
@@ -83,7 +78,7 @@ def create() -> None:
 
 def open_shop() -> None:
     """shop.yaml with an image and a volume that the rig has, what an operator would add, and some history."""
-    image, manifest = run("cat /opt/rig/pause"), pathlib.Path(os.environ["RIG"], "shared/shop.yaml")
+    image, manifest = run("cat /opt/rig/pause"), FOLDER / "shared/shop.yaml"
     manifest.write_text(manifest.read_text()
                         .replace('image: "example:1"', f'image: "{image}", command: {json.dumps(["sh", "-c", PROGRAM])}')
                         .replace("csi: {driver: disk.example.com, volumeHandle: shop}", "hostPath: {path: /var/shop}"))
