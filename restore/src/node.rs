@@ -115,15 +115,16 @@ impl Embedded {
              `server:` must not be set. `holdfast recover` prepares all of this. \
              On each other server: stop {service}, move {database} away, and start {service} again \
              to join.",
-            reset_command(program, "/root/snapshot.db")
+            reset_command(program, &server_token(program), "/root/snapshot.db")
         )
     }
 }
 
 /// The command with which k3s or rke2 restore a snapshot file. The token is given, since a server
 /// without data would make a new one; and the file is not looked for in a bucket.
-pub(crate) fn reset_command(program: &str, snapshot: &str) -> String {
-    let (variable, token) = (program.to_uppercase(), server_token(program));
+pub(crate) fn reset_command(program: &str, token: &str, snapshot: &str) -> String {
+    let variable = program.to_uppercase();
+    let [token, snapshot] = [token, snapshot].map(|path| shell_line(&[path.to_owned()]));
     format!(
         "{variable}_TOKEN=$(cat {token}) {program} server --cluster-reset \
          --cluster-reset-restore-path={snapshot} --etcd-s3=false"

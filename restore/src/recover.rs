@@ -5,32 +5,44 @@
 //! pure function of what was seen. [`plan`] adds the checks and can be printed, and [`execute`]
 //! carries it out with the restore, the swap and the growth of this crate.
 //!
-//! Every run looks again, so a run after a killed one finishes the work. The [`journal`] only keeps
-//! what was replaced, for [`undo`].
+//! Every run looks again, so a run after a killed one finishes the work. The [`journal`] keeps what
+//! was replaced, for [`undo`], and tells what the operator has corrected since. [`distribution`] and
+//! [`memberless`] serve the nodes whose data is not ours to place.
 
+mod addresses;
 mod agreement;
 pub(crate) mod api_server;
 mod checks;
 pub mod contents;
 pub mod decide;
 pub mod distribution;
+mod earlier;
 pub mod elsewhere;
 pub mod execute;
+mod failures;
 mod file;
+mod folders;
 pub mod installation;
 pub mod journal;
 mod kubeadm;
 mod lineages;
 mod local;
+pub mod memberless;
+mod obstacles;
 pub mod plan;
 pub mod prepare;
 mod probe;
+mod rehearsal;
 pub mod services;
 mod settings;
+mod stage;
+mod steps;
+mod stored;
 pub mod survey;
 mod survivor;
 pub mod undo;
 
+pub use earlier::stored_node;
 pub use probe::versions;
 
 use std::path::{Path, PathBuf};
@@ -59,6 +71,16 @@ pub enum RecoverError {
         what: String,
         /// What was last seen.
         last: String,
+    },
+    /// A unit or a pod ends whenever it is started.
+    #[error("{what} keeps failing. The end of its log ({source_of_log}):\n{log}")]
+    Failing {
+        /// The unit or the pod.
+        what: String,
+        /// Where all of its log is.
+        source_of_log: String,
+        /// Indented lines, each with its line break.
+        log: String,
     },
     /// A file operation failed.
     #[error("cannot {what} {path}: {source}")]

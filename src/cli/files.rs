@@ -1,5 +1,7 @@
 //! `holdfast files …`: the stored files of control-plane nodes.
 
+mod diff;
+
 use super::access::VaultArguments;
 use super::point::parse_past_time;
 use super::store::Output;
@@ -38,6 +40,10 @@ pub(crate) enum FilesCommand {
         #[command(flatten)]
         which: Which,
     },
+    /// Show how this machine's files differ from a stored version
+    Diff(diff::DiffArguments),
+    /// Put this node's files back as they were, and restart what reads them; etcd's data stays
+    Restore(super::recover::FilesArguments),
     /// Take a node that has left the cluster off the list; its versions stay with their snapshots
     Forget {
         /// The node's name
@@ -91,33 +97,31 @@ impl Which {
 }
 
 pub(crate) fn run(command: FilesCommand) -> anyhow::Result<ExitCode> {
-    runtime()?.block_on(async {
-        match command {
-            FilesCommand::Ls { which, output } => {
-                let (nodes, code) = which.read().await?;
-                match output {
-                    Output::Json => println!("{:#}", Value::from_iter(nodes.iter().map(as_json))),
-                    Output::Table => nodes.iter().for_each(print),
-                }
-                Ok(code)
+    match command {
+        FilesCommand::Ls { which, output } => {
+            let (nodes, code) = runtime()?.block_on(which.read())?;
+            match output {
+                Output::Json => println!("{:#}", Value::from_iter(nodes.iter().map(as_json))),
+                Output::Table => nodes.iter().for_each(print),
             }
-            FilesCommand::Extract { directory, which } => {
-                let (nodes, code) = which.read().await?;
-                extract(&nodes, &directory)?;
-                let count =
-                    text::count(nodes.iter().map(|it| it.files.len()).sum::<usize>(), "file");
-                outln!("Wrote {count} to {}. They hold the cluster's keys.", directory.display());
-                Ok(code)
-            }
-            FilesCommand::Forget { node, vault } => {
-                let commit = vault.resolve()?.open_to_write().await?.forget_files(&node).await?;
-                let commit =
-                    commit.with_context(|| format!("the vault has no files of {node:?}"))?;
-                outln!("Forgot {node} (commit {commit}). If its agent runs, it stores them again.");
-                Ok(ExitCode::SUCCESS)
-            }
+            Ok(code)
         }
-    })
+        FilesCommand::Extract { directory, which } => {
+            let (nodes, code) = runtime()?.block_on(which.read())?;
+            extract(&nodes, &directory)?;
+            let count = text::count(nodes.iter().map(|it| it.files.len()).sum::<usize>(), "file");
+            outln!("Wrote {count} to {}. They hold the cluster's keys.", directory.display());
+            Ok(code)
+        }
+        FilesCommand::Diff(arguments) => runtime()?.block_on(diff::run(&arguments)),
+        FilesCommand::Restore(arguments) => super::recover::restore_files(arguments),
+        FilesCommand::Forget { node, vault } => runtime()?.block_on(async {
+            let commit = vault.resolve()?.open_to_write().await?.forget_files(&node).await?;
+            let commit = commit.with_context(|| format!("the vault has no files of {node:?}"))?;
+            outln!("Forgot {node} (commit {commit}). If its agent runs, it stores them again.");
+            Ok(ExitCode::SUCCESS)
+        }),
+    }
 }
 
 fn owner(file: &NodeFile) -> String {

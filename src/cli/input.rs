@@ -20,7 +20,7 @@ pub(crate) struct InputArguments {
 }
 
 /// `--file`, for a command that has [`VaultArguments`].
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct FileArgument {
     /// Read this snapshot of etcd instead of a vault, without keys or a configuration. It may be
     /// in gzip, zlib, zstd, zip or tar, as k3s, RKE, k0s, kops and OpenShift write it

@@ -89,7 +89,7 @@ pub(crate) enum Command {
     /// Read Kubernetes objects in a backup, and bring deleted ones back
     #[command(subcommand)]
     Kube(Box<kube::KubeCommand>),
-    /// List and extract the stored files of control-plane nodes
+    /// List, compare and restore the stored files of control-plane nodes
     #[command(subcommand)]
     Files(files::FilesCommand),
     /// Restore a backup as the data directory of a new etcd cluster

@@ -86,6 +86,16 @@ impl PointArguments {
             && (self.time.is_none() && self.deleted_keys().is_none())
     }
 
+    /// The time that was chosen, or else that of the chosen state.
+    pub(crate) fn moment_ms(&self, chain: &Chain, selected: &Selected) -> Option<i64> {
+        let given = self.time.as_ref().map(|time| time.timestamp().as_millisecond());
+        let of_snapshot = || Some(chain.catalogue().get(selected.number)?.taken_ms);
+        given
+            .or(selected.log.as_ref().map(|log| log.time_ms))
+            .or_else(of_snapshot)
+            .filter(|_| !self.is_default())
+    }
+
     /// Whether another store's newer revisions could change the choice.
     pub(crate) fn reaches_beyond(&self, newest: RecoveryPoint) -> bool {
         match (self.revision, &self.time) {

@@ -1,6 +1,9 @@
-//! `holdfast recover`, and `holdfast undo` of a recovery.
+//! `holdfast recover`, `holdfast files restore`, and `holdfast undo` of either.
 
-use super::access::VaultPlace;
+mod transcript;
+
+use super::access::{VaultArguments, VaultPlace};
+use super::point::parse_past_time;
 use super::source::SourceArguments;
 use super::store::Output;
 use super::{describe, now_ms, runtime};
@@ -9,27 +12,31 @@ use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::machine;
 use holdfast_agent::log::rival::evidence_of_busy_cluster;
+use holdfast_policies::moment::Moment;
 use holdfast_restore::control_plane::files::{Disk, secret};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_restore::plan::shell_line;
 use holdfast_restore::recover::decide::{Refusal, decide_from};
 use holdfast_restore::recover::distribution::Preparation;
 use holdfast_restore::recover::elsewhere::{NewerState, check_silence};
+use holdfast_restore::recover::execute::{Outcome, Progress};
 use holdfast_restore::recover::installation::Supply;
-use holdfast_restore::recover::plan::Recovery;
+use holdfast_restore::recover::memberless::ApiServerRecovery;
+use holdfast_restore::recover::plan::{Plan, Recovery};
 use holdfast_restore::recover::prepare::Identity;
 use holdfast_restore::recover::services::Services;
 use holdfast_restore::recover::survey::{Node, Request, Survey};
-use holdfast_restore::recover::{journal, undo};
+use holdfast_restore::recover::{RecoverError, journal, undo};
 use holdfast_restore::select::Selected;
 use holdfast_restore::{Origin, text};
 use holdfast_vault::Vault;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{BufRead, IsTerminal, Read};
 use std::net::IpAddr;
 use std::process::ExitCode;
+use transcript::Transcript;
 
 /// The exit code if steps remain.
 const UNFINISHED: u8 = 3;
@@ -50,6 +57,12 @@ pub(crate) struct RecoverArguments {
     /// Without a quorum, continue from this node's data although the vault's differs or is newer
     #[arg(long, conflicts_with_all = ["join", "snapshot", "revision", "time", "before_delete", "before_delete_prefix"])]
     survivor: bool,
+    /// Replace this node's files by those that the vault has from this time [default: the
+    /// machine's own files, or else the newest]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time, conflicts_with_all = ["stop", "file"])]
+    files_at: Option<Moment>,
+    #[arg(skip)]
+    keeps_data: bool,
     /// Do not ask; this does not stand for --lost
     #[arg(short, long)]
     yes: bool,
@@ -76,17 +89,67 @@ pub(crate) struct RecoverArguments {
     source: SourceArguments,
 }
 
+/// Arguments of `holdfast files restore`.
+#[derive(Args)]
+pub(crate) struct FilesArguments {
+    /// Put back the newest kept version from at or before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
+    time: Moment,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Look, check and print the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    vault: VaultArguments,
+}
+
+/// That is a recovery with earlier files, which may only keep the data.
+pub(super) fn restore_files(
+    FilesArguments { time, yes, dry_run, output, vault }: FilesArguments,
+) -> anyhow::Result<ExitCode> {
+    run(&RecoverArguments {
+        files_at: Some(time),
+        keeps_data: true,
+        yes,
+        dry_run,
+        output,
+        source: SourceArguments::newest(vault),
+        join: None,
+        lost: Vec::new(),
+        survivor: false,
+        stop: false,
+        name: None,
+        address: None,
+        accept_missing_keys: false,
+    })
+}
+
 /// One run, and the JSON document that it prints at its end, however that comes.
 struct Run<'a> {
     arguments: &'a RecoverArguments,
     report: Value,
     began_ms: i64,
+    transcript: Transcript,
+    /// The host name of each member.
+    hosts: BTreeMap<String, String>,
 }
 
 pub(crate) fn run(arguments: &RecoverArguments) -> anyhow::Result<ExitCode> {
     let report = json!({"changed": false, "plan": null, "unconfirmed": [], "error": null});
-    let mut run = Run { arguments, report, began_ms: now_ms() };
+    let mut run = Run {
+        arguments,
+        report,
+        began_ms: now_ms(),
+        transcript: Transcript::default(),
+        hosts: BTreeMap::new(),
+    };
     let ended = runtime()?.block_on(run.recover());
+    ended.as_ref().err().into_iter().for_each(|error| run.transcript.note(&describe(error)));
     if arguments.output == Output::Json {
         run.report["error"] = json!(ended.as_ref().err().map(describe));
         run.report["took_ms"] = json!(now_ms() - run.began_ms);
@@ -117,7 +180,11 @@ pub(super) fn undo(yes: bool) -> anyhow::Result<ExitCode> {
     let (_lock, last) = (journal::lock()?, undo::Undo::last()?);
     outln!("{last}");
     confirm("Go on?", yes)?;
-    runtime()?.block_on(last.execute(now_ms()))?.iter().for_each(|line| outln!("{line}"));
+    let transcript = Transcript::begin()?;
+    let said = runtime()?
+        .block_on(last.execute(now_ms()))
+        .inspect_err(|error| transcript.note(&error.to_string()))?;
+    transcript.print(std::io::stdout(), said.join("\n"));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -125,8 +192,8 @@ impl Run<'_> {
     /// Standard output belongs to the JSON document, if there is one.
     fn say(&self, text: impl Display) {
         match self.arguments.output {
-            Output::Json => errln!("{text}"),
-            Output::Table => outln!("{text}"),
+            Output::Json => self.transcript.print(std::io::stderr(), text),
+            Output::Table => self.transcript.print(std::io::stdout(), text),
         }
     }
 
@@ -139,6 +206,7 @@ impl Run<'_> {
             join: arguments.join.clone(),
             has_moment: !arguments.source.which.is_default(),
             keeps_survivor: arguments.survivor,
+            keeps_data: arguments.keeps_data,
             accepts_missing_keys: arguments.accept_missing_keys,
             supply: place.map(supply).transpose()?,
             now_ms: self.began_ms,
@@ -187,9 +255,17 @@ impl Run<'_> {
         mut vault: Vault,
         mut place: Option<VaultPlace>,
     ) -> anyhow::Result<ExitCode> {
-        let (arguments, request) = (self.arguments, self.request(place.as_ref())?);
-        let node = Node::read(&vault, &request.identity).await?;
+        let (arguments, mut request) = (self.arguments, self.request(place.as_ref())?);
+        if let Some(time) = &arguments.files_at {
+            errln!("The files are those as of {time}");
+            time.notes.iter().for_each(|note| errln!("  {note}"));
+        }
+        let files_at_ms = arguments.files_at.as_ref().map(|time| time.timestamp().as_millisecond());
+        let mut node = Node::read_at(&vault, &request.identity, files_at_ms).await?;
         let (selected, newer) = self.select((&vault, place.as_mut()), &node).await?;
+        if let Some(moment_ms) = arguments.source.which.moment_ms(vault.chain(), &selected) {
+            node.warn_of_changes(vault.chain(), moment_ms).await;
+        }
         if let Some(program) = node.prepared.layout().distribution {
             let prepared =
                 Preparation::plan(&mut vault, selected, (node, program), &request).await?;
@@ -198,11 +274,56 @@ impl Run<'_> {
             }
             return self.prepare(prepared).await;
         }
+        if node.prepared.is_memberless() {
+            let recovery = ApiServerRecovery::plan(&mut vault, selected, node, &request).await?;
+            self.show(&recovery.plan);
+            if !self.is_confirmed(&recovery.plan)? {
+                return Ok(ExitCode::SUCCESS);
+            }
+            let outcome = self.carry_out(async |progress| recovery.execute(progress).await).await?;
+            return Ok(self.conclude(&outcome));
+        }
+        (request.join, self.hosts) =
+            (request.join.map(|name| node.member_name(&name)), node.hosts());
+        let lost = Vec::from_iter(arguments.lost.iter().map(|name| node.member_name(name)));
         let survey = Survey::take(&mut vault, selected, node, request).await?;
-        let origin = Origin::of(vault.chain());
+        if !arguments.keeps_data {
+            return self.recover_member((vault, place), survey, lost, newer).await;
+        }
+        let decision = survey.keep_data()?;
+        let recovery = survey.plan(&vault, decision).await?;
+        self.show(&recovery.plan);
+        match self.is_confirmed(&recovery.plan)? {
+            true => self.execute(recovery).await,
+            false => Ok(ExitCode::SUCCESS),
+        }
+    }
+
+    fn show(&mut self, plan: &Plan) {
+        self.report["plan"] = json!(plan);
+        self.say(format_args!("\n{plan}"));
+    }
+
+    /// False if there is nothing to carry out.
+    fn is_confirmed(&mut self, plan: &Plan) -> anyhow::Result<bool> {
+        let is_due = plan.is_needed && !self.arguments.dry_run;
+        if is_due && !self.arguments.yes {
+            confirm("Go on?", false)?;
+            self.began_ms = now_ms();
+        }
+        Ok(is_due)
+    }
+
+    async fn recover_member(
+        &mut self,
+        (mut vault, place): (Vault, Option<VaultPlace>),
+        survey: Survey,
+        mut lost: Vec<String>,
+        newer: Option<NewerState>,
+    ) -> anyhow::Result<ExitCode> {
+        let (arguments, origin) = (self.arguments, Origin::of(vault.chain()));
         let refused = |refusal: Refusal| anyhow!(refusal.message(origin));
-        let (decided, mut lost) =
-            (decide_from(origin, &survey.situation, &arguments.lost), arguments.lost.clone());
+        let decided = decide_from(origin, &survey.situation, &lost);
         if let Err(Refusal::Unconfirmed { names, .. }) = &decided {
             self.report["unconfirmed"] = json!(names);
             lost.extend(names.iter().cloned());
@@ -212,8 +333,7 @@ impl Run<'_> {
             newer.check(&survey.situation, decision.way)?;
         }
         let mut recovery = survey.plan(&vault, decision.clone()).await?;
-        self.report["plan"] = json!(recovery.plan);
-        self.say(format_args!("\n{}", recovery.plan));
+        self.show(&recovery.plan);
         let has_asked = match decided {
             Err(Refusal::Unconfirmed { names, .. })
                 if !arguments.dry_run && std::io::stdin().is_terminal() =>
@@ -222,8 +342,8 @@ impl Run<'_> {
                 true
             }
             Err(refusal) => return Err(refused(refusal)),
-            Ok(_) if arguments.dry_run || !recovery.plan.is_needed => return Ok(ExitCode::SUCCESS),
-            Ok(_) => confirm("Go on?", arguments.yes).map(|()| !arguments.yes)?,
+            Ok(_) if self.is_confirmed(&recovery.plan)? => !arguments.yes,
+            Ok(_) => return Ok(ExitCode::SUCCESS),
         };
         if has_asked {
             self.began_ms = now_ms();
@@ -242,23 +362,34 @@ impl Run<'_> {
         self.execute(recovery).await
     }
 
-    async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
-        let (own, began_ms) = (recovery.own_host(), self.began_ms);
-        let lacking = recovery.survey.no_backups().map(str::to_owned);
-        self.report["changed"] = json!(true);
-        eprintln!();
-        let progress = |step: &str, _| errln!("{:>9}  {step}", text::seconds(now_ms() - began_ms));
-        let outcome = recovery.execute(&progress).await.map_err(|error| {
-            let error = describe(&error.into());
-            anyhow!("{error}. Run this again to go on, or `holdfast undo` to put the node back")
+    /// From here on, the machine is changed.
+    fn begin(&mut self) -> anyhow::Result<()> {
+        (self.transcript, self.report["changed"]) = (Transcript::begin()?, json!(true));
+        Ok(())
+    }
+
+    /// Prints each step, and the result.
+    async fn carry_out(
+        &mut self,
+        work: impl AsyncFnOnce(Progress<'_>) -> Result<Outcome, RecoverError>,
+    ) -> anyhow::Result<Outcome> {
+        self.begin()?;
+        let (transcript, began_ms) = (&self.transcript, self.began_ms);
+        transcript.print(std::io::stderr(), "");
+        let progress = |step: &str, _| {
+            transcript.print(
+                std::io::stderr(),
+                format_args!("{:>9}  {step}", text::seconds(now_ms() - began_ms)),
+            )
+        };
+        let outcome = Box::pin(work(&progress)).await.map_err(|error| {
+            let earlier = if self.arguments.keeps_data { "an earlier --time" } else { "--files-at TIME" };
+            match describe(&error.into()) {
+                log if log.ends_with('\n') => anyhow!("{log}Correct the cause and run this again; your changes stay. For earlier files, give {earlier}. `holdfast undo` puts the node back"),
+                error => anyhow!("{error}. Run this again to go on, or `holdfast undo` to put the node back"),
+            }
         })?;
-        let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
-        let source @ SourceArguments { file, .. } = &self.arguments.source;
-        let flags = file.flags().unwrap_or_else(|| source.flags());
-        let words = words.chain(flags).chain(["--join".to_owned(), own]);
-        let next =
-            Some(shell_line(&Vec::from_iter(words))).filter(|_| !outcome.remaining.is_empty());
-        (self.report["outcome"], self.report["next_command"]) = (json!(outcome), json!(next));
+        (self.report["outcome"], self.report["next_command"]) = (json!(outcome), Value::Null);
         let took = text::seconds(now_ms() - began_ms);
         match &outcome.pending[..] {
             [] => self.say(format_args!("\nThis node works again, after {took}.")),
@@ -266,20 +397,49 @@ impl Run<'_> {
                 self.say(format_args!("\nNOT FINISHED, after {took}:\n  - {}", all.join("\n  - ")));
             }
         }
-        let warnings = outcome.warnings.iter().chain(&lacking);
-        warnings.for_each(|text| self.say(format_args!("WARNING: {text}")));
-        if let Some(next) = next {
-            let names = outcome.remaining.join(", ");
-            let (copy, forget) = match file.is_given() {
-                true => (" with a copy of the file,", ""),
-                false => ("", "holdfast files forget NAME; "),
-            };
-            self.say(format_args!("Next, on {names},{copy} one after the other:\n  {next}"));
-            self.say(format_args!(
-                "For a node that will not return: {forget}kubectl delete node NAME"
-            ));
+        outcome.warnings.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
+        Ok(outcome)
+    }
+
+    fn conclude(&self, outcome: &Outcome) -> ExitCode {
+        if let Some(path) = &outcome.kubeconfig {
+            self.say(format_args!("To use kubectl here: export KUBECONFIG={path}"));
         }
-        Ok(if outcome.pending.is_empty() { ExitCode::SUCCESS } else { UNFINISHED.into() })
+        if outcome.pending.is_empty() { ExitCode::SUCCESS } else { UNFINISHED.into() }
+    }
+
+    async fn execute(&mut self, recovery: Recovery) -> anyhow::Result<ExitCode> {
+        let (own, lacking) = (recovery.own_host(), recovery.survey.no_backups().map(str::to_owned));
+        let files_at = recovery.files_at_ms().map(jiff::Timestamp::from_millisecond).transpose()?;
+        let outcome = self.carry_out(async |progress| recovery.execute(progress).await).await?;
+        lacking.iter().for_each(|text| self.say(format_args!("WARNING: {text}")));
+        if !outcome.remaining.is_empty() && !self.arguments.keeps_data {
+            let words = ["holdfast", "recover"].map(str::to_owned).into_iter();
+            let source @ SourceArguments { file, .. } = &self.arguments.source;
+            let more =
+                [("--files-at", files_at.map(|time| time.to_string())), ("--join", Some(own))];
+            let words = words
+                .chain(file.flags().unwrap_or_else(|| source.flags()))
+                .chain(super::given_flags(more));
+            let next = shell_line(&Vec::from_iter(words));
+            self.report["next_command"] = json!(next);
+            let names = Vec::from_iter(
+                outcome.remaining.iter().map(|name| self.hosts.get(name).unwrap_or(name).as_str()),
+            )
+            .join(", ");
+            let copy = if file.is_given() { ", with a copy of the file" } else { "" };
+            let order = if outcome.remaining.len() > 1 { ", one after the other" } else { "" };
+            self.say(format_args!("Next, on {names}{copy}{order}:\n  {next}"));
+            let cleanup = [
+                (!file.is_given()).then_some("holdfast files forget NAME"),
+                outcome.kubeconfig.as_ref().map(|_| "kubectl delete node NAME"),
+            ];
+            let cleanup = Vec::from_iter(cleanup.into_iter().flatten()).join("; ");
+            if !cleanup.is_empty() {
+                self.say(format_args!("For a node that will not return: {cleanup}"));
+            }
+        }
+        Ok(self.conclude(&outcome))
     }
 
     async fn prepare(&mut self, preparation: Preparation) -> anyhow::Result<ExitCode> {
@@ -291,7 +451,7 @@ impl Run<'_> {
             return Ok(ExitCode::SUCCESS);
         }
         confirm("Go on?", self.arguments.yes)?;
-        self.report["changed"] = json!(true);
+        self.begin()?;
         preparation.execute().await?;
         self.say(format_args!("\nThe files are written. These steps remain:\n  {steps}"));
         Ok(UNFINISHED.into())

@@ -18,7 +18,7 @@ use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
 use holdfast_restore::control_plane::files::{
-    Disk, FileSet, Files, Planned, absolute, private_file,
+    Disk, Files, Planned, absolute, private_file,
 };
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
@@ -108,8 +108,7 @@ impl SetupArguments {
         }
         let url = address.to_string();
         let found = detect(&files.disk, &machine::host(), (&url, self.cluster.as_deref()));
-        let found = found
-            .map_err(|why| anyhow!("{why}; write {DEFAULT_CONFIG} by hand, and run this again"))?;
+        let found = found.map_err(|why| anyhow!(why))?;
         outln!("Found {}.", found.kind);
         files.put(private_file(DEFAULT_CONFIG, found.text.as_str()));
         Ok(Config::parse(found.text, Path::new(DEFAULT_CONFIG))?)
@@ -146,7 +145,7 @@ impl SetupArguments {
             }
             None if own.exists() => {}
             None if is_new => {
-                let mut key = Planned { disk: Disk::own(), writes: FileSet::default() };
+                let mut key = Planned::on(Disk::own());
                 key.put(private_file(&absolute(&own), creation::new_keys()?.as_bytes()));
                 write(&mut key)?;
             }
@@ -235,7 +234,7 @@ async fn prove(config: &Config, vault: &mut Vault) -> anyhow::Result<()> {
 
 pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
     let (_lock, runtime) = (journal::lock()?, runtime()?);
-    let mut files = Planned { disk: Disk::own(), writes: FileSet::default() };
+    let mut files = Planned::on(Disk::own());
     let mut config = arguments.config(&mut files)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     let agent = plan_agent(&config, &mut files)?;

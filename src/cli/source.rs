@@ -33,6 +33,12 @@ pub(super) struct SourceArguments {
 }
 
 impl SourceArguments {
+    /// The newest state of a vault.
+    pub(super) fn newest(vault: VaultArguments) -> SourceArguments {
+        let (file, which) = Default::default();
+        SourceArguments { vault, file, which, fingerprint: None, at_least: None }
+    }
+
     /// Opens the vault, and prints what the operator should know of it.
     pub(super) async fn open(&self) -> anyhow::Result<(VaultPlace, Vault)> {
         let place = self.vault.resolve()?;

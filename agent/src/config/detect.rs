@@ -7,6 +7,17 @@ use holdfast_restore::control_plane::layout::Layout;
 /// The name of the key file beside it.
 pub const KEY_FILE: &str = "encryption.yaml";
 
+/// What a client of k0s's etcd needs. Of k0s, only etcd's data is backed up.
+const K0S_LOGIN: [&str; 3] = [
+    "/var/lib/k0s/pki/etcd/ca.crt",
+    "/var/lib/k0s/pki/apiserver-etcd-client.crt",
+    "/var/lib/k0s/pki/apiserver-etcd-client.key",
+];
+const MICROK8S_FLAGS: &str = "/var/snap/microk8s/current/args/kube-apiserver";
+const LOCAL_ETCD: &str = "https://127.0.0.1:2379";
+const BY_HAND: &str = "write /etc/holdfast/agent.yaml with `holdfast config init`, and run this again. \
+    docs/reference/layouts.md has the settings for OpenShift, Talos and containers";
+
 /// A configuration for a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Detected {
@@ -31,29 +42,60 @@ pub fn detect(
     (url, cluster): (&str, Option<&str>),
 ) -> Result<Detected, String> {
     let layout = Layout::find(files, host);
-    let (kind, endpoint, login) = match (&layout.etcd, layout.distribution) {
-        (Some(etcd), _) => {
-            let kind = etcd.unit.as_ref().map_or("kubeadm".into(), |it| format!("{it}.service"));
-            let endpoint = etcd.local_url().ok_or("etcd's settings name no client URL")?;
-            let login = etcd.client_files(files).filter(|_| endpoint.starts_with("https:"));
-            (kind, endpoint, login)
-        }
-        (None, Some(name)) => {
-            let path = |file| format!("/var/lib/rancher/{name}/server/tls/etcd/{file}");
-            let login = ["server-ca.crt", "client.crt", "client.key"].map(path);
-            (name.to_owned(), "https://127.0.0.1:2379".to_owned(), Some(login))
-        }
-        (None, None) => {
-            return Err("found neither kubeadm's etcd, k3s, rke2 nor a unit of etcd here".into());
-        }
-    };
-    let mut draft = Draft { has_control_plane: true, ..Draft::default() };
-    draft.etcd.set("endpoints", Some([endpoint]));
-    for (name, path) in ["caFile", "certFile", "keyFile"].into_iter().zip(login.iter().flatten()) {
-        draft.etcd.set(name, Some(path.as_str()));
+    let (kind, endpoints, login) = find_etcd(files, &layout)?;
+    let mut draft = Draft { has_control_plane: !layout.is_empty(), ..Draft::default() };
+    let has_tls = endpoints.iter().any(|url| url.starts_with("https:"));
+    draft.etcd.set("endpoints", Some(endpoints));
+    for (name, path) in ["caFile", "certFile", "keyFile"].into_iter().zip(login) {
+        draft.etcd.set(name, path.filter(|_| has_tls));
     }
     draft.vault.set("url", Some(url));
     draft.vault.set("clusterId", cluster);
     draft.vault.set("encryptionConfig", Some(KEY_FILE));
     Ok(Detected { kind, text: draft.for_daemon() })
+}
+
+/// What runs etcd, its endpoints, and the CA, certificate and key of a client.
+type Found = (String, Vec<String>, [Option<String>; 3]);
+
+fn find_etcd(files: &dyn Files, layout: &Layout) -> Result<Found, String> {
+    if let Some(etcd) = &layout.etcd {
+        let kind = etcd.unit.as_ref().map_or("kubeadm".into(), |unit| format!("{unit}.service"));
+        let endpoint =
+            etcd.local_url().ok_or(format!("etcd's settings name no client URL; {BY_HAND}"))?;
+        return Ok((
+            kind,
+            vec![endpoint],
+            etcd.client_files(files).map(|paths| paths.map(Some)).unwrap_or_default(),
+        ));
+    }
+    if let Some((endpoints, login)) = layout.etcd_of_api_server() {
+        return Ok(("an API server with external etcd".to_owned(), endpoints, login));
+    }
+    if let Some(server) = &layout.server {
+        if let Some(store) = server.other_datastore(files) {
+            return Err(format!(
+                "{} keeps its data in {store}. See docs/reference/layouts.md",
+                server.name
+            ));
+        }
+        let login = ["server-ca.crt", "client.crt", "client.key"]
+            .map(|file| Some(server.path(&format!("tls/etcd/{file}"))));
+        return Ok((server.name.to_owned(), vec![LOCAL_ETCD.to_owned()], login));
+    }
+    if K0S_LOGIN.iter().all(|path| files.has(path)) {
+        let kind = "k0s. Only etcd's data is backed up, so keep a copy of /var/lib/k0s/pki";
+        return Ok((
+            kind.to_owned(),
+            vec![LOCAL_ETCD.to_owned()],
+            K0S_LOGIN.map(|path| Some(path.to_owned())),
+        ));
+    }
+    if files.text(MICROK8S_FLAGS).is_some_and(|flags| flags.contains("kine.sock")) {
+        return Err(
+            "microk8s keeps its data in dqlite, which is no etcd. See docs/reference/layouts.md"
+                .to_owned(),
+        );
+    }
+    Err(format!("found neither kubeadm's pods, k3s, rke2, k0s nor a unit of etcd here; {BY_HAND}"))
 }

@@ -31,7 +31,7 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
     seen.evidence = Evidence::read(chain, seen.evidence.reports).await?;
     let (head, poll) = (chain.head().number, context.config.timings.findings_poll);
     if seen.covered.is_none_or(|(known, at)| known != head || at.elapsed() > poll * SLOWER) {
-        match control_plane(context, chain, &seen.evidence).await {
+        match control_plane(chain, &seen.evidence).await {
             Ok(found) => (seen.control_plane, seen.covered) = (found, Some((head, began))),
             // The failures stay. The store's monitor reports a snapshot that does not open.
             Err(error) => {
@@ -52,7 +52,6 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
 }
 
 async fn control_plane(
-    context: &Context,
     chain: &Chain,
     evidence: &Evidence,
 ) -> Result<Vec<Observation>, Box<dyn Error>> {
@@ -63,8 +62,7 @@ async fn control_plane(
         // Fails if the cause is a store that is away.
         StoredNodes::usable(chain).await?;
     }
-    let excluded = context.config.control_plane.as_ref().map_or(&[][..], |own| &own.exclude);
-    Ok(coverage.observations(excluded, now_ms))
+    Ok(coverage.observations(now_ms))
 }
 
 /// Judges what was read together with this agent's own checks of the vault.

@@ -36,6 +36,7 @@ pub use recover::{Recovered, recover};
 
 use crate::support::text;
 use place::free_name;
+pub(crate) use place::is_mount_point;
 
 /// A locked directory in which the new member is built. If this is dropped, [`recover`] removes the
 /// directory.

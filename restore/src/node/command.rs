@@ -7,7 +7,11 @@ use std::path::{Path, PathBuf};
 use holdfast_core::versions::EtcdVersion;
 use holdfast_policies::document::{Node, read_document};
 
+use crate::node::control_plane::files::resolve;
 use crate::node::start::{Certificate, TlsFiles};
+
+/// The flags that name files and may be given several times.
+const REPEATABLE: [&str; 2] = ["tls-sni-cert-key", "service-account-key-file"];
 
 /// A program with its flags. Variables that begin with `ETCD_` count as flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,19 +23,52 @@ pub struct Command {
     pub(crate) flags: BTreeMap<String, String>,
     /// Paths in the container and on the host.
     pub(crate) mounts: Vec<(PathBuf, PathBuf)>,
+    /// The `type` of each volume, by its path on the host.
+    pub(crate) volume_types: BTreeMap<PathBuf, String>,
+    /// The container's name; empty for a unit.
+    pub(crate) container: String,
+    /// The variables whose values are paths, with their names spelled as flags.
+    pub(crate) path_variables: BTreeMap<String, String>,
+    /// The paths among the words of all its command lines.
+    pub(crate) executables: Vec<String>,
 }
 
 impl Command {
     /// From the words of a command line and its environment.
     pub fn new(words: Vec<String>, variables: &[(String, String)]) -> Command {
-        let mut flags = BTreeMap::new();
+        let mut command = Command::default();
+        command.add_variables("ETCD_", variables);
+        command.add_words(words);
+        command
+    }
+
+    /// Takes the variables that begin with `prefix` as flags.
+    pub(crate) fn add_variables(&mut self, prefix: &str, variables: &[(String, String)]) {
+        let as_flag = |name: &str| name.to_lowercase().replace('_', "-");
         for (name, value) in variables {
-            if let Some(name) = name.strip_prefix("ETCD_") {
-                flags.insert(name.to_lowercase().replace('_', "-"), value.clone());
+            if let Some(name) = name.strip_prefix(prefix) {
+                self.set(&as_flag(name), value);
+            } else if value.starts_with('/') {
+                self.path_variables.insert(as_flag(name), value.clone());
             }
         }
+    }
+
+    /// Sets a flag. One that k3s passes on, as in `--kubelet-arg config=FILE`, gets the name
+    /// `kubelet-arg.config`.
+    pub(crate) fn set(&mut self, flag: &str, value: &str) {
+        let (flag, value) = match value.split_once('=').filter(|_| flag.ends_with("-arg")) {
+            Some((inner, value)) => (format!("{flag}.{}", inner.trim_matches(['-', '+'])), value),
+            None => (flag.to_owned(), value),
+        };
+        let earlier = self.flag(&flag).filter(|_| REPEATABLE.iter().any(|end| flag.ends_with(end)));
+        let value = earlier.map_or(value.to_owned(), |earlier| format!("{earlier},{value}"));
+        self.flags.insert(flag, value);
+    }
+
+    pub(crate) fn add_words(&mut self, words: Vec<String>) {
         let mut words = words.into_iter().peekable();
-        let program = words.next_if(|first| !first.starts_with('-')).unwrap_or_default();
+        self.program = words.next_if(|first| !first.starts_with('-')).unwrap_or_default();
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
                 continue;
@@ -40,9 +77,8 @@ impl Command {
                 Some((flag, value)) => (flag, value.to_owned()),
                 None => (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or_default()),
             };
-            flags.insert(flag.to_owned(), value);
+            self.set(flag, &value);
         }
-        Command { program, flags, ..Command::default() }
     }
 
     /// The containers in the manifest of a pod.
@@ -57,8 +93,13 @@ impl Command {
             let is_mounted =
                 |volume: &&Node| text(volume.field("name")) == text(mount.field("name"));
             let volume = spec.field("volumes").items().iter().find(is_mounted)?;
-            let on_host = volume.field("hostPath").field("path").scalar()?;
-            Some((mount.field("mountPath").scalar()?.into(), on_host.into()))
+            let mut on_host = PathBuf::from(volume.field("hostPath").field("path").scalar()?);
+            on_host.extend(mount.field("subPath").scalar());
+            Some((mount.field("mountPath").scalar()?.into(), on_host))
+        };
+        let with_type = |volume: &Node| {
+            let source = volume.field("hostPath");
+            Some((source.field("path").scalar()?.into(), text(source.field("type"))))
         };
         let command = |container: &Node| {
             let list = |name| container.field(name).items().iter();
@@ -67,6 +108,8 @@ impl Command {
             Command {
                 image: text(container.field("image")),
                 mounts: list("volumeMounts").filter_map(on_host).collect(),
+                volume_types: spec.field("volumes").items().iter().filter_map(with_type).collect(),
+                container: text(container.field("name")),
                 ..Command::new(words, &Vec::from_iter(list("env").map(variable)))
             }
         };
@@ -136,6 +179,11 @@ impl Command {
     /// The value of a flag, unless that is empty.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.flags.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// The path on the host in a flag.
+    pub(crate) fn file(&self, name: &str) -> Option<String> {
+        Some(resolve("/", self.host_path(self.flag(name)?).to_str()?))
     }
 
     /// The URLs of a flag.

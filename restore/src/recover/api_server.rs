@@ -1,5 +1,6 @@
 //! Asks this node's API server whether Kubernetes works.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_kube::client::{ApiError, Connection};
@@ -7,6 +8,7 @@ use reqwest::{Certificate, Client, Identity, Method};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::addresses::{Addresses, is_local};
 use super::kubeadm::ADMIN;
 use super::prepare::Prepared;
 use super::services::wait_for;
@@ -44,14 +46,27 @@ impl ApiServer {
         let missing = || RecoverError::Unfit(format!("{ADMIN} cannot be read"));
         let admin = Kubeconfig::read(&node.files, ADMIN).ok_or_else(missing)?;
         let pem = Zeroizing::new([&admin.certificate[..], b"\n", &admin.key].concat());
-        let client = Client::builder()
+        let mut client = Client::builder()
             .tls_certs_only(Certificate::from_pem_bundle(&admin.authority).map_err(failed)?)
             .identity(Identity::from_pem(&pem).map_err(failed)?)
             .no_proxy()
             .connect_timeout(Duration::from_secs(2))
             .timeout(Duration::from_secs(15));
         let port = command.flag("secure-port").unwrap_or("6443");
+        let is_own = |address| {
+            is_local(address) && Addresses::of(&node.files, &layout).all().contains(&address)
+        };
         let own = match command.flag("advertise-address") {
+            // A shared address may lead to another node. Every API server has this name.
+            Some(address) if address.parse().is_ok_and(|address| !is_own(address)) => {
+                let bound =
+                    command.flag("bind-address").and_then(|text| text.parse::<IpAddr>().ok());
+                let local = bound
+                    .filter(|address| !address.is_unspecified())
+                    .unwrap_or([127, 0, 0, 1].into());
+                client = client.resolve("kubernetes.default.svc", (local, 0).into());
+                format!("https://kubernetes.default.svc:{port}")
+            }
             Some(address) if address.contains(':') => format!("https://[{address}]:{port}"),
             Some(address) => format!("https://{address}:{port}"),
             None => admin.server.clone(),

@@ -8,15 +8,18 @@ use std::path::Path;
 use holdfast_core::versions::EtcdVersion;
 
 use super::RecoverError;
+use super::addresses::{addresses, is_local};
 use super::kubeadm::{ADMIN, runtime_socket};
-use super::prepare::{Prepared, addresses, is_local};
+use super::obstacles::{Obstacle, obstacles};
+use super::prepare::Prepared;
 use super::probe::host_and_port;
 use super::services::{Services, installed, processes, run};
-use crate::node::control_plane::certificate::{Kubeconfig, in_file};
+use crate::node::Command;
+use crate::node::control_plane::certificate::Kubeconfig;
 use crate::node::control_plane::files::Files;
 use crate::node::control_plane::layout::Etcd;
+use crate::node::control_plane::needs::Need;
 use crate::node::server::{ServerProgram, version_of};
-use crate::support::text;
 
 /// The minor version in a text such as `Kubernetes v1.34.3`.
 pub(super) fn minor(text: &str) -> Option<u32> {
@@ -37,41 +40,42 @@ pub(super) struct Checks {
 impl Checks {
     /// # Errors
     /// All problems, in one message.
-    pub(super) async fn run(
-        node: &Prepared,
-        etcd: &Etcd,
-        now_ms: i64,
-    ) -> Result<Checks, RecoverError> {
-        let (mut checks, services) = (Checks::default(), Services::of(&node.layout()));
-        if installed("systemctl").is_none() {
+    pub(super) async fn run(node: &Prepared, now_ms: i64) -> Result<Checks, RecoverError> {
+        let (mut checks, layout) = (Checks::default(), node.layout());
+        if layout.server.is_none() && installed("systemctl").is_none() {
             checks.problems.push("systemctl is not installed".to_owned());
         }
-        if services.has_kubelet {
-            checks.kubelet(node).await;
+        if let Some(kubelet) = &layout.kubelet {
+            checks.kubelet(node, &kubelet.command).await;
             checks.endpoint(node);
         }
-        checks.etcd_program(etcd).await;
-        checks.files(node, etcd, now_ms);
-        checks.ports(node, etcd, &services);
+        if let Some(etcd) = &layout.etcd {
+            checks.etcd_program(etcd).await;
+        }
+        checks.files(node, now_ms);
+        if layout.server.is_none() {
+            checks.ports(node);
+        }
         match checks.problems.is_empty() {
             true => Ok(checks),
             false => Err(RecoverError::Unfit(checks.problems.join("; "))),
         }
     }
 
-    async fn kubelet(&mut self, node: &Prepared) {
-        let layout = node.layout();
+    async fn kubelet(&mut self, node: &Prepared, command: &Command) {
+        let (layout, program) =
+            (node.layout(), if command.runs("kubelet") { &command.program } else { "kubelet" });
         let wanted = layout.api_server().and_then(|it| minor(&it.image));
-        match (run(&["kubelet", "--version"]).await.map(|it| minor(&it)), wanted) {
+        match (run(&[program, "--version"]).await.map(|it| minor(&it)), wanted) {
             (Err(error), _) => self.problems.push(format!("kubelet does not run ({error})")),
             (Ok(Some(own)), Some(wanted)) if own > wanted || own + 3 < wanted => {
                 self.problems.push(format!(
-                    "kubelet is 1.{own}, but the control plane is 1.{wanted}: install that version"
+                    "kubelet is 1.{own}, but the control plane is 1.{wanted}: install kubelet, kubeadm and kubectl 1.{wanted} by hand"
                 ));
             }
             _ => {}
         }
-        let socket = runtime_socket(&node.files);
+        let socket = runtime_socket(node);
         if let Err(error) = UnixStream::connect(&socket) {
             self.problems.push(format!("no container runtime answers at {socket} ({error})"));
             return;
@@ -122,53 +126,41 @@ impl Checks {
         }
     }
 
-    fn files(&mut self, node: &Prepared, etcd: &Etcd, now_ms: i64) {
-        let layout = node.layout();
-        let tls = etcd.command.tls();
-        let sides =
-            [(tls.client, etcd.command.client_urls()), (tls.peer, etcd.command.peer_urls())];
-        let mut needed = Vec::from_iter(layout.encryption_file());
-        for (files, urls) in sides.into_iter().filter_map(|(files, urls)| Some((files?, urls))) {
-            let cert = files.cert.display().to_string();
-            let paths = [files.cert, files.key].into_iter().chain(files.trusted_ca);
-            needed.extend(paths.map(|path| path.display().to_string()));
-            let Some(found) = in_file(&node.files, &cert) else { continue };
-            let mut hosts = urls.iter().filter_map(|url| Some(host_and_port(url)?.0));
-            if found.until_ms < now_ms {
-                self.problems.push(format!("{cert} expired {}", text::time(found.until_ms)));
-            } else if !hosts.any(|host| found.is_for(&host)) && !node.old_addresses.is_empty() {
-                self.problems
-                    .push(format!("{cert} is not for this machine's address: make a new one"));
-            }
-        }
-        let omitted = node.stored.iter().flat_map(|stored| &stored.omitted);
-        for file in omitted.filter(|it| !node.files.has(&it.path) && !needed.contains(&it.path)) {
+    fn files(&mut self, node: &Prepared, now_ms: i64) {
+        let (found, omitted) =
+            (obstacles(node, now_ms), node.stored.iter().flat_map(|stored| &stored.omitted));
+        for file in omitted.filter(|file| !node.files.has(&file.path)) {
             self.warnings.push(format!("{} is not in the vault: {}", file.path, file.reason));
         }
-        needed.sort();
-        needed.dedup();
-        let missing = needed.into_iter().filter(|path| !node.files.has(path));
-        self.problems.extend(missing.map(|path| format!("{path} is missing: put your copy there")));
-        if etcd.command.data_dir().is_none_or(|dir| dir.is_relative()) {
-            self.problems.push("etcd's settings name no absolute data directory".to_owned());
+        for obstacle in found {
+            match obstacle {
+                Obstacle::Missing(path, Need::Required) => {
+                    self.problems.push(format!("{path} is missing: put your copy there"))
+                }
+                // kubeadm has asked for it already if a certificate is due.
+                Obstacle::Missing(_, Need::Signing) => {}
+                Obstacle::Missing(path, _) => self.warnings.push(format!("{path} is missing")),
+                Obstacle::Fault(text) => self.problems.push(text),
+            }
         }
-        if etcd.command.flag("force-new-cluster").is_some_and(|it| it != "false")
-            || etcd
-                .command
-                .flags
-                .get("force-new-cluster")
-                .is_some_and(|it| it.is_empty() && etcd.unit.is_none())
-        {
-            self.problems.push(format!("remove force-new-cluster from {}", etcd.paths.join(", ")));
-        }
+        self.problems.extend(super::folders::absent_mounts(node));
     }
 
-    fn ports(&mut self, node: &Prepared, etcd: &Etcd, services: &Services) {
-        let is_etcd = |it: &crate::node::Command| match etcd.unit {
-            Some(_) => it.runs("etcd") || it.program == etcd.command.program,
-            None => services.is_etcd_pod(it),
+    fn ports(&mut self, node: &Prepared) {
+        let layouts = [node.layout(), node.present_layout()];
+        let is_etcd = |process: &Command| {
+            layouts.iter().any(|layout| match &layout.etcd {
+                Some(Etcd { unit: Some(_), command, .. }) => {
+                    process.runs("etcd") || process.program == command.program
+                }
+                _ => Services::of(layout).is_etcd_pod(process),
+            })
         };
-        let urls = [etcd.command.peer_urls(), etcd.command.client_urls()].concat();
+        let urls = layouts[0]
+            .etcd
+            .iter()
+            .flat_map(|etcd| [etcd.command.peer_urls(), etcd.command.client_urls()]);
+        let urls = Vec::from_iter(urls.flatten());
         let mut places = Vec::from_iter(urls.iter().filter_map(|url| host_and_port(url)));
         for (host, _) in
             places.iter().take(1).filter(|it| !addresses(&it.0).into_iter().any(is_local))

@@ -93,6 +93,8 @@ pub enum Way {
     Survivor,
     /// The vault's data becomes a new cluster.
     Restore,
+    /// The node has no member, and gets only its files.
+    Files,
 }
 
 /// The way, with its reasons.
@@ -308,7 +310,7 @@ pub(super) fn has_other_data(names: &str) -> String {
 }
 
 impl Decision {
-    fn new(way: Way, reason: impl Into<String>) -> Decision {
+    pub(super) fn new(way: Way, reason: impl Into<String>) -> Decision {
         let (endpoints, removed, members, warnings) = Default::default();
         let reason = reason.into();
         Decision { way, reason, endpoints, removed, members, keeps_data: false, warnings }

@@ -2,7 +2,6 @@
 //! configuration back, writes the snapshot, and leaves the last steps to the operator.
 
 use std::fmt;
-use std::path::Path;
 
 use holdfast_policies::document::read_document;
 use holdfast_vault::Vault;
@@ -11,23 +10,28 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::format::hex;
 use serde::Serialize;
 
+use super::checks::Checks;
 use super::contents::{BOOTSTRAP, Contents};
-use super::execute::write_files;
 use super::installation::Agent;
-use super::journal::{self, Journal, State, destination};
+use super::journal::{Journal, State, destination};
 use super::plan::{PlannedFile, files_from, planned_files, print_files, source_title, state_from};
 use super::prepare::Prepared;
+use super::steps::{install_binary, write_files};
 use super::survey::{Node, Request};
 use super::{RecoverError, cannot, failed, file, lineages};
 use crate::member::plan::{BumpChoice, BumpDecision};
+use crate::node::control_plane::changes::is_printable;
 use crate::node::control_plane::coverage::StoredNodes;
 use crate::node::control_plane::files::{FileSet, Files};
-use crate::node::control_plane::layout::{NODE_PASSWORD, server_token, server_unit};
+use crate::node::control_plane::layout::{NODE_PASSWORD, Service};
+use crate::node::control_plane::rancher::Server;
+use crate::node::control_plane::unit::Unit;
 use crate::node::reset_command;
 use crate::read::point;
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
 use crate::support::note::WARNING;
+use crate::support::shell::shell_line;
 use crate::support::text;
 
 /// What will be prepared, and what the operator does then.
@@ -45,6 +49,8 @@ pub struct DistributionPlan {
     pub revision: i64,
     /// The files that are written.
     pub files: Vec<PlannedFile>,
+    /// The files that are removed.
+    pub removed_files: Vec<String>,
     /// The steps that are left to the operator.
     pub steps: Vec<String>,
     /// What the operator should know.
@@ -62,48 +68,75 @@ pub struct Preparation {
     snapshot: Option<(StateReader, String, Option<i64>)>,
 }
 
-/// The files of the configuration that name a server to join.
-fn naming_a_server(node: &Prepared, program: &str) -> Vec<String> {
-    let main = format!("/etc/rancher/{program}/config.yaml");
-    let mut paths = [vec![main.clone()], node.files.entries(&format!("{main}.d"))].concat();
-    let document = |path: &String| read_document(&node.files.content(path)?).ok();
-    paths
-        .retain(|path| document(path).is_some_and(|it| it.root.field("server").scalar().is_some()));
-    paths
+/// The reset with the unit's flags and variables, since they decide the member's address and where
+/// the data is. `server` would make it fail, and secrets are not printed.
+fn reset(node: &Prepared, server: &Server, snapshot: &str) -> String {
+    let unit = Unit::find(&node.files, &server.service.unit, &node.host).unwrap_or_default();
+    let prefix = format!("{}_", server.name.to_uppercase());
+    let is_kept = |name: &str, value: &str| {
+        !["server", "s", "t", "URL", "etcd-s3"].contains(&name)
+            && (value.is_empty()
+                || name.starts_with("secrets-encryption")
+                || is_printable(name, value))
+    };
+    let variables = unit.variables.iter().filter(|(name, value)| {
+        name.strip_prefix(&prefix).is_some_and(|name| is_kept(name, value))
+    });
+    let mut line = Vec::from_iter(
+        variables
+            .map(|(name, value)| format!("{name}={}", shell_line(std::slice::from_ref(value)))),
+    );
+    line.push(reset_command(server.name, &server.path("token"), snapshot));
+    for words in unit.words.chunk_by(|_, next| !next.starts_with('-')).skip(1) {
+        let flag = words[0].trim_start_matches('-');
+        let (name, value) =
+            flag.split_once('=').unwrap_or((flag, words.get(1).map_or("", String::as_str)));
+        line.extend(is_kept(name, value).then(|| shell_line(words)));
+    }
+    line.join(" ")
 }
 
 fn steps(
     node: &Prepared,
-    program: &str,
+    server: &Server,
     snapshot: Option<&str>,
     join: Option<&str>,
 ) -> Vec<String> {
-    let (unit, database) = (server_unit(program), format!("/var/lib/rancher/{program}/server/db"));
+    let (program, Service { unit, paths, command }) = (server.name, &server.service);
+    let start = format!("systemctl daemon-reload; systemctl enable {unit}; systemctl start {unit}");
     let Some(snapshot) = snapshot else {
-        let port = if program == "rke2" { 9345 } else { 6443 };
+        let Some(target) = join else {
+            return vec![format!("systemctl daemon-reload; systemctl restart {unit}")];
+        };
+        let (port, database) =
+            (if program == "rke2" { 9345 } else { 6443 }, shell_line(&[server.path("db")]));
         return vec![
             format!("systemctl stop {unit}"),
             format!("mv {database} {database}.before-join   # if it is there"),
             format!(
-                "# in /etc/rancher/{program}/config.yaml: no cluster-init, but `server: https://{}:{port}` \
-                 and `token-file: {}`",
-                join.unwrap_or_default(),
-                server_token(program)
+                "# in /etc/rancher/{program}/config.yaml and the unit: no cluster-init, but \
+                 `server: https://{target}:{port}` and `token-file: {}`",
+                server.path("token")
             ),
-            format!("systemctl start {unit}"),
+            start,
         ];
     };
-    let files = naming_a_server(node, program).join(", ");
+    let document = |path: &str| read_document(&node.files.content(path)?).ok();
+    let names_server = |path: &&str| {
+        document(path).is_some_and(|file| file.root.field("server").scalar().is_some())
+    };
+    let files = Vec::from_iter(paths.iter().map(String::as_str).filter(names_server)).join(", ");
     let mut steps = vec![format!("systemctl stop {unit}   # here, and on every other server")];
-    steps.push(match files.is_empty() {
-        true => {
-            format!("# {program} refuses the next step while `server` is set; no file here sets it")
-        }
-        false => {
-            format!("# remove `server:` from {files}: {program} refuses the next step with it")
-        }
-    });
-    steps.extend([reset_command(program, snapshot), format!("systemctl start {unit}")]);
+    if !files.is_empty() {
+        steps.push(format!(
+            "# remove `server:` from {files}: {program} refuses the next step with it"
+        ));
+    } else if ["server", "s", "url"].iter().any(|flag| command.flag(flag).is_some()) {
+        steps.push(format!(
+            "# remove the server to join from the flags or variables of {unit}.service"
+        ));
+    }
+    steps.extend([reset(node, server, snapshot), start]);
     steps
 }
 
@@ -168,8 +201,14 @@ impl Preparation {
         }
         let (state, contents) =
             lineages::read_state(vault, &mut selected, request.has_moment).await?;
+        node.check_earlier_files(request, &state.reader.facts(), &contents).await?;
         let (prepared, selected) = (&mut node.prepared, &selected);
-        let token = server_token(program);
+        let server = prepared
+            .layout()
+            .server
+            .ok_or_else(|| RecoverError::Unfit(format!("this node does not run {program}")))?;
+        let (token, restores) =
+            (server.path("token"), request.join.is_none() && !request.keeps_data);
         choose_token(prepared, vault.chain(), &contents, &token).await?;
         prepared.warnings.extend(request.join.iter().map(|target| {
             format!(
@@ -184,6 +223,11 @@ impl Preparation {
                 .push("the configuration is another node's: check names and addresses".into());
         }
         let agent = Agent::of(prepared, request.supply.as_ref())?;
+        let checks = Checks::run(prepared, request.now_ms).await?;
+        let writers = if restores { &[][..] } else { &node.all };
+        prepared
+            .add_keys(vault.chain(), &contents, writers, restores && !request.accepts_missing_keys)
+            .await?;
 
         let (revision, is_of_file) = (state.revision(), request.is_of_file());
         let mark = match is_of_file {
@@ -192,13 +236,12 @@ impl Preparation {
         };
         let bump = BumpDecision::decide(BumpChoice::Auto, revision, (&mark, request.now_ms), true);
         let time = text::file_time(request.now_ms);
-        let path = format!("/var/lib/rancher/{program}/server/holdfast-{time}.db");
-        let path = Some(path).filter(|_| request.join.is_none());
+        let path = restores.then(|| server.path(&format!("holdfast-{time}.db")));
         let mut files = planned_files(prepared, path.as_ref())?;
         let binary = agent.as_ref().and_then(|agent| agent.binary.as_deref());
         let binary = binary.map(|path| destination(&prepared.files.disk, path)).transpose()?;
         files.extend(binary.map(|path| PlannedFile { path, replaces: false }));
-        let mut steps = steps(prepared, program, path.as_deref(), request.join.as_deref());
+        let mut steps = steps(prepared, &server, path.as_deref(), request.join.as_deref());
         steps.extend(agent.as_ref().map(|_| "systemctl enable --now holdfast-agent".to_owned()));
         let notes = selected.warnings().map(str::to_owned);
         let plan = DistributionPlan {
@@ -208,8 +251,15 @@ impl Preparation {
             is_of_file,
             revision,
             files,
+            removed_files: prepared.files.removed.iter().cloned().collect(),
             steps,
-            warnings: prepared.warnings.iter().cloned().chain(notes).collect(),
+            warnings: prepared
+                .warnings
+                .iter()
+                .cloned()
+                .chain(checks.warnings)
+                .chain(notes)
+                .collect(),
         };
         let bump_to = bump.map_err(failed)?.to;
         Ok(Preparation {
@@ -227,20 +277,12 @@ impl Preparation {
     /// See [`RecoverError`].
     pub async fn execute(mut self) -> Result<(), RecoverError> {
         let node = &mut self.node.prepared;
-        let mut journal = self
-            .node
-            .unfinished
-            .unwrap_or_else(|| Journal::next(Path::new(journal::FOLDER), self.now_ms));
-        journal.had_control_plane = node.is_installed;
-        journal.protect(&Vec::from_iter(self.plan.files.iter().map(|file| file.path.clone())))?;
+        let mut journal = Journal::continuing(self.node.unfinished, node, self.now_ms);
         write_files(node, &mut journal)?;
-        if let Some((agent, path)) =
-            self.agent.as_ref().and_then(|it| Some((it, it.binary.as_ref()?)))
-        {
-            agent.install_binary(&destination(&node.files.disk, path)?)?;
-        }
+        install_binary(node, self.agent.as_ref(), &mut journal)?;
         if let Some((state, path, bump_to)) = &self.snapshot {
             let to = destination(&node.files.disk, path)?;
+            journal.protect(std::slice::from_ref(&to))?;
             std::fs::create_dir_all(to.with_file_name(""))
                 .map_err(cannot("create the folder of", &to))?;
             crate::read::fetch::export(state, &to, *bump_to).await.map_err(failed)?;
@@ -260,7 +302,7 @@ impl fmt::Display for DistributionPlan {
              one that still runs may have newer data.",
             self.distribution
         )?;
-        print_files(f, &self.files)?;
+        print_files(f, &self.files, &self.removed_files)?;
         self.warnings.iter().try_for_each(|warning| write!(f, "\n{WARNING}{warning}"))
     }
 }

@@ -35,7 +35,7 @@ impl NewerState {
     /// # Errors
     /// The node neither joins, nor was a moment chosen.
     pub fn check_distribution(&self, request: &Request, revision: i64) -> Result<(), RecoverError> {
-        if request.has_moment || request.join.is_some() {
+        if request.has_moment || request.keeps_data || request.join.is_some() {
             return Ok(());
         }
         Err(self.refusal(&format!("--revision {revision}")))

@@ -3,39 +3,26 @@
 //! The files come before the data, so that a machine that boots in between starts no empty cluster.
 //! Each step can be repeated.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::{Member, MemberListRequest};
-use holdfast_policies::duration::millis;
 use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
-use super::api_server::{ApiServer, kubelet_lease};
-use super::checks::missing_images;
 use super::decide::{Other, Way, has_other_data, shares_url};
-use super::journal::{self, Journal, State, Swaps, destination};
-use super::kubeadm::runtime_socket;
-use super::plan::{Recovery, planned_files};
-use super::prepare::Prepared;
+use super::journal::Swaps;
+use super::plan::Recovery;
 use super::probe::host_and_port;
-use super::services::{Services, installed, run, wait_for};
-use super::{RecoverError, agreement, failed, local, settings};
+use super::services::wait_for;
+use super::steps::{START, Steps, write_files};
+use super::{RecoverError, agreement, failed, local};
 use crate::database::rebuild::RebuildSpec;
 use crate::grow::{self, GrowDeadlines, GrowRequest, MemberStart, StartError, Starter};
 use crate::member::plan::{BumpChoice, BumpDecision};
-use crate::node::control_plane::collect::AGENT_UNIT;
-use crate::node::control_plane::files::FileSet;
-use crate::node::control_plane::unit::is_enabled;
 
-/// How long etcd, and then the API server, may take to serve. kubelet waits up to five minutes
-/// before it starts a pod that has failed.
-const START: Duration = Duration::from_secs(330);
 /// How long a member waits for the others.
 const QUORUM: Duration = Duration::from_secs(45);
-/// How long a load balancer may take to notice the node.
-const ENDPOINT: Duration = Duration::from_secs(30);
 
 const OTHER_PASSWORD: &str = "etcd serves, but refuses the agent's password: its users are those \
     of the restored snapshot. Set the present password with `holdfast ctl user passwd`, logged in \
@@ -52,6 +39,8 @@ pub struct Outcome {
     pub remaining: Vec<String>,
     /// What could not be checked.
     pub warnings: Vec<String>,
+    /// The administrator's kubeconfig, if this node's API server answers.
+    pub kubeconfig: Option<String>,
 }
 
 /// Is told when a step has ended, and how long it took; and of events within a step.
@@ -59,25 +48,7 @@ pub type Progress<'a> = &'a (dyn Fn(&str, Option<i64>) + Sync);
 
 struct Run<'a> {
     recovery: Recovery,
-    services: Services,
-    journal: Journal,
-    outcome: Outcome,
-    began: Instant,
-    progress: Progress<'a>,
-}
-
-/// Writes a node's files and links, after the journal has kept what they replace.
-pub(super) fn write_files(node: &mut Prepared, journal: &mut Journal) -> Result<(), RecoverError> {
-    journal.protect(&Vec::from_iter(planned_files(node, None)?.into_iter().map(|it| it.path)))?;
-    let disk = &node.files.disk;
-    for (path, target) in &node.links {
-        journal::link(target, &destination(disk, path)?)?;
-    }
-    for file in node.files.writes.0.values() {
-        journal::write(disk, file, &destination(disk, &file.path)?)?;
-    }
-    (node.links, node.files.writes) = (Vec::new(), FileSet::default());
-    Ok(())
+    steps: Steps<'a>,
 }
 
 impl Recovery {
@@ -87,103 +58,47 @@ impl Recovery {
         host.map_or_else(|| self.plan.node.clone(), |it| it.0)
     }
 
+    /// The time of its files, which the other nodes need too.
+    pub fn files_at_ms(&self) -> Option<i64> {
+        self.survey.node.prepared.files_at_ms
+    }
+
     /// Carries it out.
     ///
     /// # Errors
     /// A step has failed. Running the recovery again continues it.
     pub async fn execute(mut self, progress: Progress<'_>) -> Result<Outcome, RecoverError> {
-        let node = &mut self.survey.node;
-        let services = Services::of(&node.prepared.layout());
-        let journal = node.unfinished.take().unwrap_or_else(|| {
-            let mut journal = Journal::next(Path::new(journal::FOLDER), self.survey.request.now_ms);
-            journal.had_control_plane = node.prepared.is_installed;
-            journal.had_agent = is_enabled(&node.prepared.files.disk, AGENT_UNIT);
-            let is_new = |unit: &String| !is_enabled(&node.prepared.files.disk, unit);
-            journal.new_unit = services.etcd_unit.clone().filter(is_new);
-            journal
-        });
-        let (outcome, began) = (Outcome::default(), Instant::now());
-        let mut run = Run { recovery: self, services, journal, outcome, began, progress };
-        run.pull_images().await?;
+        let mut steps = Steps::begin(&mut self.survey.node, self.survey.request.now_ms, progress);
+        let survey = &self.survey;
+        steps.pull_images(&survey.node.prepared, &survey.checks, survey.kubeadm.as_ref()).await?;
+        let mut run = Run { recovery: self, steps };
         run.replace().await?;
         if run.start_etcd().await? {
-            run.finish().await?;
+            let survey = &run.recovery.survey;
+            run.steps.finish(&survey.node.prepared, survey.agent.as_ref()).await?;
         }
-        run.journal.state = State::Finished;
-        run.journal.save()?;
-        Ok(run.outcome)
+        run.steps.end()
     }
 }
 
 impl Run<'_> {
-    fn done(&mut self, step: &str) {
-        let took_ms = millis(std::mem::replace(&mut self.began, Instant::now()).elapsed());
-        (self.progress)(step, Some(took_ms));
-        self.outcome.steps.push((step.to_owned(), took_ms));
-    }
-
-    fn node(&mut self) -> &mut Prepared {
-        &mut self.recovery.survey.node.prepared
-    }
-
-    async fn pull_images(&mut self) -> Result<(), RecoverError> {
-        let survey = &self.recovery.survey;
-        let (images, node) = (survey.checks.missing_images.clone(), &survey.node.prepared);
-        if images.is_empty() {
-            return Ok(());
-        }
-        let (socket, mut failure) = (runtime_socket(&node.files), None);
-        if installed("crictl").is_some() {
-            for image in &images {
-                let endpoint = format!("unix://{socket}");
-                let pulled =
-                    run(&["crictl", "--runtime-endpoint", &endpoint, "pull", "--", image]).await;
-                failure = pulled.err().or(failure);
-            }
-        } else if let Some(kubeadm) = &survey.kubeadm {
-            let words = kubeadm.pull_command(node)?;
-            failure = run(&Vec::from_iter(words.iter().map(String::as_str))).await.err();
-        }
-        let mut missing = missing_images(&socket, images).await.unwrap_or_default();
-        // kubelet tries the others again; the control plane may start without them.
-        let layout = node.layout();
-        let mut own = layout.etcd.iter().map(|it| &it.command).chain(layout.api_server());
-        if own.any(|command| missing.contains(&command.image)) {
-            missing.extend(failure.map(|error| format!("({error})")));
-            let text = format!("nothing was changed; cannot download {}", missing.join(" "));
-            return Err(RecoverError::Unfit(text));
-        }
-        self.done("downloaded images");
-        Ok(())
-    }
-
     /// Stops the node, and replaces its files and its data.
     async fn replace(&mut self) -> Result<(), RecoverError> {
         let Recovery { survey, decision, plan, .. } = &self.recovery;
         let (way, place) = (decision.way, survey.place.clone());
         if way != Way::Keep {
             let now = Swaps::of(&place)?;
-            let first = self.journal.swaps.take().map_or(now.clone(), |it| it.0);
-            self.journal.swaps = Some((first, now));
-            self.journal.way = Some((way, plan.revision));
-            self.journal.has_moment = survey.request.has_moment;
-            self.journal.differing.clear();
+            let first = self.steps.journal.swaps.take().map_or(now.clone(), |it| it.0);
+            self.steps.journal.swaps = Some((first, now));
+            self.steps.journal.way = Some((way, plan.revision));
+            self.steps.journal.has_moment = survey.request.has_moment;
+            self.steps.journal.differing.clear();
         }
-        self.journal.data_dir = Some(place.data_dir.clone());
-        self.journal.services = self.services.clone();
-        self.journal.save()?;
-        self.services.stop(self.recovery.restarts_etcd).await?;
-        self.done("stopped");
-
-        if let Some(agent) = &self.recovery.survey.agent
-            && let Some(path) = &agent.binary
-        {
-            let to = destination(&self.recovery.survey.node.prepared.files.disk, path)?;
-            self.journal.protect(std::slice::from_ref(&to))?;
-            agent.install_binary(&to)?;
-        }
-        write_files(&mut self.recovery.survey.node.prepared, &mut self.journal)?;
-        self.done("wrote the files");
+        self.steps.journal.data_dir = Some(place.data_dir.clone());
+        let Recovery { survey, restarts_etcd, .. } = &mut self.recovery;
+        self.steps
+            .replace_files(&mut survey.node.prepared, survey.agent.as_ref(), *restarts_etcd)
+            .await?;
 
         let Recovery { survey, decision, restore, high_water, .. } = &self.recovery;
         let now_ms = survey.request.now_ms;
@@ -196,7 +111,7 @@ impl Run<'_> {
                     now_ms,
                 );
                 restored.await.map_err(failed)?;
-                self.done("restored");
+                self.steps.done("restored");
             }
             Way::Survivor => {
                 let spec = RebuildSpec::new(restore.founding().map_err(failed)?, restore.target);
@@ -211,13 +126,13 @@ impl Run<'_> {
                     Ok(RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec })
                 };
                 local::Copy::replayed(&survey.dirs()).await?.restore(place, now_ms, raised).await?;
-                self.done("made a new cluster");
+                self.steps.done("made a new cluster");
             }
             Way::Join if !decision.keeps_data => {
                 local::make_room(&place, now_ms)?;
-                self.done("made room");
+                self.steps.done("made room");
             }
-            Way::Join | Way::Keep => {}
+            Way::Join | Way::Keep | Way::Files => {}
         }
         Ok(())
     }
@@ -235,12 +150,18 @@ impl Run<'_> {
         if way == Way::Join {
             self.join().await?;
         } else {
-            self.services.start().await?;
-            self.done("started");
+            self.steps.start().await?;
+            self.steps.done("started");
         }
         // A new client does not wait out the pauses between the failed connections of the last.
         let members = async || {
             let client = Client::lazy(local.clone())?;
+            // etcd 3.4 lists its members without a quorum too.
+            if let Err(error) = client.members()[0].linearizable_header().await
+                && error.is_temporary()
+            {
+                return Err(error);
+            }
             let listed =
                 client.cluster().member_list(MemberListRequest { linearizable: true }).await;
             client.check("MemberList", listed).map(|list| list.members)
@@ -250,25 +171,26 @@ impl Run<'_> {
             Err(error) if error.to_string().contains("authentication failed") => Ok(None),
             listed => listed.map(Some).map_err(|error| error.to_string()),
         };
-        match wait_for("etcd to serve", if may_wait { QUORUM } else { START }, check).await {
+        let served = wait_for("etcd to serve", if may_wait { QUORUM } else { START }, check);
+        match self.steps.watch.during(served).await? {
             Ok(None) => Err(RecoverError::Unfit(OTHER_PASSWORD.to_owned())),
             Ok(Some(members)) => {
                 let known = self.recovery.survey.situation.others.iter().map(|it| it.name.clone());
-                self.outcome.remaining =
+                self.steps.outcome.remaining =
                     known.filter(|name| members.iter().all(|it| it.name != *name)).collect();
-                self.outcome.remaining.sort();
-                self.outcome.remaining.dedup();
-                self.done("etcd serves");
+                self.steps.outcome.remaining.sort();
+                self.steps.outcome.remaining.dedup();
+                self.steps.done("etcd serves");
                 if may_wait {
                     self.compare_data(&members).await?;
                 }
                 let survey = &self.recovery.survey;
-                self.outcome.pending.extend(survey.alarm(survey.local_url()).await);
+                self.steps.outcome.pending.extend(survey.alarm(survey.local_url()).await);
                 Ok(true)
             }
             Err(error) if may_wait => {
                 let advice = self.advice_without_quorum();
-                self.outcome.pending.push(format!("{error}; {advice}"));
+                self.steps.outcome.pending.push(format!("{error}; {advice}"));
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -308,17 +230,20 @@ impl Run<'_> {
             }
         }
         let Some(first) = differing.first() else {
-            self.outcome.warnings.extend(agreement::not_compared(&unknown).filter(|_| !has_equal));
+            self.steps
+                .outcome
+                .warnings
+                .extend(agreement::not_compared(&unknown).filter(|_| !has_equal));
             return Ok(());
         };
         let names = differing.join(", ");
         if has_equal {
-            self.outcome.pending.push(has_other_data(&names));
+            self.steps.outcome.pending.push(has_other_data(&names));
             return Ok(());
         }
-        self.journal.differing.clone_from(&differing);
-        self.journal.save()?;
-        self.services.stop(true).await?;
+        self.steps.journal.differing.clone_from(&differing);
+        self.steps.journal.save()?;
+        self.steps.services.stop(true).await?;
         Err(RecoverError::Unfit(format!(
             "this node's data differs from that of {names}, so it is stopped again. If theirs is \
              right, give --join {first}"
@@ -326,7 +251,7 @@ impl Run<'_> {
     }
 
     async fn join(&mut self) -> Result<(), RecoverError> {
-        let (decision, progress) = (self.recovery.decision.clone(), self.progress);
+        let (decision, progress) = (self.recovery.decision.clone(), self.steps.progress);
         let request = GrowRequest {
             client: self.client(decision.endpoints),
             members: vec![self.recovery.survey.new_member()],
@@ -335,76 +260,14 @@ impl Run<'_> {
         let report = &mut |event: grow::GrowEvent| progress(&event.to_string(), None);
         for member in &decision.removed {
             grow::remove(&request, member.id, report).await.map_err(failed)?;
-            self.done(&format!("removed member {:x}", member.id));
+            self.steps.done(&format!("removed member {:x}", member.id));
         }
         if decision.keeps_data {
-            self.services.start().await?;
+            self.steps.start().await?;
         }
         grow::grow(&request, self, report).await.map_err(failed)?;
-        self.done("joined");
+        self.steps.done("joined");
         Ok(())
-    }
-
-    /// Waits for Kubernetes, and starts the backups.
-    async fn finish(&mut self) -> Result<(), RecoverError> {
-        let (api, mut leases) = (ApiServer::of(self.node())?, Vec::new());
-        if let Some(api) = &api {
-            wait_for("the API server to list pods", START, async || api.lists_pods().await).await?;
-            self.done("the API server lists pods");
-            for (who, lease) in self.leases() {
-                let known = api.renewal(&lease).await.unwrap_or_default();
-                leases.push((who, lease, known));
-            }
-            match wait_for("the API server to read Secrets", ENDPOINT, async || {
-                api.reads_secrets().await
-            })
-            .await
-            {
-                Ok(count) => {
-                    self.done(&format!(
-                        "it reads {}",
-                        crate::support::text::count(count, "Secret")
-                    ));
-                }
-                Err(error) => self.outcome.pending.push(error.to_string()),
-            }
-        }
-        let survey = &self.recovery.survey;
-        if let Some(agent) = &survey.agent {
-            let is_new = matches!(self.journal.way, Some((Way::Restore | Way::Survivor, _)));
-            match agent.back_up_and_start(is_new).await {
-                Ok(()) => self.done("backups run"),
-                Err(error) => self.outcome.pending.push(format!("backups do not run: {error}")),
-            }
-        }
-        let Some(api) = &api else { return Ok(()) };
-        let (name, began_ms) = (self.node().name.clone(), self.recovery.survey.request.now_ms);
-        let renewed =
-            leases.iter().map(|(who, lease, known)| api.wait_renewed((who, lease), known));
-        let what = format!("an answer at the control-plane endpoint {}", api.endpoint.server());
-        let (mut results, endpoint, marked) = futures::join!(
-            futures::future::join_all(renewed),
-            wait_for(&what, ENDPOINT, async || api.answers_at_endpoint().await),
-            wait_for("the Node", QUORUM, async || api.mark_if_new(&name, began_ms).await)
-        );
-        results.extend([endpoint, marked]);
-        let failures = Vec::from_iter(results.into_iter().filter_map(Result::err));
-        if failures.is_empty() {
-            self.done("kubelet and the controllers work");
-        }
-        self.outcome.pending.extend(failures.iter().map(ToString::to_string));
-        Ok(())
-    }
-
-    /// The programs that show by a lease that they work.
-    fn leases(&mut self) -> Vec<(&'static str, String)> {
-        let layout = self.node().layout();
-        let elects = |name: &&str| {
-            layout.pod(name).is_some_and(|it| it.flag("leader-elect") != Some("false"))
-        };
-        let controllers = ["kube-controller-manager", "kube-scheduler"].into_iter().filter(elects);
-        let controllers = controllers.map(|name| (name, format!("kube-system/leases/{name}")));
-        controllers.chain([("kubelet", kubelet_lease(&self.node().name))]).collect()
     }
 }
 
@@ -412,11 +275,15 @@ impl Starter for Run<'_> {
     async fn start(&mut self, start: &MemberStart) -> Result<(), StartError> {
         let started = async {
             // Another node may have joined since the plan.
-            let Prepared { files, host, .. } = self.node();
-            settings::set(files, host, ("initial-cluster", &start.initial_cluster))?;
-            write_files(&mut self.recovery.survey.node.prepared, &mut self.journal)?;
-            self.services.start().await
+            let node = &mut self.recovery.survey.node.prepared;
+            node.set_cluster(&start.initial_cluster)?;
+            write_files(node, &mut self.steps.journal)?;
+            self.steps.start().await
         };
         started.await.map_err(|error| StartError::Other(error.to_string()))
+    }
+
+    async fn check(&mut self, _name: &str) -> Result<(), StartError> {
+        self.steps.watch.look().await.map_err(|error| StartError::Other(error.to_string()))
     }
 }

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use holdfast_policies::document::read_document;
 use holdfast_vault::store::{Address, locate};
 
 use super::prepare::Prepared;
 use super::services::run;
 use super::{RecoverError, cannot, journal};
-use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::collect::{AGENT_UNIT, agent_setting, hook_paths};
 use crate::node::control_plane::files::{Files, Planned, private_file, resolve};
 use crate::node::control_plane::layout::{Layout, MANIFESTS};
 use crate::node::control_plane::unit::{OWN_UNITS, Unit};
@@ -46,8 +45,7 @@ pub struct Agent {
 
 /// A field of the agent's configuration.
 pub(super) fn field(files: &dyn Files, config: &str, section: &str, name: &str) -> Option<String> {
-    let document = read_document(&files.content(config)?).ok()?;
-    document.root.field(section).field(name).scalar().map(str::to_owned)
+    agent_setting(files, config, section, name).pop()
 }
 
 /// Where a node has its agent's configuration.
@@ -117,6 +115,13 @@ impl Agent {
         if is_own && !node.files.has(&variables) && !supply.credentials.is_empty() {
             node.files.put(private_file(&variables, supply.credentials.to_vec()));
         }
+        let hook = hook_paths(&node.files, &config)
+            .into_iter()
+            .take(1)
+            .filter(|path| !node.files.has(path));
+        node.warnings.extend(
+            hook.map(|path| format!("no alarm reaches the agent's hook until you install {path}")),
+        );
         let problem = match &url {
             None if in_pod => {
                 let text = "the agent's pod returns with the cluster; then run `holdfast status`";

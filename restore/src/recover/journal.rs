@@ -10,27 +10,32 @@
 //! An original is copied, and the journal names it, before it is replaced. A run that continues a
 //! killed one writes to the same journal, so the first originals stay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use holdfast_vault::format::is_plain_path;
+use holdfast_vault::access::sha256;
+use holdfast_vault::format::{hex, is_plain_path};
 use holdfast_vault::proto::NodeFile;
 use serde::{Deserialize, Serialize};
 
 use super::decide::Way;
-use super::services::Services;
+use super::prepare::Prepared;
+use super::services::{Services, run};
 use super::{RecoverError, cannot, failed};
 use crate::member::swap::{self, DirectoryOps, DurableOps, Place};
-use crate::node::control_plane::files::Disk;
+use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::files::{Disk, Files};
+use crate::node::control_plane::unit::is_enabled;
 
 /// Where the journals are.
 pub const FOLDER: &str = "/var/lib/holdfast-recover";
 
 /// The record of one recovery on this node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "it is a stored format")]
 pub struct Journal {
     #[serde(skip)]
     pub(super) folder: PathBuf,
@@ -40,11 +45,26 @@ pub struct Journal {
     pub(super) way: Option<(Way, i64)>,
     pub(super) has_moment: bool,
     pub(super) services: Services,
-    /// Whether the node ran a control plane, and an agent, before.
+    /// Whether the node had a control plane before.
     pub(super) had_control_plane: bool,
-    pub(super) had_agent: bool,
-    /// etcd's unit, if it was not enabled before.
-    pub(super) new_unit: Option<String>,
+    /// What release d1d8821 has in the place of `units`: whether the agent was enabled, and etcd's
+    /// unit if it was not.
+    had_agent: bool,
+    new_unit: Option<String>,
+    /// The units that were stopped or started, as they were before.
+    #[serde(default)]
+    pub(super) units: BTreeMap<String, UnitState>,
+    /// Whether every run has left etcd running.
+    #[serde(default)]
+    pub(super) spares_etcd: bool,
+    #[serde(default)]
+    pub(super) files_at_ms: Option<i64>,
+    /// The digest of each of the node's files, as a run has left it.
+    #[serde(default)]
+    digests: BTreeMap<String, String>,
+    /// The folders that were made or changed, with the mode, user and group of those that existed.
+    #[serde(default)]
+    pub(super) folders: BTreeMap<PathBuf, Option<[u32; 3]>>,
     pub(super) data_dir: Option<PathBuf>,
     /// The swaps of that directory before this recovery, and before its last run.
     pub(super) swaps: Option<(Swaps, Swaps)>,
@@ -53,6 +73,13 @@ pub struct Journal {
     pub(super) differing: Vec<String>,
     /// The paths that were written, and whether each existed.
     files: BTreeMap<PathBuf, bool>,
+}
+
+/// A unit before a recovery.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct UnitState {
+    pub(super) is_enabled: bool,
+    pub(super) is_active: bool,
 }
 
 /// How far it has come.
@@ -119,10 +146,67 @@ impl Journal {
             let journal: Journal =
                 serde_json::from_slice(&bytes).map_err(|it| cannot("read", &path)(it.into()))?;
             if journal.state != State::Undone {
-                return Ok(Some(Journal { folder, ..journal }));
+                return Ok(Some(Journal { folder, ..journal }.with_units()));
             }
         }
         Ok(None)
+    }
+
+    /// Completes a journal of release d1d8821.
+    fn with_units(mut self) -> Journal {
+        if self.units.is_empty() && !self.services.units().is_empty() {
+            for unit in self.services.units() {
+                let is_enabled = self.had_control_plane || self.new_unit.as_deref() != Some(unit);
+                self.units.insert(
+                    unit.to_owned(),
+                    UnitState { is_enabled, is_active: self.had_control_plane },
+                );
+            }
+            self.units.insert(
+                AGENT_UNIT.to_owned(),
+                UnitState { is_enabled: self.had_agent, is_active: self.had_agent },
+            );
+        }
+        self
+    }
+
+    /// Notes how a unit is, unless an earlier run has. `counts_as_active`: even if it is stopped.
+    pub(super) async fn protect_unit(&mut self, disk: &Disk, unit: &str, counts_as_active: bool) {
+        let is_active = counts_as_active || run(&["systemctl", "is-active", unit]).await.is_ok();
+        let state = self
+            .units
+            .entry(unit.to_owned())
+            .or_insert(UnitState { is_enabled: is_enabled(disk, unit), is_active });
+        self.had_agent |= unit == AGENT_UNIT && state.is_enabled;
+    }
+
+    /// The files that somebody has changed or removed since a run left them.
+    pub(super) fn corrected(&self, disk: &Disk) -> BTreeSet<String> {
+        let changed =
+            self.digests.iter().filter(|(path, left)| digest(disk, path).as_ref() != Some(left));
+        changed.map(|(path, _)| path.clone()).collect()
+    }
+
+    /// Notes how a run leaves these files.
+    pub(super) fn note_contents<'a>(
+        &mut self,
+        disk: &Disk,
+        paths: impl Iterator<Item = &'a String>,
+    ) {
+        self.digests.extend(paths.filter_map(|path| Some((path.clone(), digest(disk, path)?))));
+    }
+
+    /// The journal that a run goes on with. Another choice of files overrides the corrections.
+    pub(super) fn continuing(unfinished: Option<Journal>, node: &Prepared, now_ms: i64) -> Journal {
+        let mut journal = unfinished.unwrap_or_else(|| Journal {
+            had_control_plane: node.is_installed,
+            spares_etcd: true,
+            ..Journal::next(Path::new(FOLDER), now_ms)
+        });
+        if std::mem::replace(&mut journal.files_at_ms, node.files_at_ms) != node.files_at_ms {
+            journal.digests.clear();
+        }
+        journal
     }
 
     /// A new one, not written yet.
@@ -167,8 +251,53 @@ impl Journal {
                 return Err(failure(io::ErrorKind::NotFound.into()));
             }
         }
+        for (path, before) in self.folders.iter().rev() {
+            match before {
+                Some(permissions) if path.is_dir() => set_permissions(path, *permissions)?,
+                // It stays if something else is in it by now.
+                _ => drop(fs::remove_dir(path)),
+            }
+        }
         Ok(self.files.len())
     }
+}
+
+fn digest(disk: &Disk, path: &str) -> Option<String> {
+    Some(hex(&sha256(&disk.content(path)?)))
+}
+
+/// Gives a folder this mode, user and group.
+pub(super) fn set_permissions(
+    folder: &Path,
+    [mode, uid, gid]: [u32; 3],
+) -> Result<(), RecoverError> {
+    let set = || {
+        let opened = File::options()
+            .read(true)
+            .custom_flags(nix::libc::O_DIRECTORY | nix::libc::O_NOFOLLOW)
+            .open(folder)?;
+        set_owner_and_mode(&opened, mode, (uid, gid))
+    };
+    set().map_err(cannot("set the owner and mode of", folder))
+}
+
+/// The numbers that a user and a group have on this machine, or else those that they had.
+pub(super) fn owner(
+    disk: &Disk,
+    (user, uid): (&str, u32),
+    (group, gid): (&str, u32),
+) -> (u32, u32) {
+    let id =
+        |table, name| Some(disk.accounts(table).into_iter().find(|account| account.0 == name)?.1);
+    (id("/etc/passwd", user).unwrap_or(uid), id("/etc/group", group).unwrap_or(gid))
+}
+
+/// Where a folder of the node is. Links are followed only if root has made them.
+pub(super) fn locate_trusted(disk: &Disk, folder: &str) -> io::Result<PathBuf> {
+    let trusted = [0, rustix::process::geteuid().as_raw()];
+    disk.locate_through(folder, |link| {
+        link.symlink_metadata().is_ok_and(|meta| trusted.contains(&meta.uid()))
+    })
 }
 
 /// Where a path of the node is written. A link in its place is replaced, never followed. Links in
@@ -180,11 +309,7 @@ pub fn destination(disk: &Disk, path: &str) -> Result<PathBuf, RecoverError> {
     let unfit = |why: &str| RecoverError::Unfit(format!("will not write {path:?}: {why}"));
     let (folder, name) = path.rsplit_once('/').filter(|_| is_plain_path(path)).unzip();
     let (Some(folder), Some(name)) = (folder, name) else { return Err(unfit("it is not plain")) };
-    let trusted = [0, rustix::process::geteuid().as_raw()];
-    let real = disk.locate_through(folder, |link| {
-        link.symlink_metadata().is_ok_and(|meta| trusted.contains(&meta.uid()))
-    });
-    let real = real.map_err(|error| unfit(&error.to_string()))?.join(name);
+    let real = locate_trusted(disk, folder).map_err(|error| unfit(&error.to_string()))?.join(name);
     match real.symlink_metadata() {
         Ok(meta) if !meta.is_file() && !meta.is_symlink() => Err(unfit("it is not a file")),
         _ => Ok(real),
@@ -196,11 +321,7 @@ pub fn destination(disk: &Disk, path: &str) -> Result<PathBuf, RecoverError> {
 /// # Errors
 /// The system's.
 pub fn write(disk: &Disk, file: &NodeFile, to: &Path) -> Result<(), RecoverError> {
-    let id = |table: &str, name: &str, number: u32| {
-        let known = disk.accounts(table);
-        known.into_iter().find(|it| it.0 == name).map_or(number, |it| it.1)
-    };
-    let owner = (id("/etc/passwd", &file.user, file.uid), id("/etc/group", &file.group, file.gid));
+    let owner = owner(disk, (&file.user, file.uid), (&file.group, file.gid));
     replace(to, 0o755, |new| fill(new, &mut &file.content[..], file.mode, owner))
         .map_err(cannot("write", to))
 }
@@ -232,8 +353,12 @@ fn fill(path: &Path, content: &mut dyn io::Read, mode: u32, owner: (u32, u32)) -
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     io::copy(content, &mut file)?;
     file.flush()?;
+    set_owner_and_mode(&file, mode, owner)
+}
+
+fn set_owner_and_mode(file: &File, mode: u32, owner: (u32, u32)) -> io::Result<()> {
     if rustix::process::geteuid().is_root() {
-        std::os::unix::fs::fchown(&file, Some(owner.0), Some(owner.1))?;
+        std::os::unix::fs::fchown(file, Some(owner.0), Some(owner.1))?;
     }
     file.set_permissions(fs::Permissions::from_mode(mode & 0o7777))?;
     file.sync_all()
@@ -255,7 +380,7 @@ fn replace(
 }
 
 /// The mode does not depend on the caller's umask, since other users may need the files.
-fn make_folders(folder: &Path, mode: u32) -> io::Result<()> {
+pub(super) fn make_folders(folder: &Path, mode: u32) -> io::Result<()> {
     let missing = Vec::from_iter(folder.ancestors().take_while(|it| !it.exists()));
     for new in missing.into_iter().rev().filter(|it| !it.as_os_str().is_empty()) {
         DirBuilder::new().mode(mode).create(new)?;

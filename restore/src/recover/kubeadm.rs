@@ -2,31 +2,26 @@
 //!
 //! Its phases write into a private folder in memory, so nothing changes while they run.
 
-use std::fs;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
 
 use futures::future::try_join_all;
 use holdfast_core::wire::{Field, Reader};
-use holdfast_policies::document::read_document;
-use holdfast_vault::ownership::create_private_folders;
-use holdfast_vault::proto::NodeFile;
 use serde_yaml::Value;
 
+use super::addresses::{Addresses, route_to};
 use super::contents::{CONFIG_MAPS, Contents};
-use super::prepare::{Identity, Prepared, advertised, route_to};
+use super::obstacles::expired_ca;
+use super::prepare::{Identity, Prepared};
 use super::probe::host_and_port;
 use super::services::{run, run_with};
-use super::{RecoverError, cannot, failed};
+use super::settings::replace_word;
+use super::stage::Stage;
+use super::{RecoverError, failed};
 use crate::node::control_plane::certificate::{Certificate, Kubeconfig, in_file};
-use crate::node::control_plane::files::{Disk, Files, private_file};
-use crate::node::control_plane::layout::{
-    AUTHORITIES, KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, MANIFESTS, PKI,
-};
+use crate::node::control_plane::files::{Files, private_file};
+use crate::node::control_plane::layout::{AUTHORITIES, KUBELET_CONFIG, PKI};
 use crate::support::text;
 
-/// The private folder. Only one recovery runs on a machine.
-const STAGE: &str = "/run/holdfast-recover";
 /// A certificate with less time left is made again.
 const RENEW_MS: i64 = 7 * 86_400_000;
 /// The certificates that kubeadm signs, and whether each holds the node's address. The last four
@@ -72,17 +67,10 @@ pub(super) fn config_map(
 }
 
 /// The path of the container runtime's socket.
-pub(super) fn runtime_socket(files: &dyn Files) -> String {
-    let in_flags = files.text(KUBELET_FLAGS).and_then(|text| {
-        let rest = text.split_once("--container-runtime-endpoint=")?.1;
-        Some(rest.split([' ', '"', '\n']).next()?.to_owned())
+pub(super) fn runtime_socket(node: &Prepared) -> String {
+    let named = node.layout().kubelet.and_then(|kubelet| {
+        kubelet.setting(&node.files, "container-runtime-endpoint", "containerRuntimeEndpoint")
     });
-    let in_file = |path: &&str| {
-        let document = read_document(&files.content(path)?).ok()?;
-        let named = document.root.field("containerRuntimeEndpoint").scalar()?;
-        Some(named.to_owned()).filter(|it| !it.is_empty())
-    };
-    let named = in_flags.or_else(|| [KUBELET_FILES[0], KUBELET_CONFIG].iter().find_map(in_file));
     named.map_or("/run/containerd/containerd.sock".into(), |it| it.replace("unix://", ""))
 }
 
@@ -90,13 +78,6 @@ pub(super) fn runtime_socket(files: &dyn Files) -> String {
 pub(super) struct Kubeadm {
     cluster: Value,
     address: IpAddr,
-    stage: PathBuf,
-}
-
-impl Drop for Kubeadm {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.stage);
-    }
 }
 
 impl Kubeadm {
@@ -111,29 +92,36 @@ impl Kubeadm {
         let stored: Option<Value> = stored.and_then(|it| serde_yaml::from_slice(&it).ok());
         let layout = node.layout();
         let is_stacked = layout.etcd.as_ref().is_none_or(|etcd| etcd.unit.is_none())
+            && !node.is_memberless()
             && stored.as_ref().is_none_or(|it| it["etcd"]["external"].is_null());
         if layout.api_server().is_none() && (stored.is_none() || !is_stacked) {
             return Ok(None);
         }
-        let cluster = match stored.filter(Value::is_mapping) {
+        let mut cluster = match stored.filter(Value::is_mapping) {
             Some(cluster) => cluster,
             None => Kubeadm::guess(node).await?,
         };
         // The documentation's address only selects the default route.
-        let address = match identity.address.or(advertised(&layout).first().copied()) {
-            Some(address) => address,
-            None => route_to([192, 0, 2, 1].into())?,
-        };
-        let _ = fs::remove_dir_all(STAGE);
-        create_private_folders(Path::new(STAGE)).map_err(cannot("create", STAGE))?;
-        let kubeadm = Kubeadm { cluster, address, stage: STAGE.into() };
-        kubeadm.add_manifests(node, is_stacked).await?;
-        if !node.files.has(KUBELET_CONFIG) {
+        let address =
+            match identity.address.or(Addresses::of(&node.files, &layout).all().first().copied()) {
+                Some(address) => address,
+                None => route_to([192, 0, 2, 1].into())?,
+            };
+        // The endpoint may be the address that this node has lost.
+        if let Some(Value::String(endpoint)) = cluster.get_mut("controlPlaneEndpoint") {
+            for old in &node.old_addresses {
+                *endpoint = replace_word(endpoint, &old.to_string(), &address.to_string());
+            }
+        }
+        let (kubeadm, stage) = (Kubeadm { cluster, address }, Stage::create()?);
+        kubeadm.add_manifests(&stage, node, is_stacked).await?;
+        let config = node.layout().kubelet.and_then(|kubelet| kubelet.command.file("config"));
+        if config.as_deref() == Some(KUBELET_CONFIG) && !node.files.has(KUBELET_CONFIG) {
             let config = config_map(node, contents, CONFIG_MAPS[1], "kubelet");
             let missing = || RecoverError::Unfit(format!("{KUBELET_CONFIG} is missing"));
             node.files.rewrite(KUBELET_CONFIG, config.ok_or_else(missing)?);
         }
-        kubeadm.add_certificates(node, is_stacked, now_ms).await?;
+        kubeadm.add_certificates(&stage, node, is_stacked, now_ms).await?;
         Ok(Some(kubeadm))
     }
 
@@ -147,7 +135,8 @@ impl Kubeadm {
         let is_own = |server: &String| {
             let host = host_and_port(&format!("https://{server}")).and_then(|it| it.0.parse().ok());
             host.is_some_and(|it| {
-                node.old_addresses.contains(&it) || advertised(&layout).contains(&it)
+                node.old_addresses.contains(&it)
+                    || Addresses::of(&node.files, &layout).all().contains(&it)
             })
         };
         let is_old = super::checks::minor(&version).is_some_and(|minor| minor < 31);
@@ -167,7 +156,12 @@ impl Kubeadm {
     }
 
     /// Writes a configuration for this node, and returns its path.
-    fn configuration(&self, node: &Prepared, cluster: &Value) -> Result<String, RecoverError> {
+    fn configuration(
+        &self,
+        stage: &Stage,
+        node: &Prepared,
+        cluster: &Value,
+    ) -> Result<String, RecoverError> {
         let port = node.layout().api_server().and_then(|it| it.flag("secure-port")?.parse().ok());
         let init = serde_json::json!({
             "apiVersion": cluster["apiVersion"].as_str(),
@@ -175,31 +169,24 @@ impl Kubeadm {
             "localAPIEndpoint": {"advertiseAddress": self.address, "bindPort": port.unwrap_or(6443)},
             "nodeRegistration": {
                 "name": node.name,
-                "criSocket": format!("unix://{}", runtime_socket(&node.files)),
+                "criSocket": format!("unix://{}", runtime_socket(node)),
             },
         });
         let [init, cluster] = [serde_yaml::to_string(&init), serde_yaml::to_string(cluster)];
         let text = format!("{}---\n{}", init.map_err(failed)?, cluster.map_err(failed)?);
-        let path = self.stage.join("kubeadm.yaml");
-        fs::write(&path, text).map_err(cannot("write", &path))?;
-        Ok(path.display().to_string())
+        stage.write("kubeadm.yaml", text.as_bytes())
     }
 
     /// Has the container runtime download the control plane's images.
-    pub(super) fn pull_command(&self, node: &Prepared) -> Result<Vec<String>, RecoverError> {
-        let config = self.configuration(node, &self.cluster)?;
-        Ok(["kubeadm", "config", "images", "pull", "--config", &config].map(str::to_owned).into())
-    }
-
-    /// A file that a phase has made, for `path` on the node.
-    fn made(&self, name: &str, path: &str) -> Result<NodeFile, RecoverError> {
-        let file = Disk { root: self.stage.clone() }.read(name);
-        let file = file.map_err(cannot("read what kubeadm made for", path))?;
-        Ok(NodeFile { path: path.to_owned(), ..file })
+    pub(super) async fn pull_images(&self, node: &Prepared) -> Result<(), RecoverError> {
+        let stage = Stage::create()?;
+        let config = self.configuration(&stage, node, &self.cluster)?;
+        run(&["kubeadm", "config", "images", "pull", "--config", &config]).await.map(drop)
     }
 
     async fn add_manifests(
         &self,
+        stage: &Stage,
         node: &mut Prepared,
         is_stacked: bool,
     ) -> Result<(), RecoverError> {
@@ -209,14 +196,14 @@ impl Kubeadm {
             name => layout.pod(name).is_none(),
         };
         for name in PODS.iter().filter(is_missing) {
-            let config = self.configuration(node, &self.cluster)?;
+            let config = self.configuration(stage, node, &self.cluster)?;
             let phase =
                 name.strip_prefix("kube-").map_or(["etcd", "local"], |it| ["control-plane", it]);
             let words =
                 ["kubeadm", "init", "phase", phase[0], phase[1], "--dry-run", "--config", &config];
-            run_with(&words, &[("KUBEADM_INIT_DRYRUN_DIR", &self.stage)]).await?;
+            run_with(&words, &[("KUBEADM_INIT_DRYRUN_DIR", stage.path.as_ref())]).await?;
             let file = format!("{name}.yaml");
-            node.files.put(self.made(&file, &format!("{MANIFESTS}/{file}"))?);
+            node.files.put(stage.made(&file, &format!("{}/{file}", layout.manifests))?);
             node.warnings.push(format!("{file} is kubeadm's own, without any edits made by hand"));
         }
         Ok(())
@@ -225,10 +212,11 @@ impl Kubeadm {
     /// The phases `certs` and `kubeconfig` that are needed.
     fn due(&self, node: &Prepared, is_stacked: bool, now_ms: i64) -> [Vec<&'static str>; 2] {
         let (files, pki) = (&node.files, node.layout().pki());
+        let own = Addresses::of(files, &node.layout()).all();
         let lasts = |path: &str| in_file(files, path).filter(|it| it.until_ms > now_ms + RENEW_MS);
         let is_stale = |(name, has_address): &&(&str, bool)| {
             let is_for_old = |it: &Certificate| {
-                !advertised(&node.layout()).iter().any(|own| it.is_for(&own.to_string()))
+                !own.is_empty() && !own.iter().any(|own| it.is_for(&own.to_string()))
             };
             !files.has(&format!("{pki}/{name}.key"))
                 || lasts(&format!("{pki}/{name}.crt"))
@@ -252,6 +240,7 @@ impl Kubeadm {
 
     async fn add_certificates(
         &self,
+        stage: &Stage,
         node: &mut Prepared,
         is_stacked: bool,
         now_ms: i64,
@@ -260,38 +249,40 @@ impl Kubeadm {
             (node.layout().pki(), self.due(node, is_stacked, now_ms));
         let signs = !leaves.is_empty() || !kubeconfigs.is_empty();
         self.stage_authorities(
+            stage,
             node,
             &AUTHORITIES[..if is_stacked { 8 } else { 6 }],
             signs,
             now_ms,
         )?;
         let mut cluster = self.cluster.clone();
-        cluster["certificatesDir"] = self.stage.join("pki").display().to_string().into();
+        cluster["certificatesDir"] = format!("{}/pki", stage.path).into();
         // Names that were added to the certificate by hand stay in it.
         let old = in_file(&node.files, &format!("{pki}/apiserver.crt")).map(|it| it.names);
         let is_kept =
             |name: &String| !name.parse().is_ok_and(|it| node.old_addresses.contains(&it));
         let mut names = cluster["apiServer"]["certSANs"].as_sequence().cloned().unwrap_or_default();
         names.extend(old.into_iter().flatten().filter(is_kept).map(Value::from));
+        let own = Addresses::of(&node.files, &node.layout()).all();
+        names.extend(own.iter().map(|address| Value::from(address.to_string())));
         cluster["apiServer"]["certSANs"] = names.into();
 
-        let (config, stage) =
-            (self.configuration(node, &cluster)?, self.stage.display().to_string());
+        let config = self.configuration(stage, node, &cluster)?;
         let phase = async |words: &[&str]| {
             run(&[&["kubeadm", "init", "phase"], words, &["--config", &config]].concat()).await
         };
         let sign = async |name: &&str| phase(&["certs", &name.replace('/', "-")]).await;
         let write =
-            async |name: &&str| phase(&["kubeconfig", name, "--kubeconfig-dir", &stage]).await;
+            async |name: &&str| phase(&["kubeconfig", name, "--kubeconfig-dir", &stage.path]).await;
         futures::try_join!(
             try_join_all(leaves.iter().map(sign)),
             try_join_all(kubeconfigs.iter().map(write))
         )?;
         for file in leaves.iter().flat_map(|name| [format!("{name}.crt"), format!("{name}.key")]) {
-            node.files.put(self.made(&format!("pki/{file}"), &format!("{pki}/{file}"))?);
+            node.files.put(stage.made(&format!("pki/{file}"), &format!("{pki}/{file}"))?);
         }
         for file in kubeconfigs.iter().map(|name| format!("{name}.conf")) {
-            node.files.put(self.made(&file, &format!("/etc/kubernetes/{file}"))?);
+            node.files.put(stage.made(&file, &format!("/etc/kubernetes/{file}"))?);
         }
         if kubeconfigs.contains(&"kubelet") {
             hand_over_to_kubelet(node, now_ms);
@@ -302,6 +293,7 @@ impl Kubeadm {
     /// Without an authority, kubeadm would make a new one that nobody trusts.
     fn stage_authorities(
         &self,
+        stage: &Stage,
         node: &Prepared,
         names: &[&str],
         signs: bool,
@@ -313,27 +305,27 @@ impl Kubeadm {
         };
         let mut missing = Vec::new();
         for name in names {
-            let (path, staged) = (format!("{pki}/{name}"), self.stage.join("pki").join(name));
-            if let Some(ended) = in_file(&node.files, &path).filter(|it| it.until_ms < now_ms) {
-                return Err(RecoverError::Unfit(format!(
-                    "the CA {path} expired {}; if this machine's clock is right, \
-                     renew it by docs/runbooks/expired-certificates.md",
-                    text::time(ended.until_ms)
-                )));
-            }
+            let path = format!("{pki}/{name}");
+            expired_ca(&node.files, &path, now_ms)
+                .map_or(Ok(()), |fault| Err(RecoverError::Unfit(fault)))?;
             let Some(content) = node.files.content(&path) else {
                 // The keys of authorities may be kept elsewhere if nothing is to be signed.
                 missing.extend((signs || !name.ends_with("ca.key")).then_some(path));
                 continue;
             };
-            let written = create_private_folders(staged.parent().unwrap_or(&staged));
-            written.and_then(|()| fs::write(&staged, content)).map_err(cannot("write", &staged))?;
+            stage.write(&format!("pki/{name}"), &content)?;
         }
         if missing.is_empty() {
             return Ok(());
         }
+        let external = match missing.iter().all(|path| path.ends_with("ca.key")) {
+            true => format!(
+                ". With an external CA, put the certificates that it signs for this node in place, also {KUBELET_CERTIFICATE}"
+            ),
+            false => String::new(),
+        };
         Err(RecoverError::Unfit(format!(
-            "{} {}; put your copies there",
+            "{} {}; put your copies there{external}",
             node.origin.nobody_has(),
             missing.join(", ")
         )))

@@ -7,21 +7,24 @@ use std::path::PathBuf;
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_core::disk::free_bytes;
 use holdfast_vault::Vault;
-use holdfast_vault::proto::HighWater;
+use holdfast_vault::proto::{HighWater, NodeFiles};
 use serde::Serialize;
 
 use super::api_server::ApiServer;
-use super::checks::minor;
+use super::checks::{Checks, minor};
 use super::decide::{Decision, Seen, Way};
+use super::installation::Agent;
 use super::journal::destination;
 use super::prepare::Prepared;
-use super::services::Services;
+use super::services::{Services, processes};
 use super::survey::Survey;
-use super::{RecoverError, agreement, failed, file, settings, survivor};
+use super::{RecoverError, agreement, failed, file, survivor};
 use crate::grow::{MemberStart, NewMember};
 use crate::member::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
 use crate::node::EtcdManifest;
 use crate::node::control_plane::files::Files;
+use crate::node::control_plane::layout::{KUBERNETES, Layout};
+use crate::node::control_plane::needs::{Need, Needs};
 use crate::read::point;
 use crate::read::select::Selected;
 use crate::support::note::{Note, WARNING};
@@ -54,6 +57,8 @@ pub struct Plan {
     pub steps: Vec<String>,
     /// The files and links that are written.
     pub files: Vec<PlannedFile>,
+    /// The files that are removed.
+    pub removed_files: Vec<String>,
     /// What the operator should know.
     pub warnings: Vec<String>,
 }
@@ -112,7 +117,8 @@ impl Survey {
         let stays = way == Way::Keep && matches!(self.situation.local, Seen::Serving(_));
         let member =
             decision.endpoints.first().cloned().or_else(|| stays.then(|| self.local_url()));
-        if let Some(url) = member
+        // Earlier files may have the quota that ends an alarm.
+        if let Some(url) = member.filter(|_| !stays || self.node.prepared.files_at_ms.is_none())
             && let Some(alarm) = self.alarm(url).await
         {
             return Err(RecoverError::Unfit(alarm));
@@ -123,7 +129,9 @@ impl Survey {
             survivor::check(&self.dirs(), (data, is_same), &self.state, self.node.prepared.origin)
                 .await?;
         }
-        let is_needed = way != Way::Keep || self.node.unfinished.is_some() || !self.works().await;
+        let is_needed = self.node.unfinished.is_some()
+            || !stays
+            || !self.node.prepared.works(self.request.now_ms).await;
         if is_needed {
             self.add_keys(vault, way).await?;
         }
@@ -138,8 +146,14 @@ impl Survey {
         let restore = self.restore_plan(vault, high_water, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
-        let is_etcds = |path: &String| self.etcd.paths.contains(path) || path.contains("/etcd/");
-        let restarts_etcd = !stays || node.files.writes.0.keys().any(is_etcds);
+        let of_etcd = [
+            Needs::of_etcd(&node.files, &node.layout()),
+            Needs::of_etcd(&node.files.disk, &node.present_layout()),
+        ];
+        let is_etcds = |path| {
+            of_etcd.iter().flat_map(|needs| needs.at_least(Need::Optional)).any(|own| own == path)
+        };
+        let restarts_etcd = !stays || node.files.changed().any(is_etcds);
         let others =
             self.situation.others.iter().map(|it| (format!("{} at {}", it.name, it.url), &it.seen));
         let members = [("this node".to_owned(), &self.situation.local)].into_iter().chain(others);
@@ -156,6 +170,7 @@ impl Survey {
             is_needed,
             steps: Vec::new(),
             files: Vec::new(),
+            removed_files: node.files.removed.iter().filter(|_| is_needed).cloned().collect(),
             warnings: decision.warnings.clone(),
         };
         if is_needed {
@@ -185,47 +200,23 @@ impl Survey {
         ))
     }
 
-    /// Whether the member serves, and the API server and kubelet with it.
-    async fn works(&self) -> bool {
-        let api = async {
-            let Some(api) = ApiServer::of(&self.node.prepared).ok()? else { return Some(()) };
-            api.lists_pods().await.and(api.reads_secrets().await).ok()?;
-            api.hears_kubelet(&self.node.prepared.name, self.request.now_ms).await.then_some(())
-        };
-        let disk = &self.node.prepared.files.disk;
-        // A pod outlives its manifest and its certificates, but only until its next start.
-        let is_missing = |path: &String| path.starts_with("/etc/kubernetes/") && !disk.has(path);
-        matches!(self.situation.local, Seen::Serving(_))
-            && !self.node.prepared.files.writes.0.keys().any(is_missing)
-            && api.await.is_some()
-    }
-
     async fn add_keys(&mut self, vault: &Vault, way: Way) -> Result<(), RecoverError> {
-        let node = &mut self.node.prepared;
-        let is_member = |name: &str| {
-            self.situation.others.iter().any(|it| it.name == name && it.seen.related().is_some())
+        let serves = |name: &str| {
+            self.situation
+                .others
+                .iter()
+                .any(|other| other.name == name && other.seen.related().is_some())
         };
-        let others = self.node.all.iter().filter(|it| way == Way::Join && is_member(&it.node));
-        let others = Vec::from_iter(others.cloned());
-        let missing = node.add_keys(vault.chain(), &self.contents, &others).await?.join(", ");
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let file = node.layout().encryption_file();
-        let file =
-            file.unwrap_or_else(|| "an --encryption-provider-config of the API server".into());
-        let text = format!(
-            "the {}'s data has values that were encrypted with {missing}, and {} that key in a \
-             form that `recover` can add; add it to {file}",
-            node.origin,
-            node.origin.nobody_has()
-        );
-        // With another way, the data may be newer than the vault's.
-        if way == Way::Restore && !self.request.accepts_missing_keys {
-            return Err(RecoverError::Unfit(format!("{text}, or give --accept-missing-keys")));
-        }
-        node.warnings.push(text);
-        Ok(())
+        let has_written = |node: &&NodeFiles| match way {
+            Way::Restore => false,
+            // The data may be newer than the vault's, and than the files.
+            _ if self.node.prepared.files_at_ms.is_some() => true,
+            _ => way == Way::Join && Layout::of(node).member_name().is_some_and(serves),
+        };
+        let others = Vec::from_iter(self.node.all.iter().filter(has_written).cloned());
+        // With another way, the data may no longer need a key that the vault's does.
+        let must_have_all = way == Way::Restore && !self.request.accepts_missing_keys;
+        self.node.prepared.add_keys(vault.chain(), &self.contents, &others, must_have_all).await
     }
 
     pub(super) fn new_member(&self) -> NewMember {
@@ -233,16 +224,12 @@ impl Survey {
         NewMember { name: own.name, peer_urls: own.peer_urls, client_urls: own.client_urls }
     }
 
-    /// Even the first member gets the state `existing`: if it loses its data again, it then stops,
-    /// and does not begin an empty cluster.
     fn set_members(&mut self, decision: &Decision) -> Result<(), RecoverError> {
         let own = self.new_member();
         let mut others = decision.members.clone();
         others.retain(|it| !super::decide::shares_url(&it.peer_urls, &own.peer_urls));
         let cluster = MemberStart::of(&own, 0, &others).initial_cluster;
-        let Prepared { files, host, .. } = &mut self.node.prepared;
-        settings::set(files, host, ("initial-cluster", &cluster))?;
-        settings::set(files, host, ("initial-cluster-state", "existing"))
+        self.node.prepared.set_cluster(&cluster)
     }
 
     /// That of a restore from the vault. The other ways take the new member's identity from it.
@@ -259,7 +246,7 @@ impl Survey {
         let short = match way {
             Way::Join => host.free_bytes.filter(|free| *free < need),
             Way::Survivor => host.free_bytes.min(beside).filter(|free| *free < need * 2),
-            Way::Keep | Way::Restore => None,
+            Way::Keep | Way::Restore | Way::Files => None,
         };
         if let Some(free) = short {
             let (dir, free) = (self.place.data_dir.display(), text::bytes(free));
@@ -290,17 +277,10 @@ impl Survey {
         restore: &RestorePlan,
         restarts_etcd: bool,
     ) -> Vec<String> {
-        let services = Services::of(&self.node.prepared.layout());
-        let (dir, images) = (self.place.data_dir.display(), &self.checks.missing_images);
-        let stopped = [(services.has_kubelet, "kubelet, the API server"), (restarts_etcd, "etcd")];
-        let stopped = Vec::from_iter(stopped.iter().filter(|it| it.0).map(|it| it.1)).join(", ");
-        let mut steps =
-            Vec::from_iter((!images.is_empty()).then(|| format!("download {}", images.join(", "))));
-        steps.extend((!stopped.is_empty()).then(|| format!("stop {stopped}")));
-        steps.push("write the files below".to_owned());
+        let (dir, mut steps) = (self.place.data_dir.display(), Vec::new());
         let aside = if self.dirs().db().exists() { "; the old data is moved aside" } else { "" };
         match decision.way {
-            Way::Keep => {}
+            Way::Keep | Way::Files => {}
             Way::Restore => {
                 steps.push(format!("restore revision {} into {dir}{aside}", restore.revision));
             }
@@ -314,13 +294,7 @@ impl Survey {
                 steps.push(format!("join {} as a learner{aside}", decision.endpoints.join(", ")));
             }
         }
-        steps.push(format!("start {}, and wait until etcd serves", services.units().join(" and ")));
-        let has_api = self.node.prepared.layout().api_server().is_some();
-        steps.extend(
-            has_api.then(|| "wait until the API server lists pods and reads Secrets".to_owned()),
-        );
-        steps.extend(self.agent.as_ref().map(|_| "take a snapshot and start the agent".to_owned()));
-        steps
+        self.node.prepared.steps_around(steps, &self.checks, self.agent.as_ref(), restarts_etcd)
     }
 
     fn warnings(&self, way: Way, restore: &RestorePlan) -> Vec<String> {
@@ -344,11 +318,70 @@ impl Survey {
             && way != Way::Keep
             && way != Way::Join
         {
-            all.push("restart the API servers afterwards: they cache the old data".to_owned());
+            all.push("afterwards, run `holdfast recover --stop` and then `holdfast recover` on each API server's node, or restart the API servers: they cache the old data".to_owned());
         }
         let mut seen = BTreeSet::new();
         all.retain(|it| seen.insert(it.clone()));
         all
+    }
+}
+
+impl Prepared {
+    /// Whether the node has its files, and Kubernetes works on it.
+    pub(super) async fn works(&self, now_ms: i64) -> bool {
+        let layout = self.layout();
+        let api = async {
+            let Some(api) = ApiServer::of(self).ok()? else { return Some(()) };
+            api.lists_pods().await.and(api.reads_secrets().await).ok()?;
+            api.hears_kubelet(&self.name, now_ms).await.then_some(())
+        };
+        let is_down = |name: &&str| {
+            layout.pod(name).is_some() && processes(|process| process.runs(name)).is_empty()
+        };
+        // A program outlives its settings and its certificates, but only until its next start.
+        let needs = Needs::of(&self.files, &layout);
+        let matters = |path: &String| {
+            path.starts_with("/etc/kubernetes/") || needs.paths.get(path) >= Some(&Need::Signing)
+        };
+        let is_due = |path: &String| {
+            self.files_at_ms.is_some() || matters(path) && !self.files.disk.has(path)
+        };
+        !self.files.changed().any(is_due) && !KUBERNETES.iter().any(is_down) && api.await.is_some()
+    }
+
+    /// All steps of a plan, given those that put the data in place.
+    pub(super) fn steps_around(
+        &self,
+        data: Vec<String>,
+        checks: &Checks,
+        agent: Option<&Agent>,
+        restarts_etcd: bool,
+    ) -> Vec<String> {
+        let (layout, images) = (self.layout(), checks.missing_images.join(", "));
+        let (services, has_api) = (Services::of(&layout), layout.api_server().is_some());
+        let stopped = [
+            (services.has_kubelet, "kubelet"),
+            (has_api, "the API server"),
+            (restarts_etcd, "etcd"),
+        ];
+        let stopped =
+            Vec::from_iter(stopped.iter().filter(|part| part.0).map(|part| part.1)).join(", ");
+        let balancers = layout.balancers.iter().map(|service| service.unit.as_str());
+        let started = Vec::from_iter(balancers.chain(services.units())).join(" and ");
+        let wait = if layout.etcd.is_some() { ", and wait until etcd serves" } else { "" };
+        let before = [
+            (!images.is_empty()).then(|| format!("download {images}")),
+            (!stopped.is_empty()).then(|| format!("stop {stopped}")),
+            self.displaced_unit()
+                .map(|unit| format!("disable {unit}.service, which the node did not run")),
+            self.files.changed().next().map(|_| "write the files below".to_owned()),
+        ];
+        let after = [
+            Some(format!("start {started}{wait}")),
+            has_api.then(|| "wait until the API server lists pods and reads Secrets".to_owned()),
+            agent.map(|_| "take a snapshot and start the agent".to_owned()),
+        ];
+        before.into_iter().flatten().chain(data).chain(after.into_iter().flatten()).collect()
     }
 }
 
@@ -372,14 +405,21 @@ pub(super) fn files_from(node: &Prepared) -> String {
         .as_ref()
         .map(|it| format!("those of {} in the vault, from {}", it.node, text::time(it.taken_ms)));
     match stored {
-        Some(stored) if node.is_installed => format!("this machine's; what it lacks from {stored}"),
+        Some(stored) if node.is_installed && node.files_at_ms.is_none() => {
+            format!("this machine's; what it lacks from {stored}")
+        }
         Some(stored) => stored,
         None => "this machine's".to_owned(),
     }
 }
 
 /// Prints the files, a line for each folder.
-pub(super) fn print_files(f: &mut fmt::Formatter<'_>, files: &[PlannedFile]) -> fmt::Result {
+pub(super) fn print_files(
+    f: &mut fmt::Formatter<'_>,
+    files: &[PlannedFile],
+    removed: &[String],
+) -> fmt::Result {
+    removed.iter().try_for_each(|path| write!(f, "\n  remove  {}", path.escape_debug()))?;
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     for PlannedFile { path, replaces } in files {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -393,7 +433,8 @@ pub(super) fn print_files(f: &mut fmt::Formatter<'_>, files: &[PlannedFile]) -> 
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Node     {} at {}", self.node, self.peer_urls.join(", "))?;
+        let at = if self.peer_urls.is_empty() { "" } else { " at " };
+        writeln!(f, "Node     {}{at}{}", self.node, self.peer_urls.join(", "))?;
         writeln!(f, "Files    {}", self.files_from)?;
         writeln!(f, "{:<9}{}", source_title(self.is_of_file), self.vault)?;
         for (at, (name, seen)) in self.members.iter().enumerate() {
@@ -403,6 +444,7 @@ impl fmt::Display for Plan {
         let way = match self.way {
             _ if !self.is_needed => "Nothing to do",
             Way::Keep => "Start this node on its own data",
+            Way::Files => "Start this node's API server",
             Way::Join => "Join the cluster",
             Way::Survivor => "Continue from this node's data, as a new cluster",
             Way::Restore if self.is_of_file => "Restore from the file, as a new cluster",
@@ -412,9 +454,9 @@ impl fmt::Display for Plan {
         for (number, step) in (1..).zip(&self.steps) {
             write!(f, "\n  {number}. {step}")?;
         }
-        if !self.files.is_empty() {
+        if !self.files.is_empty() || !self.removed_files.is_empty() {
             write!(f, "\n\nFiles; `holdfast undo` puts back what is replaced:")?;
-            print_files(f, &self.files)?;
+            print_files(f, &self.files, &self.removed_files)?;
         }
         self.warnings.iter().try_for_each(|warning| write!(f, "\n{WARNING}{warning}"))
     }

@@ -1,26 +1,21 @@
-//! Works out the files that this node must have, in memory.
-//!
-//! On a machine that has its control plane, its own files count, and the vault adds what is
-//! missing. On a new one the vault's replace what packages have installed. They are always the
-//! newest ones, so that all nodes agree; only encryption keys are taken from older versions.
+//! Works out the files that this node must have, in memory: it chooses a stored node, and gives its
+//! files this machine's address and name, and the keys that the data needs.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::net::IpAddr;
 
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::NodeFiles;
 
+use super::addresses::{Addresses, is_local, route_to};
 use super::contents::Contents;
-use super::probe::host_and_port;
+use super::journal::Journal;
 use super::settings::{self, replace_word};
 use super::{RecoverError, failed};
-use crate::node::control_plane::certificate::Certificate;
 use crate::node::control_plane::coverage::{find_keys, keys_of};
 use crate::node::control_plane::encrypted::{Example, ids_of};
-use crate::node::control_plane::files::{Disk, FileSet, Files, Planned};
-use crate::node::control_plane::layout::{
-    KUBELET_FILES, KUBELET_FLAGS, Layout, MANIFESTS, server_token,
-};
+use crate::node::control_plane::files::{Disk, Files, Planned};
+use crate::node::control_plane::layout::{KUBELET_FLAGS, Layout, host_of};
 use crate::support::origin::Origin;
 use holdfast_kube::encryption::{Key, keys_in};
 use holdfast_kube::providers::{Providers, completed};
@@ -45,7 +40,7 @@ pub struct Prepared {
     pub links: Vec<(String, String)>,
     /// The host name.
     pub host: String,
-    /// The node's name.
+    /// The name of its Node; without Kubernetes, that of its member.
     pub name: String,
     /// What it is recovered from.
     pub origin: Origin,
@@ -53,6 +48,8 @@ pub struct Prepared {
     pub stored: Option<NodeFiles>,
     /// Whether the machine has a control plane of its own.
     pub is_installed: bool,
+    /// The time as of which the vault's files replace the machine's, if the operator has chosen one.
+    pub files_at_ms: Option<i64>,
     /// Whether the files were those of a node with another name.
     pub is_renamed: bool,
     /// The addresses that it no longer has.
@@ -63,101 +60,71 @@ pub struct Prepared {
     pub no_backups: Option<String>,
 }
 
-/// Whether an interface of this machine has the address.
-pub(super) fn is_local(address: IpAddr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
-}
-
-/// The addresses of a host name or an address.
-pub(super) fn addresses(host: &str) -> Vec<IpAddr> {
-    (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
-}
-
-/// The address from which this machine would send to another. Nothing is sent.
-pub(super) fn route_to(other: IpAddr) -> Result<IpAddr, RecoverError> {
-    let any: IpAddr = if other.is_ipv4() { [0_u8; 4].into() } else { [0_u8; 16].into() };
-    let socket =
-        UdpSocket::bind((any, 0)).and_then(|it| it.connect((other, 9)).and(it.local_addr()));
-    let unknown =
-        |_| RecoverError::Unfit("cannot tell this machine's address: give --address".into());
-    socket.map(|it| it.ip()).map_err(unknown)
-}
-
-/// The addresses at which others reach a node's etcd and API server.
-pub(super) fn advertised(layout: &Layout) -> Vec<IpAddr> {
-    let etcd = layout.etcd.iter().map(|etcd| &etcd.command);
-    let urls = etcd.flat_map(|it| [it.peer_urls(), it.client_urls()].concat());
-    let api = layout.api_server().and_then(|it| Some(it.flag("advertise-address")?.to_owned()));
-    let hosts = api.into_iter().chain(urls.filter_map(|url| Some(host_and_port(&url)?.0)));
-    let mut found: Vec<IpAddr> = hosts.filter_map(|host| host.parse().ok()).collect();
-    found.retain(|it| !it.is_loopback() && !it.is_unspecified());
-    found.dedup();
-    found
-}
-
-fn layout_of(node: &NodeFiles) -> Layout {
-    Layout::find(&FileSet::of(node), &node.node)
-}
-
-/// The stored files of this node, or else of one that can serve as a pattern.
-fn choose<'n>(all: &'n [NodeFiles], name: &str, is_named: bool) -> Option<&'n NodeFiles> {
+/// Whether a stored node or its host has this name, with any domain.
+pub(super) fn is_called(node: &NodeFiles, name: &str) -> bool {
     let short = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
-    let has_address = |node: &&NodeFiles| {
-        let (layout, flags) = (layout_of(node), FileSet::of(node).text(KUBELET_FLAGS));
-        // Unless it is told a name, kubelet takes the host's.
-        let keeps_name = flags.is_none_or(|it| it.contains("--hostname-override"));
-        !is_named && keeps_name && advertised(&layout).into_iter().any(is_local)
-    };
-    let is_pattern = |node: &&NodeFiles| {
-        let layout = layout_of(node);
-        layout.distribution.is_some() || layout.etcd.is_some_and(|etcd| etcd.unit.is_none())
-    };
-    let nodes = || all.iter().rev();
-    let own = nodes().find(|node| node.node == name);
-    let similar = || nodes().find(|node| short(&node.node) == short(name));
-    own.or_else(similar).or_else(|| nodes().find(has_address)).or_else(|| nodes().find(is_pattern))
+    [&*node.node, host_of(node)].into_iter().any(|own| short(own) == short(name))
+}
+
+fn has_local_address(node: &NodeFiles) -> bool {
+    Addresses::of_stored(node).all().into_iter().any(is_local)
+}
+
+/// kubelet's `--hostname-override`.
+fn name_override(layout: &Layout) -> Option<&str> {
+    layout.kubelet.as_ref()?.command.flag("hostname-override")
+}
+
+/// Whether the files of this layout can be adapted for any other node of its cluster.
+pub(super) fn is_pattern(layout: &Layout) -> bool {
+    layout.distribution.is_some() || layout.is_stacked()
+}
+
+/// The stored files of this machine, or else those of a node that can serve as a pattern.
+pub(super) fn choose<'n>(
+    all: &'n [NodeFiles],
+    disk: &Disk,
+    identity: &Identity,
+) -> Option<&'n NodeFiles> {
+    let in_pod = Layout::find(disk, &identity.host).etcd.filter(|etcd| etcd.unit.is_none());
+    let given = identity.name.as_deref().or(in_pod.as_ref().and_then(|etcd| etcd.command.name()));
+    let name = given.map_or_else(|| identity.host.to_lowercase(), str::to_owned);
+    let tests: [&dyn Fn(&NodeFiles) -> bool; 5] = [
+        &|node| node.node == name,
+        &|node| is_called(node, &name),
+        &|node| Layout::of(node).member_name() == Some(&name),
+        &|node| given.is_none() && has_local_address(node),
+        &|node| is_pattern(&Layout::of(node)),
+    ];
+    tests.iter().find_map(|test| all.iter().rfind(|node| test(node)))
 }
 
 impl Prepared {
-    /// Combines the disk with the vault's files. `is_new`: an interrupted run has found no control
-    /// plane here.
-    pub(super) fn new(
+    /// Combines the disk with a node's stored files. It asks nothing but `disk`. `unfinished` is the
+    /// journal of a run that was interrupted.
+    pub(super) fn combine(
         disk: Disk,
-        identity: &Identity,
-        all: &[NodeFiles],
-        is_new: bool,
-    ) -> Result<Prepared, RecoverError> {
-        let host = identity.host.clone();
-        let own = Layout::find(&disk, &host);
-        // A packaged etcd that nobody has configured listens on localhost.
-        let is_configured = |etcd: &crate::node::control_plane::layout::Etcd| {
-            etcd.command.peer_urls() != ["http://localhost:2380"] || all.is_empty()
-        };
-        let is_installed = !is_new
-            && (own.etcd.as_ref().is_some_and(is_configured)
-                || disk.has(&format!("{}/ca.key", own.pki()))
-                || own.distribution.is_some_and(|it| disk.has(&server_token(it))));
-        let in_pod = own.etcd.as_ref().filter(|etcd| etcd.unit.is_none());
-        let member = in_pod.and_then(|etcd| Some(etcd.command.name()?.to_owned()));
-        let given = identity.name.clone().or(member);
-        let name = given.clone().unwrap_or_else(|| host.to_lowercase());
-        let stored = choose(all, &name, given.is_some()).cloned();
+        host: &str,
+        stored: Option<NodeFiles>,
+        files_at_ms: Option<i64>,
+        unfinished: Option<&Journal>,
+    ) -> Prepared {
         let mut node = Prepared {
-            files: Planned { disk, writes: FileSet::default() },
+            files: Planned::on(disk),
             links: Vec::new(),
-            host,
-            name,
+            host: host.to_owned(),
+            name: host.to_lowercase(),
             stored,
-            is_installed,
+            is_installed: false,
+            files_at_ms,
             is_renamed: false,
             old_addresses: Vec::new(),
             warnings: Vec::new(),
             no_backups: None,
             origin: Origin::Vault,
         };
-        node.add_stored(is_new)?;
-        node.adapt(identity)?;
-        Ok(node)
+        node.add_stored(unfinished);
+        node
     }
 
     /// How the node will run.
@@ -165,89 +132,117 @@ impl Prepared {
         Layout::find(&self.files, &self.host)
     }
 
-    fn add_stored(&mut self, is_interrupted: bool) -> Result<(), RecoverError> {
-        let Some(stored) = &self.stored else { return Ok(()) };
-        let (files, layout) = (FileSet::of(stored), layout_of(stored));
-        let etcd_ca = layout.etcd.as_ref().and_then(|etcd| etcd.client_files(&files));
-        for path in
-            [format!("{}/ca.crt", layout.pki())].into_iter().chain(etcd_ca.map(|[ca, ..]| ca))
-        {
-            let keys = |files: &dyn Files| {
-                let all = Certificate::all_in(&files.content(&path).unwrap_or_default());
-                Vec::from_iter(all.into_iter().map(|it| it.public_key))
-            };
-            let (theirs, ours) = (keys(&files), keys(&self.files.disk));
-            let is_known = !is_interrupted && !theirs.is_empty() && !ours.is_empty();
-            if is_known && !ours.iter().any(|it| theirs.contains(it)) {
-                return Err(RecoverError::Unfit(format!(
-                    "{path} is not the CA that the vault has for {}, so this \
-                     vault belongs to another cluster. Check --from and --cluster; if this \
-                     machine's cluster is of no use, stop it and move its files away",
-                    stored.node
-                )));
-            }
-        }
-        for file in stored.files.iter().filter(|file| !file.is_for_reference) {
-            // A file that a crash has left empty is as good as none.
-            let is_there = self.files.disk.content(&file.path).is_some_and(|it| !it.is_empty());
-            if !self.is_installed || !is_there {
-                self.files.put(file.clone());
-            }
-        }
-        Ok(())
+    /// How it runs before the recovery.
+    pub(super) fn present_layout(&self) -> Layout {
+        Layout::find(&self.files.disk, &self.host)
+    }
+
+    /// Whether it is an API server whose etcd runs on other machines.
+    pub fn is_memberless(&self) -> bool {
+        let layout = self.layout();
+        let had_member = self.stored.iter().any(|stored| Layout::of(stored).etcd.is_some())
+            || self.files.has(&format!("{}/etcd/peer.crt", layout.pki()));
+        let is_external =
+            layout.etcd_of_api_server().is_some_and(|(urls, _)| urls != ["https://127.0.0.1:2379"]);
+        layout.etcd.is_none() && !had_member && is_external
     }
 
     /// The files that name the node's address.
     fn with_address(&self, layout: &Layout) -> Vec<String> {
-        let kubelet = KUBELET_FILES.iter().chain([&KUBELET_FLAGS]).map(|it| (*it).to_owned());
-        let kubelet = kubelet.flat_map(|path| [self.files.entries(&path), vec![path]].concat());
-        let etcd = layout.etcd.iter().flat_map(|etcd| etcd.paths.clone());
+        let services = layout.services().into_iter().chain(layout.balancers.clone());
+        let settings = services
+            .flat_map(|service| service.paths.into_iter().chain(service.command.file("config")));
         let agent = self.stored.iter().map(|stored| stored.agent_config.clone());
-        self.files.entries(MANIFESTS).into_iter().chain(kubelet).chain(etcd).chain(agent).collect()
+        self.files.entries(&layout.manifests).into_iter().chain(settings).chain(agent).collect()
     }
 
     /// Puts this machine's address and name in the place of the old ones.
-    fn adapt(&mut self, identity: &Identity) -> Result<(), RecoverError> {
+    pub(super) fn adapt(mut self, identity: &Identity) -> Result<Prepared, RecoverError> {
         if let Some(address) = identity.address.filter(|it| !is_local(*it)) {
             return Err(RecoverError::Unfit(format!("{address} is no address of this machine")));
         }
         let layout = self.layout();
-        let is_old = |it: &IpAddr| identity.address.map_or(!is_local(*it), |new| new != *it);
-        for old in advertised(&layout).into_iter().filter(is_old) {
-            let new = identity.address.map_or_else(|| route_to(old), Ok)?;
-            if new.is_ipv4() != old.is_ipv4() {
-                return Err(RecoverError::Unfit(format!("{new} cannot take the place of {old}")));
-            }
+        let own = Addresses::of(&self.files, &layout);
+        let given = |old: &IpAddr| identity.address.filter(|new| new.is_ipv4() == old.is_ipv4());
+        if let Some((new, old)) = identity.address.zip(own.all().first())
+            && own.all().iter().all(|old| given(old).is_none())
+        {
+            return Err(RecoverError::Unfit(format!("{new} cannot take the place of {old}")));
+        }
+        let is_absent = |old: &IpAddr| given(old).map_or(!is_local(*old), |new| new != *old);
+        // The machine's own files may have the new address already, beside stored ones with the old.
+        let (lost, stored) = (own.lost(is_absent), self.stored.as_ref().map(Addresses::of_stored));
+        let stale = stored.unwrap_or_default().lost(is_absent);
+        for old in own.all().into_iter().filter(|old| lost.contains(old) || stale.contains(old)) {
+            let new = given(&old).map_or_else(|| route_to(old), Ok)?;
             for path in self.with_address(&layout) {
-                self.replace_in(&path, &old.to_string(), &new.to_string());
+                if lost.contains(&old) || self.files.writes.has(&path) {
+                    self.replace_in(&path, &old.to_string(), &new.to_string());
+                }
             }
             self.old_addresses.push(old);
         }
-        let Some(etcd) = &layout.etcd else { return Ok(()) };
-        let old = etcd.command.name().unwrap_or_default().to_owned();
-        let flags = self.files.text(KUBELET_FLAGS).unwrap_or_default();
-        let keeps_name = etcd.unit.is_some() || flags.contains(&format!("override={old}"));
-        let is_own = self.is_installed
-            || self.stored.as_ref().is_some_and(|it| {
-                advertised(&layout_of(it)).into_iter().any(is_local) || etcd.unit.is_some()
-            });
-        if identity.name.is_none() && keeps_name && is_own {
-            self.name = old;
-        } else if etcd.unit.is_none() {
-            self.is_renamed = old != self.name;
-            settings::set(&mut self.files, &self.host, ("name", &self.name))?;
-            self.replace_in(KUBELET_FLAGS, &old, &self.name.clone());
-            let is_host =
-                self.name == self.host.to_lowercase() || self.is_installed && !self.is_renamed;
-            if !is_host && !flags.contains("--hostname-override") {
-                let start = "KUBELET_KUBEADM_ARGS=\"";
-                let named = format!("{start}--hostname-override={} ", self.name);
-                self.files.rewrite(KUBELET_FLAGS, flags.replacen(start, &named, 1));
+        let provider_id = layout
+            .kubelet
+            .as_ref()
+            .and_then(|kubelet| kubelet.setting(&self.files, "provider-id", "providerID"));
+        self.warnings.extend(provider_id.filter(|_| !self.is_installed).map(|id| {
+            format!("kubelet keeps the provider id {id}; correct it if that is the lost machine's")
+        }));
+        match layout.api_server() {
+            Some(_) => self.adapt_names(identity, &layout)?,
+            None => {
+                self.name = layout
+                    .member_name()
+                    .or(identity.name.as_deref())
+                    .unwrap_or(&self.name)
+                    .to_owned()
             }
-        } else {
-            self.name = old;
+        }
+        Ok(self)
+    }
+
+    /// Names the Node. Its member keeps its own name, unless kubeadm has named it after the Node.
+    fn adapt_names(&mut self, identity: &Identity, layout: &Layout) -> Result<(), RecoverError> {
+        let (host, told) = (self.host.to_lowercase(), name_override(layout));
+        let stored =
+            self.stored.as_ref().filter(|_| !self.is_installed || self.present_layout().is_empty());
+        let old = told.or(stored.map(host_of)).unwrap_or(&host).to_lowercase();
+        let is_own = stored.is_none_or(|node| is_called(node, &host) || has_local_address(node));
+        self.name = match identity.name.as_deref() {
+            Some(name) if layout.member_name() == Some(name) => old.clone(),
+            Some(name) => name.to_owned(),
+            None if is_own && told.is_some() => old.clone(),
+            None => host.clone(),
+        };
+        self.is_renamed = old != self.name;
+        if self.is_renamed && layout.is_stacked() && (!is_own || layout.member_name() == Some(&old))
+        {
+            settings::set(&mut self.files, &self.host, ("name", &self.name))?;
+        }
+        let flag = format!("--hostname-override={}", self.name);
+        if let Some(told) = told.filter(|_| self.is_renamed) {
+            for path in layout.kubelet.iter().flat_map(|kubelet| &kubelet.paths) {
+                self.replace_in(path, &format!("--hostname-override={told}"), &flag);
+            }
+        } else if told.is_none() && self.name != host {
+            let (flags, start) =
+                (self.files.text(KUBELET_FLAGS).unwrap_or_default(), "KUBELET_KUBEADM_ARGS=\"");
+            self.files.rewrite(KUBELET_FLAGS, flags.replacen(start, &format!("{start}{flag} "), 1));
+        }
+        if !name_override(&self.layout()).unwrap_or(&host).eq_ignore_ascii_case(&self.name) {
+            return Err(RecoverError::Unfit(format!(
+                "cannot tell how to give kubelet {flag}: give this machine the host name {old}"
+            )));
         }
         Ok(())
+    }
+
+    /// Even the first member gets the state `existing`: if it loses its data again, it then stops,
+    /// and does not begin an empty cluster.
+    pub(super) fn set_cluster(&mut self, initial_cluster: &str) -> Result<(), RecoverError> {
+        settings::set(&mut self.files, &self.host, ("initial-cluster", initial_cluster))?;
+        settings::set(&mut self.files, &self.host, ("initial-cluster-state", "existing"))
     }
 
     fn replace_in(&mut self, path: &str, old: &str, new: &str) {
@@ -265,16 +260,51 @@ impl Prepared {
         content.map(|it| keys_in(&it)).unwrap_or_default()
     }
 
-    /// Adds the keys that the vault's state needs, and those with which `others` write. Returns the
-    /// ids of the needed ones that no file has.
+    /// Adds the keys that the vault's state needs, and those with which `others` write. A key that
+    /// no file has is a warning, or an error if it `must_have_all`.
     pub(super) async fn add_keys(
+        &mut self,
+        chain: &Chain,
+        contents: &Contents,
+        others: &[NodeFiles],
+        must_have_all: bool,
+    ) -> Result<(), RecoverError> {
+        let missing = self.add_stored_keys(chain, contents, others).await?.join(", ");
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let file = self.layout().encryption_file();
+        let file =
+            file.unwrap_or_else(|| "an --encryption-provider-config of the API server".into());
+        let text = format!(
+            "the {}'s data has values that were encrypted with {missing}, and {} that key in a \
+             form that `recover` can add; add it to {file}",
+            self.origin,
+            self.origin.nobody_has()
+        );
+        if must_have_all {
+            return Err(RecoverError::Unfit(format!("{text}, or give --accept-missing-keys")));
+        }
+        self.warnings.push(text);
+        Ok(())
+    }
+
+    /// Whether the API server's keys are the operator's. k3s and rke2 keep their own in etcd.
+    pub(super) fn has_own_keys(&self) -> bool {
+        let layout = self.layout();
+        layout.api_server().is_some()
+            || layout.server.is_some_and(|server| server.own_encryption_file().is_some())
+    }
+
+    /// Returns the ids of the needed keys that no file has.
+    async fn add_stored_keys(
         &mut self,
         chain: &Chain,
         contents: &Contents,
         others: &[NodeFiles],
     ) -> Result<Vec<String>, RecoverError> {
         let (layout, own) = (self.layout(), self.keys());
-        if layout.api_server().is_none() {
+        if !self.has_own_keys() {
             return Ok(Vec::new());
         }
         let opens = |key: &Key, it: &&Example| it.opens_with(key);

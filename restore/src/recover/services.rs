@@ -14,13 +14,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::RecoverError;
 use crate::node::Command;
-use crate::node::control_plane::layout::Layout;
+use crate::node::control_plane::layout::{KUBERNETES, Layout};
 use crate::support::shell::shell_line;
 
 /// How long another program may take; a download of images is the longest.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(900);
-/// They keep nothing, and without etcd the API server takes a minute to end by itself.
-const STATELESS: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+/// Kubernetes' programs keep nothing, and without etcd the API server takes a minute to end.
 const STATELESS_GRACE: Duration = Duration::from_secs(2);
 const ETCD_GRACE: Duration = Duration::from_secs(30);
 
@@ -43,6 +42,8 @@ pub(super) async fn run_with(
     };
     let mut command = tokio::process::Command::new(words[0]);
     command.args(&words[1..]).envs(variables.iter().copied()).stdin(Stdio::null());
+    // A terminal that is lost sends SIGHUP to this process's whole group.
+    command.process_group(0);
     for (name, _) in std::env::vars_os() {
         if holdfast_vault::store::Environment::may_hold_secret(&name.to_string_lossy()) {
             command.env_remove(name);
@@ -98,16 +99,11 @@ impl Services {
     /// systemctl fails, or a process outlasts SIGKILL.
     pub async fn stop(&self, with_etcd: bool) -> Result<(), RecoverError> {
         if self.has_kubelet {
-            run(&["systemctl", "stop", "kubelet"]).await?;
-            end(|it| STATELESS.iter().any(|name| it.runs(name)), STATELESS_GRACE).await?;
+            stop_unit("kubelet").await?;
+            end(|it| KUBERNETES.iter().any(|name| it.runs(name)), STATELESS_GRACE).await?;
         }
         if let Some(unit) = self.etcd_unit.as_ref().filter(|_| with_etcd) {
-            // A unit that was never loaded cannot be stopped.
-            if let Err(error) = run(&["systemctl", "stop", unit]).await
-                && !error.to_string().contains("not loaded")
-            {
-                return Err(error);
-            }
+            stop_unit(unit).await?;
         }
         if with_etcd {
             end(|it| self.is_etcd_pod(it), ETCD_GRACE).await?;
@@ -128,9 +124,22 @@ impl Services {
         run(&["systemctl", "daemon-reload"]).await?;
         for unit in self.units() {
             run(&["systemctl", "enable", unit]).await?;
-            run(&["systemctl", "start", "--no-block", unit]).await?;
+            start_unit(unit).await?;
         }
         Ok(())
+    }
+}
+
+pub(super) async fn start_unit(unit: &str) -> Result<(), RecoverError> {
+    // Earlier failures would count against its limit of starts. It may not be loaded yet.
+    drop(run(&["systemctl", "reset-failed", unit]).await);
+    run(&["systemctl", "start", "--no-block", unit]).await.map(drop)
+}
+
+pub(super) async fn stop_unit(unit: &str) -> Result<(), RecoverError> {
+    match run(&["systemctl", "stop", unit]).await {
+        Err(error) if !error.to_string().contains("not loaded") => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -60,10 +60,7 @@ pub(super) fn set(
     let has_value = |etcd: &Etcd| etcd.command.flag(flag) == Some(value);
     let Some(etcd) = current(files).filter(|etcd| !has_value(etcd)) else { return Ok(()) };
     let config_file = etcd.command.flag("config-file").filter(|_| etcd.unit.is_some());
-    let is_own = |path: &&String| match config_file {
-        Some(file) => *path == file,
-        None => !path.starts_with("/usr/") && !path.starts_with("/lib/"),
-    };
+    let is_own = |path: &&String| config_file.is_none_or(|file| *path == file);
     let mut has_found = false;
     for path in etcd.paths.iter().filter(is_own) {
         if let Some(text) = files.text(path).and_then(|it| replace_value(&it, flag, value)) {

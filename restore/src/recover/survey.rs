@@ -16,15 +16,16 @@ use super::decide::{Other, Seen, Situation, Way};
 use super::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
 use super::journal::{self, Journal, State, Swaps};
 use super::kubeadm::{Kubeadm, config_map};
-use super::prepare::{Identity, Prepared};
+use super::prepare::{Identity, Prepared, choose};
 use super::probe::{Prober, host_and_port};
-use super::{RecoverError, agreement, failed, file, lineages, local};
+use super::stored::check_same_cluster;
+use super::{RecoverError, agreement, earlier, failed, file, folders, lineages, local};
 use crate::member::swap::Place;
 use crate::node::Command;
 use crate::node::control_plane::certificate::Certificate;
 use crate::node::control_plane::coverage::StoredNodes;
 use crate::node::control_plane::files::{Disk, FileSet, Files, resolve};
-use crate::node::control_plane::layout::{Etcd, Layout};
+use crate::node::control_plane::layout::{Etcd, Layout, host_of};
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
 use crate::support::origin::Origin;
@@ -40,6 +41,7 @@ struct Lineages {
 
 /// What the operator has asked for.
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct Request {
     /// Who this machine is.
     pub identity: Identity,
@@ -49,6 +51,8 @@ pub struct Request {
     pub has_moment: bool,
     /// Whether this node's data counts, whatever the vault has.
     pub keeps_survivor: bool,
+    /// Whether only files are put back, and the data must stay as it is.
+    pub keeps_data: bool,
     /// Whether to restore although some values cannot be decrypted.
     pub accepts_missing_keys: bool,
     /// What the agent needs; `None`: the backup is a snapshot file, and no agent is set up.
@@ -107,16 +111,45 @@ impl Node {
     /// # Errors
     /// See [`RecoverError`].
     pub async fn read(vault: &Vault, identity: &Identity) -> Result<Node, RecoverError> {
+        Node::read_at(vault, identity, None).await
+    }
+
+    /// The same. With a time, the vault's files of that time replace the machine's. A run that
+    /// continues an interrupted one keeps that one's time.
+    ///
+    /// # Errors
+    /// See [`RecoverError`].
+    pub async fn read_at(
+        vault: &Vault,
+        identity: &Identity,
+        files_at_ms: Option<i64>,
+    ) -> Result<Node, RecoverError> {
         let last = Journal::last(Path::new(journal::FOLDER))?;
         if last.as_ref().is_some_and(|it| it.state == State::Undoing) {
             let text = "an undo was interrupted here: finish it with `holdfast undo`";
             return Err(RecoverError::Unfit(text.to_owned()));
         }
         let unfinished = last.filter(|it| it.state == State::Begun);
-        let is_new = unfinished.as_ref().is_some_and(|it| !it.had_control_plane);
+        let files_at_ms =
+            files_at_ms.or(unfinished.as_ref().and_then(|journal| journal.files_at_ms));
         let StoredNodes { current, unreadable } =
             StoredNodes::usable(vault.chain()).await.map_err(failed)?;
-        let mut prepared = Prepared::new(Disk::own(), identity, &current, is_new)?;
+        let mut stored = choose(&current, &Disk::own(), identity).cloned();
+        if unfinished.as_ref().is_none_or(|journal| journal.had_control_plane) {
+            stored.iter().try_for_each(|node| check_same_cluster(node, &Disk::own()))?;
+        }
+        if let Some(time_ms) = files_at_ms {
+            stored = Some(earlier::version(vault.chain(), stored.as_ref(), time_ms).await?);
+        }
+        let mut prepared = Prepared::combine(
+            Disk::own(),
+            &identity.host,
+            stored,
+            files_at_ms,
+            unfinished.as_ref(),
+        )
+        .adapt(identity)?;
+        earlier::keep_membership(&mut prepared)?;
         prepared.origin = Origin::of(vault.chain());
         let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
         prepared.warnings.extend(unreadable.into_iter().map(warning));
@@ -127,6 +160,43 @@ impl Node {
     pub fn agent_config(&self) -> Option<(String, bytes::Bytes)> {
         let path = config_path(&self.prepared);
         self.prepared.files.content(&path).map(|content| (path, content))
+    }
+
+    /// The name of the member that runs on the node `name`. Any other name stays as it is.
+    pub fn member_name(&self, name: &str) -> String {
+        let layouts = Vec::from_iter(self.all.iter().map(|node| (node, Layout::of(node))));
+        let is_member = layouts.iter().any(|(_, layout)| layout.member_name() == Some(name));
+        let found = layouts
+            .iter()
+            .find(|(node, _)| !is_member && [&*node.node, &node.host].contains(&name));
+        found.and_then(|(_, layout)| layout.member_name()).unwrap_or(name).to_owned()
+    }
+
+    /// The host name of each member whose files are stored.
+    pub fn hosts(&self) -> BTreeMap<String, String> {
+        self.all
+            .iter()
+            .filter_map(|node| {
+                Some((Layout::of(node).member_name()?.to_owned(), host_of(node).to_owned()))
+            })
+            .collect()
+    }
+
+    /// Completes the files for this data, and checks the machine.
+    pub(super) async fn complete(
+        &mut self,
+        vault: &Vault,
+        request: &Request,
+        (state, contents): (&StateReader, &Contents),
+    ) -> Result<(Option<Agent>, Option<Kubeadm>, Checks), RecoverError> {
+        self.check_earlier_files(request, &state.reader.facts(), contents).await?;
+        if !request.accepts_missing_keys {
+            self.match_authority(vault, &request.identity, contents).await?;
+        }
+        let (node, now_ms) = (&mut self.prepared, request.now_ms);
+        let agent = Agent::of(node, request.supply.as_ref())?;
+        let kubeadm = Kubeadm::complete(node, &request.identity, contents, now_ms).await?;
+        Ok((agent, kubeadm, Checks::run(node, now_ms).await?))
     }
 
     /// The newest files may be those of a cluster that was installed anew. Under its authority,
@@ -151,8 +221,10 @@ impl Node {
         }
         let older = StoredNodes::newest(vault.chain(), |it| fits(&FileSet::of(it)) == Some(true));
         let older = older.await.map_err(failed)?.current;
-        if self.prepared.is_installed || older.is_empty() {
+        let is_chosen = self.prepared.files_at_ms.is_some();
+        if self.prepared.is_installed || older.is_empty() || is_chosen {
             let advice = match older.is_empty() {
+                _ if is_chosen => "choose the files of another time",
                 true => "put your copies of its files in /etc/kubernetes",
                 false => {
                     "stop this node, move /etc/kubernetes and etcd's data away, and run this again"
@@ -165,7 +237,10 @@ impl Node {
                 self.prepared.origin
             )));
         }
-        self.prepared = Prepared::new(Disk::own(), identity, &older, self.unfinished.is_some())?;
+        let stored = choose(&older, &Disk::own(), identity).cloned();
+        self.prepared =
+            Prepared::combine(Disk::own(), &identity.host, stored, None, self.unfinished.as_ref())
+                .adapt(identity)?;
         let text = "the newest files in the vault have another CA than this data";
         self.prepared.warnings.push(format!("{text}, so older ones are used"));
         self.all = older;
@@ -173,21 +248,17 @@ impl Node {
     }
 
     fn etcd(&self) -> Result<Etcd, RecoverError> {
-        let stored =
-            self.prepared.stored.as_ref().map(|it| Layout::find(&FileSet::of(it), &it.node));
-        let unit = stored.and_then(|layout| layout.etcd?.unit);
         let nodes = Vec::from_iter(self.all.iter().map(|it| it.node.as_str())).join(", ");
         self.prepared.layout().etcd.ok_or_else(|| {
-            RecoverError::Unfit(match unit {
-                Some(unit) => format!("{unit}.service is not installed: install etcd as it was"),
-                None if nodes.is_empty() => format!(
+            RecoverError::Unfit(match nodes.is_empty() {
+                true => format!(
                     "this machine has neither a manifest nor a unit of etcd, and {}: put your \
                      copies in place",
                     self.prepared
                         .origin
                         .choose("the vault has no files of nodes", "a snapshot has none")
                 ),
-                None => format!(
+                false => format!(
                     "neither this machine nor the vault has a member of etcd for {}; the vault has \
                      the files of {nodes}: choose one with --name",
                     self.prepared.name
@@ -196,8 +267,13 @@ impl Node {
         })
     }
 
-    /// The agent's login if it has one of its own, else the certificates beside etcd's.
-    fn login(&self, etcd: &Etcd, agent: Option<&Agent>) -> ClientConfig {
+    /// The agent's login if it has one of its own, else the certificates `own`, for these URLs.
+    pub(super) fn login(
+        &self,
+        urls: &[String],
+        own: Option<[String; 3]>,
+        agent: Option<&Agent>,
+    ) -> ClientConfig {
         let (files, config) = (&self.prepared.files, agent.map_or(AGENT_CONFIG, |it| &it.config));
         let named = |name| Some(resolve(config, &field(files, config, "etcd", name)?));
         let pem = |path: &String| Some(Pem::text(files.content(path)?.to_vec()));
@@ -206,30 +282,14 @@ impl Node {
         };
         let of_agent = || tls([named("caFile")?, named("certFile")?, named("keyFile")?]);
         let mut login = ClientConfig::new(Vec::<String>::new());
-        login.tls = of_agent().or_else(|| tls(etcd.client_files(files)?));
-        login.tls.take_if(|_| etcd.command.client_urls().iter().all(|it| it.starts_with("http:")));
+        login.tls = of_agent().or_else(|| tls(own?));
+        login.tls.take_if(|_| urls.iter().all(|it| it.starts_with("http:")));
         let password = named("passwordFile").and_then(|path| files.text(&path));
         match field(files, config, "etcd", "user").zip(password) {
             Some((user, password)) => {
                 login.with_credentials(&user, password.trim_end_matches(['\r', '\n']))
             }
             None => login,
-        }
-    }
-
-    fn place(&self, etcd: &Etcd) -> Result<Place, RecoverError> {
-        let mut place =
-            Place::inspect(&etcd.command.data_dir().unwrap_or_default()).map_err(failed)?;
-        if !place.data_dir.exists() {
-            let disk = &self.prepared.files.disk;
-            let id = |table| disk.accounts(table).into_iter().find(|it| it.0 == etcd.user);
-            let owner =
-                id("/etc/passwd").map(|user| (user.1, id("/etc/group").map_or(0, |it| it.1)));
-            place.owner = owner.or(place.owner);
-        }
-        match etcd.command.wal_dir() {
-            Some(dir) => place.with_log_dir(&dir).map_err(failed),
-            None => Ok(place),
         }
     }
 }
@@ -249,20 +309,20 @@ impl Survey {
             lineages::read_state(vault, &mut selected, request.has_moment).await?;
         let of_file = request.is_of_file().then(|| state.reader.facts());
         contents.cluster_id = of_file.as_ref().map_or(contents.cluster_id, file::founded_id);
-        if !request.accepts_missing_keys {
-            node.match_authority(vault, &request.identity, &contents).await?;
-        }
-        let agent = Agent::of(&mut node.prepared, request.supply.as_ref())?;
-        let (identity, now_ms) = (&request.identity, request.now_ms);
-        let kubeadm = Kubeadm::complete(&mut node.prepared, identity, &contents, now_ms).await?;
+        let (agent, kubeadm, checks) = node.complete(vault, &request, (&state, &contents)).await?;
         let etcd = node.etcd()?;
-        let checks = Checks::run(&node.prepared, &etcd, now_ms).await?;
-        let (place, login) = (node.place(&etcd)?, node.login(&etcd, agent.as_ref()));
+        let place = folders::place(&node.prepared, &etcd)?;
+        let login = node.login(
+            &etcd.command.client_urls(),
+            etcd.client_files(&node.prepared.files),
+            agent.as_ref(),
+        );
 
         let newest = vault.newest_facts().await.map_err(failed)?;
+        check_tls(&mut node.prepared, &etcd, &newest)?;
         let chosen = (!request.has_moment).then(|| state.reader.facts());
         let listed = [newest].into_iter().chain(chosen).flat_map(members_in);
-        let stored = node.all.iter().filter_map(|it| Layout::find(&FileSet::of(it), &it.node).etcd);
+        let stored = node.all.iter().filter_map(|it| Layout::of(it).etcd);
         let known = listed.chain(stored.map(|it| member_of(&it.command))).collect();
         let situation = Situation {
             own: member_of(&etcd.command),
@@ -297,6 +357,7 @@ impl Survey {
             (survey.contents.cluster_id, survey.situation.cluster_id) = (id, id);
             survey.ask_members(vault).await?;
         }
+        survey.check_data_dir().await?;
         Ok(survey)
     }
 
@@ -378,9 +439,18 @@ impl Survey {
         found.or(has_differed.then_some(false))
     }
 
+    /// Whether the member gets another data directory than the one in the machine's settings.
+    pub(super) fn moves_data(&self) -> bool {
+        let present = self.node.prepared.present_layout().etcd;
+        present.is_some_and(|etcd| {
+            (etcd.is_configured() || self.node.prepared.files_at_ms.is_some())
+                && etcd.command.data_dir() != self.etcd.command.data_dir()
+        })
+    }
+
     async fn look_here(&self, contents: &Contents, may_replay: bool) -> Seen {
         match (Prober { login: &self.login, contents }).member(&self.local_url()).await {
-            seen if seen.data().is_some() => seen,
+            seen if seen.data().is_some() && !self.moves_data() => seen,
             _ => local::look(&self.dirs(), contents, may_replay).await,
         }
     }
@@ -430,6 +500,25 @@ impl Survey {
         let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
         Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))
     }
+}
+
+/// Data that was served only with TLS must not go to the open etcd of a new package.
+fn check_tls(node: &mut Prepared, etcd: &Etcd, newest: &Facts) -> Result<(), RecoverError> {
+    let has_tls = |urls: &[String]| urls.iter().any(|url| url.starts_with("https:"));
+    if has_tls(&etcd.command.client_urls())
+        || !newest.members.iter().any(|member| has_tls(&member.client_urls))
+    {
+        return Ok(());
+    }
+    let text =
+        format!("the cluster had TLS, but this node's etcd has none in {}", etcd.paths.join(", "));
+    if !etcd.is_configured() {
+        return Err(RecoverError::Unfit(format!(
+            "{text}. Put your settings there, or choose a stored node with --name"
+        )));
+    }
+    node.warnings.push(text);
+    Ok(())
 }
 
 fn members_in(facts: Facts) -> impl Iterator<Item = Member> {

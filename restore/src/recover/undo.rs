@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::decide::Way;
 use super::journal::{self, Journal, State, Swaps};
-use super::services::run;
+use super::services::{run, start_unit, stop_unit};
 use super::{RecoverError, failed};
 use crate::member::swap::{self, DurableOps, Place};
 use crate::node::control_plane::collect::AGENT_UNIT;
@@ -48,7 +48,7 @@ impl Undo {
         Journal::last(Path::new(journal::FOLDER))?.map(Undo).ok_or(RecoverError::Unfit(text.into()))
     }
 
-    /// Stops the node, puts its data and its files back, and starts it if it ran before. A run that
+    /// Stops the node, puts its data and its files back, and starts what ran before. A run that
     /// is killed can be repeated. Returns what was done, a sentence each.
     ///
     /// # Errors
@@ -58,17 +58,19 @@ impl Undo {
         journal.state = State::Undoing;
         journal.save()?;
         let (services, mut said) = (journal.services.clone(), Vec::new());
-        let starts = !services.units().is_empty();
-        if starts && !journal.had_agent {
-            // The recovery may not have got as far as the agent.
-            drop(run(&["systemctl", "disable", "--now", AGENT_UNIT]).await);
+        for (unit, before) in &journal.units {
+            if unit != AGENT_UNIT && !services.units().contains(&unit.as_str()) || !before.is_active
+            {
+                stop_unit(unit).await?;
+            }
+            if !before.is_enabled {
+                // The recovery may not have got as far as its file.
+                drop(run(&["systemctl", "disable", unit]).await);
+            }
         }
-        services.stop(true).await?;
-        if let Some(unit) = journal.new_unit.as_ref().filter(|_| !journal.had_control_plane) {
-            // At the next boot it would begin an empty cluster. Its file may be gone already.
-            drop(run(&["systemctl", "disable", unit]).await);
-        }
-        if let (Some(dir), Some((before, _))) = (&journal.data_dir, &journal.swaps) {
+        services.stop(!journal.spares_etcd).await?;
+        let data_dir = journal.data_dir.as_ref().filter(|dir| dir.with_file_name("").exists());
+        if let (Some(dir), Some((before, _))) = (data_dir, &journal.swaps) {
             let place = || Place::inspect(dir).map_err(failed);
             swap::recover(&place()?, &mut DurableOps).map_err(failed)?;
             while Swaps::of(&place()?)?.follows(before) {
@@ -83,9 +85,17 @@ impl Undo {
             "Undid the changes to {files}. The recovery's own are in {}",
             kept.display()
         ));
-        if starts && journal.had_control_plane {
-            services.start().await?;
-            said.push(format!("Started {}.", services.units().join(" and ")));
+        if !journal.units.is_empty() {
+            run(&["systemctl", "daemon-reload"]).await?;
+        }
+        for (unit, before) in &journal.units {
+            if before.is_enabled {
+                run(&["systemctl", "enable", unit]).await?;
+            }
+            if before.is_active {
+                start_unit(unit).await?;
+                said.extend((unit != AGENT_UNIT).then(|| format!("Started {unit}.")));
+            }
         }
         said.extend(journal.way.map(|(way, _)| match way {
             Way::Join => STILL_A_MEMBER.to_owned(),

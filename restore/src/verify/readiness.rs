@@ -375,9 +375,7 @@ impl Findings {
             self.newest.iter().filter_map(|newest| too_old_warning(&newest.source_version));
         all.extend(too_old.map(|text| failed(Check::Upkeep, text)));
         all.extend(self.gaps.iter().map(|gap| failed(Check::Stores, gap.clone())));
-        all.extend(
-            self.control_plane.iter().flat_map(|coverage| coverage.observations(&[], now_ms)),
-        );
+        all.extend(self.control_plane.iter().flat_map(|coverage| coverage.observations(now_ms)));
         let limit_ms = self.status.as_ref().map_or(0, |status| status.log_overdue_ms);
         for (number, store) in self.stores.iter().enumerate() {
             let is_explained = number == 0 && (self.newest_is_locked || self.unreadable.is_some());

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::Message;
 use zeroize::Zeroizing;
 
-/// The most files of one node, and the most that it lists as omitted.
+/// The most files of one node, and the most entries in each of its other lists.
 pub const MAX_FILES: usize = 1_000;
 /// The most bytes in all files of one node.
 pub const MAX_FILES_BYTES: usize = 8 << 20;
@@ -38,19 +38,24 @@ pub fn check_files(node: &NodeFiles) -> Result<(), String> {
         return Err(format!("{:?} is not the name of a node", node.node));
     }
     let bytes: usize = node.files.iter().map(|file| file.content.len()).sum();
-    if node.files.len().max(node.omitted.len()) > MAX_FILES || bytes > MAX_FILES_BYTES {
+    let counts = [node.files.len(), node.omitted.len(), node.folders.len(), node.excluded.len()];
+    if counts.iter().any(|count| *count > MAX_FILES) || bytes > MAX_FILES_BYTES {
         return Err("it has too many or too large files".to_owned());
     }
-    let omitted = node.omitted.iter().map(|it| &it.path);
+    let omitted = node.omitted.iter().map(|it| &it.path).chain(&node.excluded);
+    let links = node.folders.iter().map(|folder| &folder.link).filter(|link| !link.is_empty());
+    let folders = node.folders.iter().map(|folder| &folder.path).chain(links);
     let config = Some(&node.agent_config).filter(|it| !it.is_empty());
-    let mut paths = node.files.iter().map(|it| &it.path).chain(omitted).chain(config);
+    let mut paths =
+        node.files.iter().map(|it| &it.path).chain(omitted).chain(config).chain(folders);
     if let Some(path) = paths.find(|path| !is_plain_path(path)) {
         return Err(format!("{path:?} is not a plain, absolute path"));
     }
     if !node.files.is_sorted_by(|a, b| a.path < b.path) {
         return Err("its paths do not ascend".to_owned());
     }
-    let has_special_bits = node.files.iter().any(|file| file.mode > 0o777);
+    let has_special_bits = node.files.iter().any(|file| file.mode > 0o777)
+        || node.folders.iter().any(|folder| folder.mode > 0o7777);
     if has_special_bits || node.omitted.iter().any(|it| it.reason.contains(char::is_control)) {
         return Err("a mode or a reason is not valid".to_owned());
     }

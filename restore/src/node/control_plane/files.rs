@@ -1,6 +1,6 @@
 //! The files of a node, on its disk or as the vault has them. Paths are those on the node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
 use holdfast_policies::document::read_text;
-use holdfast_vault::proto::{NodeFile, NodeFiles};
+use holdfast_vault::proto::{NodeFile, NodeFiles, NodeFolder};
 use zeroize::Zeroizing;
 
 /// The largest file that is read.
@@ -43,6 +43,11 @@ pub trait Files {
         let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, NOT_A_FILE];
         !self.read(path).is_err_and(|error| absent.contains(&error.kind()))
     }
+
+    /// Whether the node runs this service. Stored files have no other units.
+    fn runs_unit(&self, _name: &str) -> bool {
+        true
+    }
 }
 
 /// The kind of error for a folder, a socket or a device.
@@ -71,6 +76,11 @@ pub fn resolve(beside: &str, path: &str) -> String {
     plain.to_string_lossy().into_owned()
 }
 
+/// Whether a path is one of `folders`, or lies below one.
+pub(crate) fn is_below(path: &str, folders: &[impl AsRef<Path>]) -> bool {
+    folders.iter().any(|folder| Path::new(path).starts_with(folder))
+}
+
 /// A path that a user has given, in the form that [`Files`] takes.
 pub fn absolute(path: &Path) -> String {
     resolve("/", &std::path::absolute(path).unwrap_or_default().to_string_lossy())
@@ -87,6 +97,11 @@ impl Disk {
     /// This machine's.
     pub fn own() -> Disk {
         Disk { root: "/".into() }
+    }
+
+    /// That of a machine without any file.
+    pub(crate) fn empty() -> Disk {
+        Disk { root: "/dev/null".into() }
     }
 
     /// Where a path of the node leads. Links are followed as the node would, within the root.
@@ -147,9 +162,12 @@ impl Files for Disk {
             return Err(io::Error::new(NOT_A_FILE, "it is not a regular file"));
         }
         let room = usize::try_from(meta.len().min(MAX_FILE_BYTES)).unwrap_or(0) + 2;
-        let mut content = Zeroizing::new(Vec::with_capacity(room));
-        File::open(&real)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut content)?;
-        if content.len() as u64 > MAX_FILE_BYTES {
+        let mut content = Zeroizing::new(Vec::new());
+        if meta.len() <= MAX_FILE_BYTES {
+            content.reserve(room);
+            File::open(&real)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut content)?;
+        }
+        if meta.len().max(content.len() as u64) > MAX_FILE_BYTES {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 1 MiB"));
         }
         Ok(NodeFile {
@@ -168,6 +186,11 @@ impl Files for Disk {
         let mut paths: Vec<_> = listed.take(MAX_ENTRIES).map(path).collect();
         paths.sort();
         paths
+    }
+
+    /// systemd keeps this link while a unit is active.
+    fn runs_unit(&self, name: &str) -> bool {
+        self.root.join(format!("run/systemd/units/invocation:{name}.service")).is_symlink()
     }
 }
 
@@ -208,11 +231,45 @@ pub struct Planned {
     pub disk: Disk,
     /// What is to be written.
     pub writes: FileSet,
+    /// The files that are to be removed.
+    pub removed: BTreeSet<String>,
+    /// The folders and links to folders that are to be made, or to get another owner or mode.
+    pub folders: Vec<NodeFolder>,
+    /// The services that are to run; `None`: those that do.
+    pub units: Option<Vec<String>>,
 }
 
 impl Planned {
+    /// Nothing is planned yet.
+    pub fn on(disk: Disk) -> Planned {
+        let (writes, removed, folders) = Default::default();
+        Planned { disk, writes, removed, folders, units: None }
+    }
+
+    /// Where a path will lead, through a link that is yet to be made.
+    pub(crate) fn through_links(&self, path: &str) -> String {
+        let mut links = self.folders.iter().filter(|folder| !folder.link.is_empty());
+        let link = links.find(|folder| is_below(path, &[&folder.path]));
+        link.map_or(path.to_owned(), |folder| path.replacen(&folder.path, &folder.link, 1))
+    }
+
+    /// Whether there will be a file or a folder.
+    pub(crate) fn exists(&self, path: &str) -> bool {
+        self.has(path)
+            || self.folders.iter().any(|folder| folder.path == path)
+            || self.disk.locate(path).is_ok_and(|real| real.is_dir())
+            || !self.writes.entries(path).is_empty()
+    }
+
+    /// The paths that are written or removed.
+    pub(crate) fn changed(&self) -> impl Iterator<Item = &String> {
+        self.writes.0.keys().chain(&self.removed)
+    }
+
     /// Plans a file, unless the disk has that content already.
-    pub fn put(&mut self, file: NodeFile) {
+    pub fn put(&mut self, mut file: NodeFile) {
+        file.path = self.through_links(&file.path);
+        self.removed.remove(&file.path);
         if self.disk.content(&file.path).as_ref() == Some(&file.content) {
             self.writes.0.remove(&file.path);
         } else {
@@ -229,13 +286,24 @@ impl Planned {
 
 impl Files for Planned {
     fn read(&self, path: &str) -> io::Result<NodeFile> {
-        self.writes.read(path).or_else(|_| self.disk.read(path))
+        let path = self.through_links(path);
+        if self.removed.contains(&path) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        self.writes.read(&path).or_else(|_| self.disk.read(&path))
     }
 
     fn entries(&self, folder: &str) -> Vec<String> {
-        let mut paths = [self.writes.entries(folder), self.disk.entries(folder)].concat();
-        paths.sort();
-        paths.dedup();
-        paths
+        let real = self.through_links(folder);
+        let all = self.writes.entries(&real).into_iter().chain(self.disk.entries(&real));
+        let kept = BTreeSet::from_iter(all.filter(|path| !self.removed.contains(path)));
+        kept.iter().map(|path| path.replacen(&real, folder, 1)).collect()
+    }
+
+    fn runs_unit(&self, name: &str) -> bool {
+        match &self.units {
+            Some(units) => units.iter().any(|unit| unit == name),
+            None => self.disk.runs_unit(name),
+        }
     }
 }

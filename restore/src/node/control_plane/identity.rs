@@ -7,19 +7,18 @@ use holdfast_vault::proto::NodeFiles;
 
 use super::certificate::Certificate;
 use super::coverage::keys_of;
-use super::files::{FileSet, Files};
-use super::layout::{AUTHORITIES, Layout, server_token};
+use super::files::{FileSet, Files, is_below};
+use super::layout::{AUTHORITIES, Etcd, KUBERNETES, Layout};
 use holdfast_kube::encryption::Key;
 
 /// What tells a cluster from another: the keys of its authority, or its token.
 fn identity(node: &NodeFiles) -> Vec<Vec<u8>> {
     let files = FileSet::of(node);
-    let layout = Layout::find(&files, &node.node);
-    if let Some(name) = layout.distribution {
-        return Vec::from_iter(files.content(&server_token(name)).map(|it| it.to_vec()));
+    let layout = Layout::of(node);
+    if let Some(token) = layout.token() {
+        return Vec::from_iter(files.content(&token).map(|it| it.to_vec()));
     }
-    let of_etcd = layout.etcd.as_ref().and_then(|etcd| etcd.client_files(&files));
-    let paths = [format!("{}/ca.crt", layout.pki())].into_iter().chain(of_etcd.map(|[ca, ..]| ca));
+    let paths = layout.ca_files(&files).into_iter();
     let all = paths.flat_map(|path| Certificate::all_in(&files.content(&path).unwrap_or_default()));
     all.map(|it| it.public_key).collect()
 }
@@ -34,7 +33,7 @@ pub fn is_same_cluster(one: &NodeFiles, other: &NodeFiles) -> bool {
 pub fn is_same_node(one: &NodeFiles, other: &NodeFiles) -> bool {
     let peer = |node: &NodeFiles| {
         let files = FileSet::of(node);
-        files.content(&format!("{}/etcd/peer.crt", Layout::find(&files, &node.node).pki()))
+        files.content(&format!("{}/etcd/peer.crt", Layout::of(node).pki()))
     };
     one.node == other.node || peer(one).is_some_and(|it| Some(it) == peer(other))
 }
@@ -54,18 +53,23 @@ pub fn overwritten_key(old: &NodeFiles, new: &NodeFiles) -> Option<String> {
 /// What a recovery needs and `old` has, but `new` does not. `exclude` is left out on purpose.
 pub fn lost_files(old: &NodeFiles, new: &NodeFiles, exclude: &[String]) -> Vec<String> {
     let (before, now) = (FileSet::of(old), FileSet::of(new));
-    let (was, is) = (Layout::find(&before, &old.node), Layout::find(&now, &new.node));
+    let (was, is) = (Layout::of(old), Layout::of(new));
     let mut needed = Vec::from_iter(AUTHORITIES.map(|name| format!("{}/{name}", was.pki())));
-    needed.extend(was.distribution.map(server_token));
+    needed.extend(was.token().filter(|_| {
+        !is.token().is_some_and(|path| now.content(&path).is_some_and(|token| !token.is_empty()))
+    }));
     needed.extend(new.lacking().map(|it| it.path.clone()));
     let has = |files: &FileSet, path: &str| files.content(path).is_some_and(|it| !it.is_empty());
     needed.retain(|path| has(&before, path) && !has(&now, path));
-    needed.extend(was.etcd.iter().filter(|_| is.etcd.is_none()).flat_map(|it| it.paths.clone()));
+    let is_lost = |old: &&Etcd| {
+        is.etcd.as_ref().is_none_or(|new| old.is_configured() && !new.is_configured())
+    };
+    let settings = was.etcd.iter().filter(is_lost).flat_map(|etcd| etcd.paths.clone());
+    needed.extend(settings.filter(|path| before.content(path) != now.content(path)));
     let pods = was.pods.iter().filter(|(_, command)| {
-        let programs = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
-        programs.iter().any(|name| command.runs(name) && is.pod(name).is_none())
+        KUBERNETES.iter().any(|name| command.runs(name) && is.pod(name).is_none())
     });
     needed.extend(pods.map(|(path, _)| path.clone()));
-    needed.retain(|path| !exclude.iter().any(|it| std::path::Path::new(path).starts_with(it)));
+    needed.retain(|path| !is_below(path, exclude));
     needed
 }

@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use holdfast_policies::document::{Node, read_document};
+use holdfast_vault::proto::NodeFiles;
 
-use super::files::{Files, resolve};
-use super::unit::{Unit, is_enabled};
+use super::files::{FileSet, Files, resolve};
+use super::rancher::Server;
+use super::unit::{self, Unit, is_enabled, is_packaged};
 use crate::node::Command;
 
 /// Where kubelet reads static pods.
@@ -36,6 +38,23 @@ pub const KUBELET_FILES: [&str; 4] = [
     "/etc/sysconfig/kubelet",
     "/etc/systemd/system/kubelet.service.d",
 ];
+/// The static pods of Kubernetes itself.
+pub(crate) const KUBERNETES: [&str; 3] =
+    ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+/// The services that provide a control-plane endpoint, and their configuration files.
+const BALANCERS: [(&str, &str); 2] =
+    [("haproxy", "/etc/haproxy/haproxy.cfg"), ("keepalived", KEEPALIVED)];
+pub(crate) const KEEPALIVED: &str = "/etc/keepalived/keepalived.conf";
+/// The bundled server's unit.
+const BUNDLED: &str = "holdfast-server";
+/// With these, the paths in etcd's flags are not the host's.
+const CONTAINER_TOOLS: [&str; 5] = ["docker", "docker-compose", "podman", "nerdctl", "ctr"];
+/// How kubeadm's packages start kubelet. An agent in a pod does not see their unit.
+const PACKAGED_KUBELET: &str = "\
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+EnvironmentFile=-/etc/default/kubelet
+EnvironmentFile=-/etc/sysconfig/kubelet
+ExecStart=kubelet --config=/var/lib/kubelet/config.yaml $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS";
 
 /// The programs of a node.
 #[derive(Debug, Clone, Default)]
@@ -46,6 +65,47 @@ pub struct Layout {
     pub etcd: Option<Etcd>,
     /// `k3s` or `rke2`, which run etcd by themselves.
     pub distribution: Option<&'static str>,
+    /// The settings of that distribution.
+    pub server: Option<Server>,
+    /// kubelet, if it runs pods of the control plane.
+    pub kubelet: Option<Service>,
+    /// The folder of the static pods.
+    pub manifests: String,
+    /// haproxy and keepalived, if systemd runs them beside an API server.
+    pub balancers: Vec<Service>,
+}
+
+/// A program that systemd runs.
+#[derive(Debug, Clone)]
+pub struct Service {
+    /// Its unit, without `.service`.
+    pub unit: String,
+    /// Its settings.
+    pub command: Command,
+    /// The files that hold them.
+    pub paths: Vec<String>,
+}
+
+impl Service {
+    fn of(unit: Unit) -> Service {
+        Service { command: unit.command(), unit: unit.name, paths: unit.paths }
+    }
+
+    /// A setting of kubelet, by the names of its flag and of its field in the configuration.
+    pub(crate) fn setting(&self, files: &dyn Files, flag: &str, field: &str) -> Option<String> {
+        let drop_ins = self.command.file("config-dir").map(|folder| files.entries(&folder));
+        let in_file = |path: String| {
+            let document = read_document(&files.content(&path)?).ok()?;
+            Some(document.root.field(field).scalar()?.to_owned()).filter(|value| !value.is_empty())
+        };
+        let mut paths = drop_ins.into_iter().flatten().rev().chain(self.command.file("config"));
+        self.command.flag(flag).map(str::to_owned).or_else(|| paths.find_map(in_file))
+    }
+}
+
+/// The host name of a stored node.
+pub(crate) fn host_of(node: &NodeFiles) -> &str {
+    if node.host.is_empty() { &node.node } else { &node.host }
 }
 
 /// A node's member of etcd.
@@ -64,15 +124,24 @@ pub struct Etcd {
 impl Layout {
     /// Reads it from the files of the machine `host`.
     pub fn find(files: &dyn Files, host: &str) -> Layout {
+        let kubelet =
+            Unit::find_or(files, "kubelet", host, Some(PACKAGED_KUBELET)).map(Service::of);
+        let named = kubelet
+            .as_ref()
+            .and_then(|kubelet| kubelet.setting(files, "pod-manifest-path", "staticPodPath"));
+        let named = named
+            .map(|folder| resolve("/", &folder))
+            .filter(|folder| !files.entries(folder).is_empty());
+        let folder = named.unwrap_or_else(|| MANIFESTS.to_owned());
         // kubelet reads every file there that is not hidden.
-        let manifests = files.entries(MANIFESTS).into_iter().filter(|path| !path.contains("/."));
+        let manifests = files.entries(&folder).into_iter().filter(|path| !path.contains("/."));
         let containers = |path: String| {
             let found = files.content(&path).and_then(|content| Command::of_pod(&content).ok());
             found.into_iter().flatten().map(move |command| (path.clone(), command))
         };
         let pods: Vec<_> = manifests.flat_map(containers).collect();
         let runs_etcd = |(path, command): &&(String, Command)| {
-            command.runs("etcd") || *path == format!("{MANIFESTS}/etcd.yaml")
+            command.runs("etcd") || *path == format!("{folder}/etcd.yaml")
         };
         let in_pod = pods.iter().find(runs_etcd).map(|(path, command)| Etcd {
             command: command.clone(),
@@ -80,12 +149,79 @@ impl Layout {
             user: String::new(),
             paths: vec![path.clone()],
         });
-        let is_installed = |name: &&str| {
-            files.has(&server_token(name)) || Unit::find(files, server_unit(name), host).is_some()
+        let has_api_server = pods.iter().any(|(_, command)| command.runs(KUBERNETES[0]));
+        let has_pods = has_api_server || in_pod.is_some();
+        let server = Server::find(files, host).filter(|_| !has_pods);
+        let balancer = |(name, config): &(&str, &str)| {
+            let is_used = has_api_server && (files.runs_unit(name) || is_enabled(files, name));
+            let mut service = Service::of(Unit::find(files, name, host).filter(|_| is_used)?);
+            let named = ["f", "use-file"].iter().find_map(|flag| service.command.file(flag));
+            service
+                .paths
+                .push(named.filter(|path| files.has(path)).unwrap_or((*config).to_owned()));
+            Some(service)
         };
-        let distribution = ["k3s", "rke2"].into_iter().find(is_installed);
-        let etcd = in_pod.or_else(|| Etcd::of_unit(files, host).filter(|_| distribution.is_none()));
-        Layout { pods, distribution: distribution.filter(|_| etcd.is_none()), etcd }
+        Layout {
+            etcd: in_pod.or_else(|| Etcd::of_units(files, host).filter(|_| server.is_none())),
+            distribution: server.as_ref().map(|server| server.name),
+            kubelet: kubelet.filter(|_| has_pods),
+            balancers: BALANCERS.iter().filter_map(balancer).collect(),
+            manifests: folder,
+            server,
+            pods,
+        }
+    }
+
+    /// Reads it from what the vault has of a node.
+    pub fn of(node: &NodeFiles) -> Layout {
+        Layout::find(&FileSet::of(node), host_of(node))
+    }
+
+    /// The units without which it has no control plane.
+    pub(crate) fn services(&self) -> Vec<Service> {
+        let etcd = self.etcd.clone().and_then(|Etcd { unit, command, paths, .. }| {
+            Some(Service { unit: unit?, command, paths })
+        });
+        let server = self.server.as_ref().map(|server| server.service.clone());
+        [etcd, self.kubelet.clone(), server].into_iter().flatten().collect()
+    }
+
+    /// The name of its member of etcd, which may differ from that of its Node.
+    pub(crate) fn member_name(&self) -> Option<&str> {
+        self.etcd.as_ref()?.command.name()
+    }
+
+    /// Whether etcd and the API server are both static pods.
+    pub(crate) fn is_stacked(&self) -> bool {
+        self.api_server().is_some() && self.etcd.as_ref().is_some_and(|etcd| etcd.unit.is_none())
+    }
+
+    /// The directories of etcd's data and write-ahead log.
+    pub(crate) fn data_dirs(&self) -> Vec<String> {
+        let own = self
+            .etcd
+            .iter()
+            .flat_map(|etcd| ["data-dir", "wal-dir"].map(|flag| etcd.command.file(flag)));
+        own.flatten().chain(self.server.as_ref().map(|server| server.path("db"))).collect()
+    }
+
+    /// The file with the server token of k3s or rke2.
+    pub(crate) fn token(&self) -> Option<String> {
+        Some(self.server.as_ref()?.path("token"))
+    }
+
+    /// The certificates of the CAs of Kubernetes and of etcd.
+    pub(crate) fn ca_files(&self, files: &dyn Files) -> Vec<String> {
+        let of_member = self.etcd.as_ref().and_then(|etcd| etcd.client_files(files));
+        let of_etcd = of_member.map(|[ca, ..]| ca).or_else(|| self.api_file("etcd-cafile"));
+        [format!("{}/ca.crt", self.pki())].into_iter().chain(of_etcd).collect()
+    }
+
+    /// The endpoints that the API server calls, and its CA, certificate and key for them.
+    pub fn etcd_of_api_server(&self) -> Option<(Vec<String>, [Option<String>; 3])> {
+        let login =
+            ["etcd-cafile", "etcd-certfile", "etcd-keyfile"].map(|flag| self.api_file(flag));
+        Some((self.api_server()?.urls("etcd-servers"), login)).filter(|(urls, _)| !urls.is_empty())
     }
 
     /// The static pod's container that runs this program.
@@ -100,13 +236,13 @@ impl Layout {
 
     /// The path on the host in a flag of the API server.
     fn api_file(&self, flag: &str) -> Option<String> {
-        let command = self.api_server()?;
-        Some(command.host_path(command.flag(flag)?).to_string_lossy().into_owned())
+        self.api_server()?.file(flag)
     }
 
     /// The API server's EncryptionConfiguration.
     pub fn encryption_file(&self) -> Option<String> {
-        self.api_file("encryption-provider-config")
+        let of_server = || Some(self.server.as_ref()?.encryption_file());
+        self.api_file("encryption-provider-config").or_else(of_server)
     }
 
     /// The folder with kubeadm's certificates.
@@ -121,7 +257,7 @@ impl Layout {
     }
 }
 
-/// The file with the server token of k3s or rke2.
+/// The file with the server token of k3s or rke2, unless `data-dir` is set.
 pub fn server_token(distribution: &str) -> String {
     format!("/var/lib/rancher/{distribution}/server/token")
 }
@@ -132,12 +268,36 @@ pub fn server_unit(distribution: &str) -> &'static str {
 }
 
 impl Etcd {
-    fn of_unit(files: &dyn Files, host: &str) -> Option<Etcd> {
-        // Our package installs its unit everywhere.
-        let is_bundled = is_enabled(files, "holdfast-server")
-            || !is_enabled(files, "etcd") && files.has("/etc/default/holdfast-server");
-        let unit = Unit::find(files, if is_bundled { "holdfast-server" } else { "etcd" }, host)?;
-        let (mut command, mut paths) = (Command::new(unit.words, &unit.variables), unit.paths);
+    /// Of several units, the one that runs, else the one that would after a boot.
+    fn of_units(files: &dyn Files, host: &str) -> Option<Etcd> {
+        let mut names = unit::names(files, "etcd");
+        // That is a second cluster, for the Events of Kubernetes.
+        names.remove("etcd-events");
+        let ranked = |name: &str| {
+            let etcd = Etcd::of_unit(files, name, host)?;
+            let has_settings = !etcd.paths.iter().all(|path| is_packaged(path));
+            let rank = [files.runs_unit(name), is_enabled(files, name), has_settings];
+            let counts = match name {
+                "etcd" => !CONTAINER_TOOLS.iter().any(|tool| etcd.command.runs(tool)),
+                // Our package installs its unit everywhere.
+                BUNDLED => rank.contains(&true),
+                _ => etcd.command.runs("etcd") && rank[..2].contains(&true),
+            };
+            counts.then_some((rank, etcd))
+        };
+        let all = names.iter().rev().map(String::as_str).chain([BUNDLED]).filter_map(ranked);
+        all.max_by_key(|(rank, _)| *rank).map(|(_, etcd)| etcd)
+    }
+
+    /// False for the etcd of a new package, which has only the default URLs on localhost.
+    pub(crate) fn is_configured(&self) -> bool {
+        self.command.peer_urls() != ["http://localhost:2380"]
+            || self.command.client_urls() != ["http://localhost:2379"]
+    }
+
+    fn of_unit(files: &dyn Files, name: &str, host: &str) -> Option<Etcd> {
+        let unit = Unit::find(files, name, host)?;
+        let (mut command, mut paths) = (unit.command(), unit.paths);
         if let Some(path) = command.flag("config-file").map(str::to_owned) {
             command.flags = files.content(&path).map(|it| settings_in(&it)).unwrap_or_default();
             command.flags.insert("config-file".to_owned(), path.clone());

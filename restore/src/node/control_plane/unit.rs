@@ -1,10 +1,11 @@
 //! Reads a systemd service as systemd would start it: its drop-ins, variables and command line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_policies::document::read_variables;
 
-use super::files::Files;
+use super::files::{Files, is_below};
+use crate::node::Command;
 
 /// Where the operator's units are.
 pub const OWN_UNITS: &str = "/etc/systemd/system";
@@ -25,6 +26,20 @@ pub struct Unit {
     pub variables: Vec<(String, String)>,
     /// The user that runs it; empty for root.
     pub user: String,
+    /// The paths among the words of `ExecStart`, `ExecStartPre` and the like.
+    pub executables: Vec<String>,
+}
+
+/// Whether a file lies where packages put their units.
+pub(crate) fn is_packaged(path: &str) -> bool {
+    is_below(path, &FOLDERS[1..])
+}
+
+/// The services whose names begin with `start`.
+pub(super) fn names(files: &dyn Files, start: &str) -> BTreeSet<String> {
+    let name = |path: String| Some(path.rsplit('/').next()?.strip_suffix(".service")?.to_owned());
+    let all = FOLDERS.iter().flat_map(|folder| files.entries(folder)).filter_map(name);
+    all.filter(|name| name.starts_with(start) && !name.ends_with('@')).collect()
 }
 
 /// Whether it starts with the machine.
@@ -35,8 +50,19 @@ pub fn is_enabled(files: &dyn Files, name: &str) -> bool {
 impl Unit {
     /// Reads the service `name` of the machine `host`.
     pub fn find(files: &dyn Files, name: &str, host: &str) -> Option<Unit> {
+        Unit::find_or(files, name, host, None)
+    }
+
+    /// The same; `assumed` is the text of its file, if that is not among `files`.
+    pub(super) fn find_or(
+        files: &dyn Files,
+        name: &str,
+        host: &str,
+        assumed: Option<&str>,
+    ) -> Option<Unit> {
         let in_folders = || FOLDERS.iter().map(|folder| format!("{folder}/{name}.service"));
-        let mut paths = vec![in_folders().find(|path| files.has(path))?];
+        let mut paths = Vec::from_iter(in_folders().find(|path| files.has(path)));
+        let mut settings = if paths.is_empty() { lines(assumed?) } else { Vec::new() };
         let drop_ins = in_folders().rev().flat_map(|unit| files.entries(&format!("{unit}.d")));
         let by_name = |path: String| (path.rsplit('/').next().unwrap_or("").to_owned(), path);
         let drop_ins = drop_ins.filter(|path| path.ends_with(".conf")).map(by_name);
@@ -45,26 +71,43 @@ impl Unit {
         let mut unit = Unit { name: name.to_owned(), ..Unit::default() };
         let (mut command, mut variable_files) = (String::new(), Vec::new());
         let short = host.split('.').next().unwrap_or(host);
-        for (key, value) in paths.iter().filter_map(|it| files.text(it)).flat_map(|it| lines(&it)) {
+        settings
+            .extend(paths.iter().filter_map(|path| files.text(path)).flat_map(|text| lines(&text)));
+        for (key, value) in settings {
             let specifiers = [("%H", host), ("%l", short), ("%p", name), ("%N", name)];
             let value = specifiers.iter().fold(value, |text, (from, to)| text.replace(from, to));
+            if key.starts_with("Exec") {
+                let all = words(value.trim_start_matches(['-', '+', '!']));
+                unit.executables.extend(all.into_iter().filter(|word| word.starts_with('/')));
+            }
             match key.as_str() {
                 "ExecStart" => value.trim_start_matches(['-', '+', '!']).clone_into(&mut command),
                 "User" => unit.user = value,
                 "Environment" if value.is_empty() => unit.variables.clear(),
                 "Environment" => unit.variables.extend(read_variables(&words(&value).join("\n"))),
                 "EnvironmentFile" if value.is_empty() => variable_files.clear(),
-                "EnvironmentFile" => variable_files.push(value.trim_start_matches('-').to_owned()),
+                "EnvironmentFile" => variable_files.push(value),
                 _ => {}
             }
         }
-        for path in variable_files.into_iter().filter(|path| files.has(path)) {
+        let counts =
+            |path: &&String| path.strip_prefix('-').is_none_or(|optional| files.has(optional));
+        for path in variable_files.iter().filter(counts) {
+            let path = path.trim_start_matches('-').to_owned();
             let text = files.text(&path).unwrap_or_default();
             unit.variables.extend(read_variables(&text.replace("\\\n", "")));
             paths.push(path);
         }
         let expanded = words(&command).iter().flat_map(|word| unit.expand(word)).collect();
         Some(Unit { paths, words: expanded, ..unit })
+    }
+
+    /// What it starts.
+    pub(super) fn command(&self) -> Command {
+        Command {
+            executables: self.executables.clone(),
+            ..Command::new(self.words.clone(), &self.variables)
+        }
     }
 
     /// `$NAME` alone gives any number of words, `${NAME}` stays within its word.
@@ -81,7 +124,7 @@ impl Unit {
 }
 
 /// The settings in a unit's file, with continued lines joined.
-fn lines(text: &str) -> Vec<(String, String)> {
+pub(super) fn lines(text: &str) -> Vec<(String, String)> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
     let pairs = joined.lines().filter_map(|line| line.split_once('='));
@@ -99,6 +142,6 @@ fn words(text: &str) -> Vec<String> {
             _ => words.last_mut().into_iter().for_each(|word| word.push(letter)),
         }
     }
-    words.retain(|word| !word.is_empty());
+    words.retain(|word| !word.is_empty() && word != "\\");
     words
 }

@@ -99,7 +99,7 @@ fn banners(report: &DrillReport, history: &History) -> Markup {
             .iter()
             .map(|text| Observation::failed(Check::Stores, Subject::Cluster, text)),
     );
-    all.extend(report.control_plane.iter().flat_map(|coverage| coverage.observations(&[], now_ms)));
+    all.extend(report.control_plane.iter().flat_map(|coverage| coverage.observations(now_ms)));
     let unproven = report.unproven().map(|text| format!("the drill has passed, but {text}"));
     all.extend(unproven.map(|text| Observation::unknown(Check::Stores, Subject::Cluster, text)));
     let judged = assess(&all, &history.inventory, now_ms);
