@@ -110,3 +110,6 @@ fn failed(error: impl std::error::Error + Send + Sync + 'static) -> RecoverError
 fn cannot(what: &'static str, path: impl AsRef<Path>) -> impl Fn(std::io::Error) -> RecoverError {
     move |source| RecoverError::Io { what, path: path.as_ref().to_owned(), source }
 }
+
+#[cfg(test)]
+mod tests;

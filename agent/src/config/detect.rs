@@ -99,3 +99,32 @@ fn find_etcd(files: &dyn Files, layout: &Layout) -> Result<Found, String> {
     }
     Err(format!("found neither kubeadm's pods, k3s, rke2, k0s nor a unit of etcd here; {BY_HAND}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_restore::control_plane::files::{FileSet, private_file};
+
+    fn detected(files: &[(&str, &str)]) -> Result<String, String> {
+        let mut all = FileSet::default();
+        files.iter().for_each(|(path, content)| all.put(private_file(path, *content)));
+        detect(&all, "cp1", ("s3://backups", None)).map(|found| found.text)
+    }
+
+    #[test]
+    fn other_datastores_are_named_and_k0s_gets_no_claim_on_its_files() {
+        let k3s = [
+            ("/var/lib/rancher/k3s/server/token", ""),
+            ("/var/lib/rancher/k3s/server/db/state.db", ""),
+        ];
+        assert!(detected(&k3s[..1]).unwrap().contains("controlPlane"));
+        assert!(detected(&k3s).unwrap_err().contains("SQLite, which is no etcd"));
+        assert!(
+            detected(&[(MICROK8S_FLAGS, "--etcd-servers=unix://kine.sock")])
+                .unwrap_err()
+                .contains("no etcd")
+        );
+        let k0s = detected(&K0S_LOGIN.map(|path| (path, ""))).unwrap();
+        assert!(k0s.contains(K0S_LOGIN[2]) && !k0s.contains("controlPlane"), "{k0s}");
+    }
+}

@@ -349,12 +349,19 @@ async fn forgetting_the_last_node_ends_the_claim_on_a_control_plane() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_excluded_on_purpose_is_only_a_warning() {
+async fn a_file_that_is_excluded_on_purpose_is_only_a_note() {
     let (_etcd, site) = cluster().await;
     save_control_plane(&site);
     switch_on(&site);
     reconfigure(&site, "node: cp1,", "node: cp1, exclude: /etc/kubernetes/pki/ca.key,");
-    active(&site).await.says(200, "warning: the control plane cannot be recovered").await;
+    site.back_up().await;
+    let status = printed(&site, "status").await;
+    assert!(
+        status.contains("your copy of /etc/kubernetes/pki/ca.key")
+            && !status.contains("vault alone"),
+        "{status}"
+    );
+    active(&site).await.says(200, "ok").await;
 }
 
 /// `make upgrade` names a released binary in `HOLDFAST_RELEASED`.

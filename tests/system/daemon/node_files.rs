@@ -52,6 +52,20 @@ pub(super) fn save_control_plane(site: &Site) {
         encryption_config(&[Provider::Local("aescbc", vec![("api", 9)])]),
     );
     save(site, "var/lib/kubelet/config.yaml", "");
+    save_member(site);
+}
+
+pub(crate) fn save_member(site: &Site) {
+    let pod = "\
+spec:
+  containers:
+    - command:
+        - etcd
+        - --data-dir=/var/lib/etcd
+        - --initial-advertise-peer-urls=http://10.0.0.1:2380
+";
+    save(site, "etc/kubernetes/manifests/etcd.yaml", pod);
+    ["crt", "key"].iter().for_each(|end| save(site, &format!("{PKI}/etcd/ca.{end}"), end));
 }
 
 pub(super) fn switch_on(site: &Site) {

@@ -201,6 +201,8 @@ async fn node_files_a_drill_and_a_status_are_read_and_continued() {
     run(Command::new("cp").arg("--parents").args(own_files).arg(site.path("node")));
     site.back_up().await;
     assert_files_are_stored(&site).await;
+    // The recorded node has an API server, and no settings of its member.
+    crate::daemon::node_files::save_member(&site);
     let mut agent = active(&site).await;
     let revision = write(&etcd.client(), [put("today", "1", 0)]).await;
     agent.stored(revision).await;

@@ -1,30 +1,54 @@
 //! What is read from the files of each kind of node.
 
+use super::changes::changes;
 use super::collect::{Wanted, collect};
 use super::files::{Disk, FileSet};
 use super::identity::{is_same_cluster, lost_files};
 use super::layout::Layout;
+use base64::Engine;
 use holdfast_kube::encryption::{keys_in, with_keys};
 use holdfast_vault::proto::NodeFiles;
 
-fn collected(files: &[(&str, &str)]) -> NodeFiles {
-    let root = tempfile::tempdir().unwrap();
-    for (path, content) in files {
-        let path = root.path().join(&path[1..]);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, content).unwrap();
+/// A folder that stands for a node's disk.
+pub(crate) struct Machine(tempfile::TempDir);
+
+impl Machine {
+    pub(crate) fn with(files: &[(&str, &str)]) -> Machine {
+        let machine = Machine(tempfile::tempdir().unwrap());
+        for (path, content) in files {
+            std::fs::create_dir_all(machine.path(path).parent().unwrap()).unwrap();
+            std::fs::write(machine.path(path), content).unwrap();
+        }
+        machine
     }
-    let wanted = Wanted {
-        disk: Disk { root: root.path().into() },
-        host: "CP1".to_owned(),
-        node: None,
-        paths: Vec::new(),
-        exclude: Vec::new(),
-        agent_files: Vec::new(),
-        key_file: Vec::new().into(),
-        credentials: vec![b"store-secret".to_vec().into()],
-    };
-    collect(&wanted, 0)
+
+    pub(crate) fn path(&self, path: &str) -> std::path::PathBuf {
+        self.0.path().join(&path[1..])
+    }
+
+    pub(crate) fn disk(&self) -> Disk {
+        Disk { root: self.0.path().into() }
+    }
+
+    pub(crate) fn collect(&self) -> NodeFiles {
+        let wanted = Wanted {
+            disk: self.disk(),
+            host: "CP1".to_owned(),
+            node: None,
+            paths: Vec::new(),
+            exclude: Vec::new(),
+            agent_files: vec!["/agent/agent.yaml".to_owned()],
+            key_file: Vec::new().into(),
+            credentials: ["store-secret", "[default]\naws_secret_access_key = of/the+profile"]
+                .map(|secret| secret.as_bytes().to_vec().into())
+                .into(),
+        };
+        collect(&wanted, 0)
+    }
+}
+
+pub(crate) fn collected(files: &[(&str, &str)]) -> NodeFiles {
+    Machine::with(files).collect()
 }
 
 fn paths(node: &NodeFiles) -> Vec<&str> {
@@ -82,4 +106,54 @@ fn an_older_key_is_added_for_reading_only() {
     let found = keys_in(merged.as_bytes()).into_iter().map(|key| (key.id, key.is_first));
     let expected = [("new", true), ("1", false), ("a: b", false)];
     assert!(found.eq(expected.map(|(name, is_first)| (format!("aescbc:v1:{name}"), is_first))));
+}
+
+#[test]
+fn the_script_of_a_hook_is_stored_unless_it_has_credentials_in_any_form() {
+    let is_stored = |script: &str| {
+        let node = collected(&[
+            ("/agent/agent.yaml", "hooks: {command: [page]}"),
+            ("/usr/local/bin/page", &format!("#!/bin/sh\n{script}")),
+        ]);
+        assert_eq!(node.files.len() + node.omitted.len(), 2);
+        node.omitted.is_empty()
+    };
+    assert!(is_stored("mail root"));
+    for start in ["", "a", "a:"] {
+        let encoded =
+            base64::engine::general_purpose::STANDARD.encode(format!("{start}store-secret\n"));
+        assert!(!is_stored(&format!("{}\n  {}", &encoded[..9], &encoded[9..])), "{start}");
+    }
+    assert!(
+        !["of/the+profile", "of%2Fthe%2Bprofile", r"of\/the+profile"].into_iter().any(is_stored)
+    );
+    let unit = (
+        "/etc/systemd/system/holdfast-agent.service",
+        "Environment=\"AWS_SECRET_ACCESS_KEY=unknown\"",
+    );
+    assert_eq!(collected(&[("/agent/agent.yaml", ""), unit]).omitted[0].path, unit.0);
+}
+
+#[test]
+fn a_diff_shows_settings_and_hides_secrets() {
+    let node = |flags: &str, config: &str, token: &str| {
+        collected(&[
+            (
+                "/etc/systemd/system/k3s.service",
+                &format!("ExecStart=k3s server \\\n\t'--token' \\\n\t'{token}' \\\n\t'{flags}'\n"),
+            ),
+            ("/etc/rancher/k3s/config.yaml", config),
+            ("/var/lib/rancher/k3s/server/token", token),
+        ])
+    };
+    let config = "token: hush\netcd-s3-secret-key: /hush\nserver: https://user:hush@host\ntoken-file: /etc/token\n";
+    let (old, new) =
+        (node("--debug", "", "hush1"), FileSet::of(&node("--typo=1", config, "hush2")));
+    let shown = format!("{:?}", changes(&old, &new, false));
+    assert!(
+        !shown.contains("hush") && shown.contains("--typo=1") && shown.contains("/etc/token"),
+        "{shown}"
+    );
+    assert!(format!("{:?}", changes(&old, &new, true)).contains("+hush2"));
+    assert_eq!(changes(&old, &FileSet::of(&old), false), []);
 }

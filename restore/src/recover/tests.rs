@@ -1,0 +1,179 @@
+//! The files, names and addresses that a machine gets from a stored node.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+
+use holdfast_vault::proto::{Facts, NodeFiles};
+
+use super::addresses::Addresses;
+use super::folders::absent_mounts;
+use super::journal::Journal;
+use super::prepare::{Identity, Prepared};
+use super::steps::write_files;
+use crate::node::control_plane::coverage::{Coverage, StoredNodes};
+use crate::node::control_plane::files::{Disk, Files};
+use crate::node::control_plane::tests::{Machine, collected};
+
+const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
+const SETTINGS: &str = "/etc/default/etcd";
+const UNIT: (&str, &str) = (
+    "/lib/systemd/system/etcd.service",
+    "EnvironmentFile=-/etc/default/etcd\nExecStart=/usr/bin/etcd",
+);
+const CONFIGURED: &str = "ETCD_NAME=etcd1\nETCD_DATA_DIR=/data/etcd\nETCD_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.1:2380\n";
+
+fn pod(program: &str, flags: &str) -> String {
+    format!("spec: {{containers: [{{image: {program}, command: [{program}, {flags}]}}]}}")
+}
+
+impl Machine {
+    fn plan(
+        &self,
+        stored: &NodeFiles,
+        files_at_ms: Option<i64>,
+        unfinished: Option<&Journal>,
+    ) -> Prepared {
+        Prepared::combine(self.disk(), "cp1", Some(stored.clone()), files_at_ms, unfinished)
+    }
+
+    fn journal(&self) -> Journal {
+        Journal::next(&self.path("/journals"), 0)
+    }
+}
+
+#[test]
+fn a_shared_or_translated_address_is_not_replaced() {
+    let lost = |more: &[(&str, &str)], local: &str| {
+        let api_server = pod("kube-apiserver", "--advertise-address=10.0.0.100");
+        let node = collected(&[&[(API_SERVER, &*api_server)], more].concat());
+        format!("{:?}", Addresses::of_stored(&node).lost(|address| address.to_string() != local))
+    };
+    let kubelet = ("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--node-ip=10.0.0.1");
+    let kube_vip =
+        ("/etc/kubernetes/manifests/vip.yaml", &*pod("kube-vip", "--address=10.0.0.100"));
+    let endpoint = (
+        "/etc/kubernetes/admin.conf",
+        "{clusters: [{cluster: {server: 'https://10.0.0.100'}}], users: [{}]}",
+    );
+    assert_eq!(lost(&[kubelet], "10.0.0.1"), "[]");
+    assert_eq!(lost(&[kubelet, kube_vip], "10.0.0.9"), "[10.0.0.1]");
+    assert_eq!(lost(&[kubelet, endpoint], "10.0.0.9"), "[10.0.0.1]");
+    assert_eq!(lost(&[endpoint], "10.0.0.9"), "[10.0.0.100]");
+}
+
+#[test]
+fn a_node_does_not_get_the_name_of_its_member() {
+    let (api_server, etcd) = (pod("kube-apiserver", ""), pod("etcd", "--name=etcd1"));
+    for member in
+        [&[UNIT, (SETTINGS, CONFIGURED)][..], &[("/etc/kubernetes/manifests/etcd.yaml", &etcd)]]
+    {
+        let stored = collected(&[&[(API_SERVER, &*api_server)], member].concat());
+        let identity = Identity { host: "cp1".to_owned(), name: None, address: None };
+        let node = Prepared::combine(Disk::empty(), "cp1", Some(stored), None, None)
+            .adapt(&identity)
+            .unwrap();
+        assert_eq!((&*node.name, node.layout().member_name()), ("cp1", Some("etcd1")));
+    }
+}
+
+#[test]
+fn folders_and_links_come_back_and_an_undo_removes_them() {
+    let old = Machine::with(&[
+        UNIT,
+        (SETTINGS, &format!("{CONFIGURED}ETCD_KEY_FILE=/etc/tls/key")),
+        ("/etc/private/key", "secret"),
+    ]);
+    symlink("private", old.path("/etc/tls")).unwrap();
+    fs::set_permissions(old.path("/etc/private"), fs::Permissions::from_mode(0o710)).unwrap();
+    let new = Machine::with(&[]);
+    let mut journal = new.journal();
+    write_files(&mut new.plan(&old.collect(), None, None), &mut journal).unwrap();
+    assert_eq!(new.path("/etc/private").metadata().unwrap().mode() & 0o777, 0o710);
+    assert!(
+        new.path("/etc/tls").is_symlink()
+            && new.disk().has("/etc/tls/key")
+            && new.path("/data").is_dir()
+    );
+    journal.put_back().unwrap();
+    assert!(!new.path("/etc").exists());
+}
+
+#[test]
+fn data_is_not_put_below_an_absent_mount() {
+    let fstab = ("/etc/fstab", "/dev/sdb /data xfs\n/dev/sdc /other xfs");
+    let stored = collected(&[UNIT, (SETTINGS, CONFIGURED), fstab, ("/data/etcd/db", "")]);
+    let refusals = |files: &[(&str, &str)]| {
+        absent_mounts(&Machine::with(files).plan(&stored, None, None)).join("; ")
+    };
+    assert!(refusals(&[]).contains("had a disk mounted at /data"));
+    assert!(
+        refusals(&[fstab, ("/data/file", "")])
+            .ends_with("/data is in /etc/fstab or a mount unit, but is not mounted: mount it")
+    );
+    assert_eq!(refusals(&[("/data/file", "")]), "");
+}
+
+#[test]
+fn corrections_outlast_every_further_run() {
+    let drop_in = "/etc/systemd/system/etcd.service.d/typo.conf";
+    let (stored, new) = (
+        collected(&[UNIT, (SETTINGS, CONFIGURED), (drop_in, "typo")]),
+        Machine::with(&[UNIT, (SETTINGS, "# empty")]),
+    );
+    let mut journal = new.journal();
+    write_files(&mut new.plan(&stored, None, None), &mut journal).unwrap();
+    assert_eq!(*new.disk().text(SETTINGS).unwrap(), CONFIGURED);
+    fs::write(new.path(SETTINGS), "corrected").unwrap();
+    fs::remove_file(new.path(drop_in)).unwrap();
+    for _ in 0..2 {
+        write_files(&mut new.plan(&stored, None, Some(&journal)), &mut journal).unwrap();
+        assert!(*new.disk().text(SETTINGS).unwrap() == "corrected" && !new.disk().has(drop_in));
+    }
+}
+
+#[test]
+fn only_a_chosen_time_replaces_the_files_of_an_installed_node() {
+    let (drop_in, stored) = (
+        "/etc/systemd/system/etcd.service.d/typo.conf",
+        collected(&[UNIT, (SETTINGS, CONFIGURED)]),
+    );
+    let machine = Machine::with(&[UNIT, (SETTINGS, &format!("{CONFIGURED}typo")), (drop_in, "")]);
+    assert_eq!(machine.plan(&stored, None, None).files.changed().count(), 0);
+    assert!(machine.plan(&stored, Some(1), None).files.changed().eq([SETTINGS, drop_in]));
+}
+
+#[test]
+fn the_stored_unit_displaces_that_of_a_new_package() {
+    let bundled = (
+        "/lib/systemd/system/holdfast-server.service",
+        "EnvironmentFile=-/etc/own\nExecStart=holdfast server",
+    );
+    let stored = collected(&[UNIT, bundled, ("/etc/own", CONFIGURED)]);
+    let machine = Machine::with(&[
+        UNIT,
+        bundled,
+        ("/etc/systemd/system/multi-user.target.wants/etcd.service", ""),
+    ]);
+    let node = machine.plan(&stored, None, None);
+    assert_eq!(
+        [node.layout().etcd.unwrap().unit.unwrap(), node.displaced_unit().unwrap()],
+        ["holdfast-server", "etcd"]
+    );
+}
+
+#[test]
+fn no_recovery_is_promised_for_an_old_etcd_or_a_container() {
+    let judge = |unit: &str, version: &str| {
+        let current = vec![collected(&[(UNIT.0, unit), (SETTINGS, CONFIGURED)])];
+        let facts = Facts { server_version: version.to_owned(), ..Facts::default() };
+        Coverage::judge(&StoredNodes { current, unreadable: Vec::new() }, &facts, &[], 0)
+            .missing
+            .join("; ")
+    };
+    assert_eq!(judge(UNIT.1, "3.4.23"), "");
+    assert!(judge(UNIT.1, "3.3.25").contains("this is 3.3.25"));
+    assert!(
+        judge("ExecStart=/usr/bin/docker run etcd --data-dir=/data", "3.6.0")
+            .contains("layout is unknown")
+    );
+}
