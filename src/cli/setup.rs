@@ -17,9 +17,7 @@ use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_kube::encryption::keys_in;
-use holdfast_restore::control_plane::files::{
-    Disk, Files, Planned, absolute, private_file,
-};
+use holdfast_restore::control_plane::files::{Disk, Files, Planned, absolute, private_file};
 use holdfast_restore::drill::{DrillRequest, drill};
 use holdfast_restore::point;
 use holdfast_restore::recover::installation::Agent;

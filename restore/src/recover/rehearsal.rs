@@ -94,6 +94,11 @@ impl Coverage {
     fn rehearse(&mut self, stored: &NodeFiles, now_ms: i64) {
         let mut node =
             Prepared::combine(Disk::empty(), host_of(stored), Some(stored.clone()), None, None);
+        // Their packages count as installed.
+        let balancers = Layout::of(stored).balancers.into_iter().flat_map(|service| service.paths);
+        balancers
+            .filter_map(|path| FileSet::of(stored).0.remove(&path))
+            .for_each(|file| node.files.put(file));
         let (name, layout, excluded) = (&stored.node, node.layout(), exclusions(stored));
         self.nodes.push(name.clone());
         self.missing.extend(

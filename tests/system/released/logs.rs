@@ -179,10 +179,15 @@ async fn node_files_a_drill_and_a_status_are_read_and_continued() {
     let (then, now) =
         (serde_json::from_slice::<Value>(&then).unwrap(), json(&site, "status").await);
     assert!(now["problems"].to_string().contains("set the clock"), "the old alarm: {now:#}");
+    // The recorded node has an API server, and no settings of its member.
+    let coverage = &now["control_plane"];
+    assert!(
+        coverage["missing"][0].is_null() && coverage["not_covered"].to_string().contains("member"),
+        "{now:#}"
+    );
     for field in [
         "/agent/written_ms",
         "/control_plane/nodes",
-        "/control_plane/recoverable",
         "/last_proven_restore/level",
         "/last_proven_restore/recovery_ms",
         "/stores/0/revision",
@@ -201,7 +206,6 @@ async fn node_files_a_drill_and_a_status_are_read_and_continued() {
     run(Command::new("cp").arg("--parents").args(own_files).arg(site.path("node")));
     site.back_up().await;
     assert_files_are_stored(&site).await;
-    // The recorded node has an API server, and no settings of its member.
     crate::daemon::node_files::save_member(&site);
     let mut agent = active(&site).await;
     let revision = write(&etcd.client(), [put("today", "1", 0)]).await;
