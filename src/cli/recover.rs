@@ -380,7 +380,7 @@ impl Run<'_> {
             transcript.print(
                 std::io::stderr(),
                 format_args!("{:>9}  {step}", text::seconds(now_ms() - began_ms)),
-            )
+            );
         };
         let outcome = Box::pin(work(&progress)).await.map_err(|error| {
             let earlier = if self.arguments.keeps_data { "an earlier --time" } else { "--files-at TIME" };

@@ -25,6 +25,8 @@ pub struct Command {
     pub(crate) mounts: Vec<(PathBuf, PathBuf)>,
     /// The `type` of each volume, by its path on the host.
     pub(crate) volume_types: BTreeMap<PathBuf, String>,
+    /// The mounts that are read-only.
+    pub(crate) read_only: Vec<(PathBuf, PathBuf)>,
     /// The container's name; empty for a unit.
     pub(crate) container: String,
     /// The variables whose values are paths, with their names spelled as flags.
@@ -109,6 +111,10 @@ impl Command {
                 image: text(container.field("image")),
                 mounts: list("volumeMounts").filter_map(on_host).collect(),
                 volume_types: spec.field("volumes").items().iter().filter_map(with_type).collect(),
+                read_only: list("volumeMounts")
+                    .filter(|mount| matches!(mount.field("readOnly"), Node::Bool(true)))
+                    .filter_map(on_host)
+                    .collect(),
                 container: text(container.field("name")),
                 ..Command::new(words, &Vec::from_iter(list("env").map(variable)))
             }

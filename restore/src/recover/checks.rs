@@ -135,7 +135,7 @@ impl Checks {
         for obstacle in found {
             match obstacle {
                 Obstacle::Missing(path, Need::Required) => {
-                    self.problems.push(format!("{path} is missing: put your copy there"))
+                    self.problems.push(format!("{path} is missing: put your copy there"));
                 }
                 // kubeadm has asked for it already if a certificate is due.
                 Obstacle::Missing(_, Need::Signing) => {}

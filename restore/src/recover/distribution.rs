@@ -182,6 +182,21 @@ async fn choose_token(
     Ok(())
 }
 
+/// Warns of what must fit this node and its cluster, and cannot be checked from here.
+fn check_identity(prepared: &mut Prepared, server: &Server, request: &Request) {
+    let (program, token) = (server.name, server.path("token"));
+    prepared.warnings.extend(request.join.iter().map(|target| {
+        format!("{token} must be the same as on {target}: compare them before you start {program}")
+    }));
+    if prepared.stored.as_ref().is_some_and(|it| it.node != prepared.name) {
+        // Another node's password would take its name.
+        prepared.files.writes.0.remove(NODE_PASSWORD);
+        prepared
+            .warnings
+            .push("the configuration is another node's: check names and addresses".into());
+    }
+}
+
 impl Preparation {
     /// Makes the plan for a node of `program`.
     ///
@@ -210,18 +225,7 @@ impl Preparation {
         let (token, restores) =
             (server.path("token"), request.join.is_none() && !request.keeps_data);
         choose_token(prepared, vault.chain(), &contents, &token).await?;
-        prepared.warnings.extend(request.join.iter().map(|target| {
-            format!(
-                "{token} must be the same as on {target}: compare them before you start {program}"
-            )
-        }));
-        if prepared.stored.as_ref().is_some_and(|it| it.node != prepared.name) {
-            // Another node's password would take its name.
-            prepared.files.writes.0.remove(NODE_PASSWORD);
-            prepared
-                .warnings
-                .push("the configuration is another node's: check names and addresses".into());
-        }
+        check_identity(prepared, &server, request);
         let agent = Agent::of(prepared, request.supply.as_ref())?;
         let checks = Checks::run(prepared, request.now_ms).await?;
         let writers = if restores { &[][..] } else { &node.all };

@@ -247,7 +247,11 @@ impl Survey {
                 if data.member_id != 0
                     && (!self.moves_data() || data.revision >= self.contents.revision) =>
             {
-                Ok(Decision::new(Way::Keep, "only files are put back; the data stays as it is"))
+                let reason = match self.node.prepared.files.changed().next() {
+                    Some(_) => "only files are put back; the data stays as it is",
+                    None => "this node has the files of that time already",
+                };
+                Ok(Decision::new(Way::Keep, reason))
             }
             _ => Err(RecoverError::Unfit(format!(
                 "with those files etcd uses {dir}, which lacks the member's current data ({local}). \

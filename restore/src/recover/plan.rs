@@ -146,14 +146,7 @@ impl Survey {
         let restore = self.restore_plan(vault, high_water, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
-        let of_etcd = [
-            Needs::of_etcd(&node.files, &node.layout()),
-            Needs::of_etcd(&node.files.disk, &node.present_layout()),
-        ];
-        let is_etcds = |path| {
-            of_etcd.iter().flat_map(|needs| needs.at_least(Need::Optional)).any(|own| own == path)
-        };
-        let restarts_etcd = !stays || node.files.changed().any(is_etcds);
+        let restarts_etcd = !stays || node.changes_etcd();
         let others =
             self.situation.others.iter().map(|it| (format!("{} at {}", it.name, it.url), &it.seen));
         let members = [("this node".to_owned(), &self.situation.local)].into_iter().chain(others);
@@ -327,6 +320,18 @@ impl Survey {
 }
 
 impl Prepared {
+    /// Whether a file changes that etcd reads, now or afterwards.
+    fn changes_etcd(&self) -> bool {
+        let of_etcd = [
+            Needs::of_etcd(&self.files, &self.layout()),
+            Needs::of_etcd(&self.files.disk, &self.present_layout()),
+        ];
+        let is_etcds = |path| {
+            of_etcd.iter().flat_map(|needs| needs.at_least(Need::Optional)).any(|own| own == path)
+        };
+        self.files.changed().any(is_etcds)
+    }
+
     /// Whether the node has its files, and Kubernetes works on it.
     pub(super) async fn works(&self, now_ms: i64) -> bool {
         let layout = self.layout();

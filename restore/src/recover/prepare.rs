@@ -196,7 +196,7 @@ impl Prepared {
                     .member_name()
                     .or(identity.name.as_deref())
                     .unwrap_or(&self.name)
-                    .to_owned()
+                    .to_owned();
             }
         }
         Ok(self)

@@ -121,14 +121,14 @@ impl Coverage {
                 Obstacle::Missing(path, _)
                     if stored.omitted.iter().any(|file| file.path == path) => {}
                 Obstacle::Missing(path, _) if is_below(&path, &excluded) => {
-                    self.lacks(format!("your copy of {path} of {name}"), true)
+                    self.lacks(format!("your copy of {path} of {name}"), true);
                 }
                 Obstacle::Missing(_, Need::Signing) if has_external_ca => {
-                    self.lacks("new certificates from your external CA".to_owned(), true)
+                    self.lacks("new certificates from your external CA".to_owned(), true);
                 }
                 Obstacle::Missing(path, _) => self.lacks(format!("{path} of {name}"), false),
                 Obstacle::Fault(text) => {
-                    self.lacks(format!("a correction on {name} ({text})"), false)
+                    self.lacks(format!("a correction on {name} ({text})"), false);
                 }
             }
         }

@@ -153,7 +153,7 @@ impl Prepared {
         let wanted = (file.mode, owner(disk, (&file.user, file.uid), (&file.group, file.gid)));
         match disk.read(&file.path) {
             Ok(own) if (own.mode, (own.uid, own.gid)) != wanted => {
-                self.files.writes.put(file.clone())
+                self.files.writes.put(file.clone());
             }
             _ => self.files.put(file.clone()),
         }

@@ -74,7 +74,7 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
     let found = changes(old, now, arguments.show_secrets);
     match arguments.output {
         Output::Json => {
-            println!("{:#}", json!({"node": old.node, "taken_ms": old.taken_ms, "changes": found}))
+            println!("{:#}", json!({"node": old.node, "taken_ms": old.taken_ms, "changes": found}));
         }
         Output::Table => print(old, &side, &found)?,
     }
@@ -86,7 +86,7 @@ fn print(old: &NodeFiles, side: &str, found: &[Change]) -> anyhow::Result<()> {
     for Change { path, kind, permissions, diff } in found {
         println!("\n{kind} {path}");
         permissions.iter().for_each(|[before, after]| {
-            println!("-mode and owner {before}\n+mode and owner {after}")
+            println!("-mode and owner {before}\n+mode and owner {after}");
         });
         print!(
             "{}",

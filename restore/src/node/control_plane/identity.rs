@@ -55,11 +55,10 @@ pub fn lost_files(old: &NodeFiles, new: &NodeFiles, exclude: &[String]) -> Vec<S
     let (before, now) = (FileSet::of(old), FileSet::of(new));
     let (was, is) = (Layout::of(old), Layout::of(new));
     let mut needed = Vec::from_iter(AUTHORITIES.map(|name| format!("{}/{name}", was.pki())));
-    needed.extend(was.token().filter(|_| {
-        !is.token().is_some_and(|path| now.content(&path).is_some_and(|token| !token.is_empty()))
-    }));
     needed.extend(new.lacking().map(|it| it.path.clone()));
     let has = |files: &FileSet, path: &str| files.content(path).is_some_and(|it| !it.is_empty());
+    let has_token = is.token().is_some_and(|path| has(&now, &path));
+    needed.extend(was.token().filter(|_| !has_token));
     needed.retain(|path| has(&before, path) && !has(&now, path));
     let is_lost = |old: &&Etcd| {
         is.etcd.as_ref().is_none_or(|new| old.is_configured() && !new.is_configured())

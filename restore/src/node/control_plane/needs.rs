@@ -254,14 +254,15 @@ impl<'a> Needs<'a> {
                 }
             }
         }
-        for (_, source) in &command.mounts {
-            let kind = command.volume_types.get(source).map_or("", String::as_str);
-            self.mount(resolve("/", &source.to_string_lossy()), kind, &outputs, need);
-        }
+        command.mounts.iter().for_each(|(_, source)| self.mount(command, source, &outputs, need));
     }
 
-    /// A `hostPath` volume of this type.
-    fn mount(&mut self, path: String, kind: &str, outputs: &[String], need: Need) {
+    /// A `hostPath` volume. Outside of /etc, a folder that the pod may write to holds its data.
+    fn mount(&mut self, command: &Command, source: &Path, outputs: &[String], need: Need) {
+        let path = resolve("/", &source.to_string_lossy());
+        let kind = command.volume_types.get(source).map_or("", String::as_str);
+        let is_data =
+            !path.starts_with("/etc/") && command.read_only.iter().all(|(_, own)| own != source);
         let is_written = outputs.iter().any(|output| is_below(output, &[&path]));
         if !is_written && !is_below(&path, &SYSTEM) && !is_log(&path) {
             let has_file_name = ["conf", "cfg", "yaml", "json", "sh"].contains(&extension(&path));
@@ -272,6 +273,7 @@ impl<'a> Needs<'a> {
             } else if CONFIGURATION.iter().any(|start| path.starts_with(start)) {
                 match self.is_configuration(&path) {
                     true => self.add(&path, Need::Optional),
+                    false if is_data => {}
                     false => self.nearby(&path, 2, |_| true),
                 }
             }
