@@ -6,8 +6,8 @@
 //! carries it out with the restore, the swap and the growth of this crate.
 //!
 //! Every run looks again, so a run after a killed one finishes the work. The [`journal`] keeps what
-//! was replaced, for [`undo`], and tells what the operator has corrected since. [`distribution`] and
-//! [`memberless`] serve the nodes whose data is not ours to place.
+//! was replaced, for [`undo`], and tells what the operator has corrected since. [`distribution`]
+//! and [`memberless`] serve the nodes whose data is not ours to place.
 
 mod addresses;
 mod agreement;

@@ -383,10 +383,16 @@ impl Run<'_> {
             );
         };
         let outcome = Box::pin(work(&progress)).await.map_err(|error| {
-            let earlier = if self.arguments.keeps_data { "an earlier --time" } else { "--files-at TIME" };
+            let earlier =
+                if self.arguments.keeps_data { "an earlier --time" } else { "--files-at TIME" };
             match describe(&error.into()) {
-                log if log.ends_with('\n') => anyhow!("{log}Correct the cause and run this again; your changes stay. For earlier files, give {earlier}. `holdfast undo` puts the node back"),
-                error => anyhow!("{error}. Run this again to go on, or `holdfast undo` to put the node back"),
+                log if log.ends_with('\n') => anyhow!(
+                    "{log}Correct the cause and run this again; your changes stay. For earlier \
+                     files, give {earlier}. `holdfast undo` puts the node back"
+                ),
+                error => anyhow!(
+                    "{error}. Run this again to go on, or `holdfast undo` to put the node back"
+                ),
             }
         })?;
         (self.report["outcome"], self.report["next_command"]) = (json!(outcome), Value::Null);

@@ -6,6 +6,7 @@ use crate::growth::check_growth;
 use holdfast_peers::{VERSIONS, program};
 use holdfast_tests::etcd::{BUNDLED, Cluster, Etcd, Options, free_ports};
 use holdfast_tests::site::{Login, Site};
+use holdfast_tests::workload::eventually;
 use holdfast_tests::{contents, seed};
 
 async fn backed_up(version: &str) -> (Etcd, Site) {
@@ -161,4 +162,18 @@ async fn hard_cases_restore_to_every_version() {
         assert_eq!(wanted.differences(&found), [""; 0], "{target}");
         assert!(contents::read(&etcd.client()).await.is_err(), "{target} needs no login");
     }
+}
+
+/// Its database has the member, but not the index of the entry that added it.
+#[tokio::test]
+#[ignore = "needs upstream's etcd"]
+async fn bundled_server_takes_over_a_member_that_has_written_no_key() {
+    let mut etcd = Etcd::start("3.4").await;
+    eventually(async || {
+        etcd.log().contains("enabled capabilities").then_some(()).ok_or("no cluster version")
+    })
+    .await;
+    etcd.stop().await;
+    etcd.boot_as(BUNDLED).await;
+    assert_eq!(write(&etcd.client(), [put("first", "1", 0)]).await, 2);
 }

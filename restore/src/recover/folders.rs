@@ -18,8 +18,8 @@ fn permissions(disk: &Disk, folder: &NodeFolder) -> [u32; 3] {
     [folder.mode, uid, gid]
 }
 
-/// The stored folders that the machine lacks. If the vault's files replace the machine's, also those
-/// that had a special owner or mode, except the system's own.
+/// The stored folders that the machine lacks. If the vault's files replace the machine's, also
+/// those that had a special owner or mode, except the system's own.
 pub(super) fn plan(disk: &Disk, stored: &NodeFiles, replaces: bool) -> Vec<NodeFolder> {
     let is_due = |folder: &&NodeFolder| {
         let Some(own) = inspect(disk, &folder.path) else { return true };

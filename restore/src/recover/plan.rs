@@ -311,7 +311,11 @@ impl Survey {
             && way != Way::Keep
             && way != Way::Join
         {
-            all.push("afterwards, run `holdfast recover --stop` and then `holdfast recover` on each API server's node, or restart the API servers: they cache the old data".to_owned());
+            all.push(
+                "afterwards, run `holdfast recover --stop` and then `holdfast recover` on each \
+                 API server's node, or restart the API servers: they cache the old data"
+                    .to_owned(),
+            );
         }
         let mut seen = BTreeSet::new();
         all.retain(|it| seen.insert(it.clone()));

@@ -48,7 +48,8 @@ pub struct Prepared {
     pub stored: Option<NodeFiles>,
     /// Whether the machine has a control plane of its own.
     pub is_installed: bool,
-    /// The time as of which the vault's files replace the machine's, if the operator has chosen one.
+    /// The time as of which the vault's files replace the machine's, if the operator has chosen
+    /// one.
     pub files_at_ms: Option<i64>,
     /// Whether the files were those of a node with another name.
     pub is_renamed: bool,
@@ -100,8 +101,8 @@ pub(super) fn choose<'n>(
 }
 
 impl Prepared {
-    /// Combines the disk with a node's stored files. It asks nothing but `disk`. `unfinished` is the
-    /// journal of a run that was interrupted.
+    /// Combines the disk with a node's stored files. It asks nothing but `disk`. `unfinished` is
+    /// the journal of a run that was interrupted.
     pub(super) fn combine(
         disk: Disk,
         host: &str,
@@ -170,7 +171,8 @@ impl Prepared {
             return Err(RecoverError::Unfit(format!("{new} cannot take the place of {old}")));
         }
         let is_absent = |old: &IpAddr| given(old).map_or(!is_local(*old), |new| new != *old);
-        // The machine's own files may have the new address already, beside stored ones with the old.
+        // The machine's own files may have the new address already, beside stored ones with the
+        // old.
         let (lost, stored) = (own.lost(is_absent), self.stored.as_ref().map(Addresses::of_stored));
         let stale = stored.unwrap_or_default().lost(is_absent);
         for old in own.all().into_iter().filter(|old| lost.contains(old) || stale.contains(old)) {

@@ -132,7 +132,8 @@ impl Coverage {
                 }
             }
         }
-        // A running API server does not notice a mistake in its file, but a recovered one does not start.
+        // A running API server does not notice a mistake in its file, but a recovered one does not
+        // start.
         if let Some(path) = layout.encryption_file()
             && let Some(fault) =
                 node.files.content(&path).and_then(|content| Providers::of(&content).fault())

@@ -114,8 +114,8 @@ async fn has_auth_changed(
     Ok((auth.enabled, auth.auth_revision) != (facts.auth_enabled, revision))
 }
 
-/// Whether the snapshot or the cluster has users or roles. Without `AuthStatus`, a new password does
-/// not show, so only their absence proves that nothing has changed.
+/// Whether the snapshot or the cluster has users or roles. Without `AuthStatus`, a new password
+/// does not show, so only their absence proves that nothing has changed.
 async fn has_accounts(member: &Member, facts: &Facts) -> Result<bool, ClientError> {
     if facts.user_count > 0 || facts.role_count > 0 {
         return Ok(true);

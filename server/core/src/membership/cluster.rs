@@ -21,7 +21,7 @@ use crate::ids;
 use crate::meta::ConfState;
 use crate::raftpb::ConfChange;
 use crate::v2store::V2Membership;
-use crate::versions::EtcdVersion;
+use crate::versions::{EtcdVersion, V3_5};
 
 /// The default maximum number of learners in a cluster.
 pub const MAX_LEARNERS: usize = 1;
@@ -167,6 +167,7 @@ impl Cluster {
         change: &ConfChange,
         scope: Scope,
     ) -> Result<ConfChangeOutcome, ClusterError> {
+        let scope = if self.is_stored_ahead(change) { Scope::Replayed } else { scope };
         let roster = if scope == Scope::Both { &self.stored } else { &self.replayed };
         let request = match MemberRequest::of(change) {
             // Upstream checks the id before it parses the context.
@@ -184,6 +185,17 @@ impl Cluster {
                 Ok(ConfChangeOutcome { for_raft: change.clone(), result: Ok(made), changes })
             }
         }
+    }
+
+    /// etcd 3.4 saves its consistent index only with a write of keys, so its database may contain a
+    /// change above that index. It judges changes by the replayed list.
+    fn is_stored_ahead(&self, change: &ConfChange) -> bool {
+        self.version.is_some_and(|version| version < V3_5)
+            && MemberRequest::of(change).is_ok_and(|request| {
+                [&self.stored, &self.replayed]
+                    .iter()
+                    .any(|roster| roster.check_request(&request, self.config.max_learners).is_err())
+            })
     }
 
     /// Checks whether a change would be accepted if it were applied now.
