@@ -388,7 +388,8 @@ impl Run<'_> {
             match describe(&error.into()) {
                 log if log.ends_with('\n') => anyhow!(
                     "{log}Correct the cause and run this again; your changes stay. For earlier \
-                     files, give {earlier}. `holdfast undo` puts the node back"
+                     files (see `holdfast files diff`), give {earlier}. \
+                     `holdfast undo` puts the node back"
                 ),
                 error => anyhow!(
                     "{error}. Run this again to go on, or `holdfast undo` to put the node back"

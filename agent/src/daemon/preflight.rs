@@ -111,6 +111,10 @@ fn node_files(wanted: &Wanted) -> Finding {
     if let Err(reason) = holdfast_vault::format::check_files(&node) {
         return Finding::fail(check, reason, "set controlPlane.node");
     }
+    if let Some(pattern) = wanted.exclude.iter().find(|path| path.contains(['*', '?'])) {
+        let detail = format!("{pattern} is no pattern, so it excludes nothing");
+        return Finding::warn(check, detail, "name each file or directory in controlPlane.exclude");
+    }
     if Layout::find(&FileSet::of(&node), &wanted.host).is_empty() {
         let advice = "in a container, mount the node's /etc/kubernetes and /var/lib/kubelet";
         return Finding::warn(check, "found no manifest or unit of a control plane", advice);

@@ -31,7 +31,8 @@ enum Failure {
     #[error(transparent)]
     Files(#[from] FilesError),
     #[error(
-        "{} is gone, so the vault keeps the last whole version. Put it back; if this is intended, run `holdfast files forget {node}`",
+        "{} is gone or unreadable, so the vault keeps the last whole version. \
+         Put it back; if this is intended, run `holdfast files forget {node}`",
         paths.join(", ")
     )]
     Lost { node: String, paths: Vec<String> },

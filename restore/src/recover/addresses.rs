@@ -64,12 +64,15 @@ fn parse(words: impl Iterator<Item = String>) -> Vec<IpAddr> {
 }
 
 /// Whether kube-vip or keepalived moves an address between nodes.
-fn is_virtual(files: &dyn Files, layout: &Layout, address: IpAddr) -> bool {
+pub(super) fn is_virtual(files: &dyn Files, layout: &Layout, address: IpAddr) -> bool {
     let names_it = |text: &str| replace_word(text, &address.to_string(), "") != text;
     let pods = layout.pods.iter().filter(|(_, command)| command.image.contains("kube-vip"));
-    let keepalived = files.text(KEEPALIVED).unwrap_or_default();
-    let mut blocks =
-        keepalived.split("virtual_ipaddress").skip(1).filter_map(|rest| rest.split('}').next());
+    let paths = layout.balancers.iter().flat_map(|service| &service.paths).map(String::as_str);
+    let keepalived = Vec::from_iter(paths.chain([KEEPALIVED]).filter_map(|path| files.text(path)));
+    let mut blocks = keepalived
+        .iter()
+        .flat_map(|text| text.split("virtual_ipaddress").skip(1))
+        .filter_map(|rest| rest.split('}').next());
     // For BGP, kube-vip names the node's own address too.
     let in_pod =
         |text: &str| text.split("name:").any(|entry| !entry.contains("bgp_") && names_it(entry));

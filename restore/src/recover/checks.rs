@@ -8,7 +8,8 @@ use std::path::Path;
 use holdfast_core::versions::EtcdVersion;
 
 use super::RecoverError;
-use super::addresses::{addresses, is_local};
+use super::addresses::{addresses, is_local, is_virtual};
+use super::journal::destination;
 use super::kubeadm::{ADMIN, runtime_socket};
 use super::obstacles::{Obstacle, obstacles};
 use super::prepare::Prepared;
@@ -49,8 +50,14 @@ impl Checks {
             checks.kubelet(node, &kubelet.command).await;
             checks.endpoint(node);
         }
-        if let Some(etcd) = &layout.etcd {
-            checks.etcd_program(etcd).await;
+        match &layout.etcd {
+            // Asking it for a version could start etcd.
+            Some(etcd) if etcd.is_wrapped(&node.files) => checks.warnings.push(format!(
+                "{} starts etcd, and what it sets is not known: check the plan's data directory",
+                etcd.command.program
+            )),
+            Some(etcd) => checks.etcd_program(etcd).await,
+            None => {}
         }
         checks.files(node, now_ms);
         if layout.server.is_none() {
@@ -99,6 +106,7 @@ impl Checks {
                  address: change `server` in /etc/kubernetes/kubelet.conf on each"
                     .to_owned(),
             ),
+            [only] if is_virtual(&node.files, &node.layout(), *only) => None,
             _ if found.iter().copied().any(is_local) => None,
             _ => Some(format!(
                 "the control-plane endpoint {host} leads to {list}, which is not this machine; that \
@@ -143,6 +151,17 @@ impl Checks {
                 Obstacle::Fault(text) => self.problems.push(text),
             }
         }
+        let is_link = |path: &&String| {
+            destination(&node.files.disk, path).is_ok_and(|real| real.is_symlink())
+        };
+        self.warnings.extend(
+            node.files
+                .writes
+                .0
+                .keys()
+                .filter(is_link)
+                .map(|path| format!("the link {path} becomes a plain file")),
+        );
         self.problems.extend(super::folders::absent_mounts(node));
     }
 

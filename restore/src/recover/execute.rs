@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::decide::{Other, Way, has_other_data, shares_url};
 use super::journal::Swaps;
 use super::plan::Recovery;
-use super::probe::host_and_port;
+use super::probe::{connection, host_and_port};
 use super::services::wait_for;
 use super::steps::{START, Steps, write_files};
 use super::{RecoverError, agreement, failed, local};
@@ -138,14 +138,16 @@ impl Run<'_> {
     }
 
     fn client(&self, endpoints: Vec<String>) -> ClientConfig {
-        ClientConfig { endpoints, ..self.recovery.survey.login.clone() }
+        let mut config = ClientConfig { endpoints, ..self.recovery.survey.login.clone() };
+        config.tls.take_if(|_| config.endpoints.iter().all(|url| url.starts_with("http:")));
+        config
     }
 
     /// Returns whether the member serves.
     async fn start_etcd(&mut self) -> Result<bool, RecoverError> {
         let (decision, survey) = (&self.recovery.decision, &self.recovery.survey);
         let (way, is_alone) = (decision.way, survey.situation.is_placed);
-        let mut local = self.client(vec![survey.local_url()]);
+        let mut local = connection(&survey.login, &survey.local_url());
         local.request_timeout = Duration::from_secs(2);
         if way == Way::Join {
             self.join().await?;

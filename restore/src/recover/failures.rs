@@ -120,7 +120,8 @@ impl<'a> Watch<'a> {
                 run(&["systemctl", "show", "--property=ActiveState,SubState,NRestarts", unit])
                     .await;
             if unit_fails(&shown.unwrap_or_default(), is_overdue(started)) {
-                let log = excerpt(journal(unit, started).await.lines());
+                let log =
+                    excerpt(journal(unit, started).await.lines().filter(|line| !is_routine(line)));
                 return Err(RecoverError::Failing {
                     what: format!("{unit}.service"),
                     source_of_log: format!("journalctl -u {unit}"),
@@ -181,6 +182,19 @@ fn is_overdue(since: SystemTime) -> bool {
 fn unit_fails(shown: &str, is_overdue: bool) -> bool {
     let has = |property| shown.lines().any(|line| line == property);
     has("ActiveState=failed") || has("SubState=auto-restart") && (is_overdue || !has("NRestarts=0"))
+}
+
+/// What systemd says at every restart.
+fn is_routine(line: &str) -> bool {
+    let starts = ["Starting ", "Started ", "Stopping ", "Stopped ", "Failed to start "];
+    let parts = [
+        ": Scheduled restart",
+        ": Start request repeated",
+        ": Failed with result 'exit-code'",
+        ": Consumed ",
+    ];
+    starts.iter().any(|start| line.starts_with(start)) && line.ends_with('.')
+        || parts.iter().any(|part| line.contains(part))
 }
 
 async fn journal(unit: &str, since: SystemTime) -> String {

@@ -371,7 +371,11 @@ fn replace(
     make: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
-    let new = folder.join(".holdfast-new");
+    // Other machines may write to the same folder, such as their recovery sheets.
+    let writer =
+        [path.as_os_str().as_encoded_bytes(), rustix::system::uname().nodename().to_bytes()]
+            .concat();
+    let new = folder.join(format!(".holdfast-new-{}", hex(&sha256(&writer)[..8])));
     make_folders(folder, folder_mode)?;
     DurableOps.remove_file(&new)?;
     make(&new)?;
@@ -394,6 +398,15 @@ pub(super) fn make_folders(folder: &Path, mode: u32) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::node::control_plane::files::private_file;
+
+    #[test]
+    fn writers_in_one_folder_do_not_swap_their_contents() {
+        let folder = tempfile::tempdir().unwrap();
+        let [one, two] = ["one", "two"].map(|name| folder.path().join(name));
+        let meanwhile = || replace(&two, 0o755, |new| fs::write(new, "2"));
+        replace(&one, 0o755, |new| fs::write(new, "1").and_then(|()| meanwhile())).unwrap();
+        assert_eq!([one, two].map(|path| fs::read_to_string(path).unwrap()), ["1", "2"]);
+    }
 
     #[test]
     fn the_first_originals_come_back_and_no_link_is_followed() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
-use holdfast_api::client::{Client, ClientConfig};
+use holdfast_api::client::Client;
 use holdfast_core::disk::free_bytes;
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{HighWater, NodeFiles};
@@ -16,6 +16,7 @@ use super::decide::{Decision, Seen, Way};
 use super::installation::Agent;
 use super::journal::destination;
 use super::prepare::Prepared;
+use super::probe::connection;
 use super::services::{Services, processes};
 use super::survey::Survey;
 use super::{RecoverError, agreement, failed, file, survivor};
@@ -184,7 +185,7 @@ impl Survey {
 
     /// A cluster with an alarm answers reads, and refuses every write. A restart does not help.
     pub(super) async fn alarm(&self, url: String) -> Option<String> {
-        let config = ClientConfig { endpoints: vec![url], ..self.login.clone() };
+        let config = connection(&self.login, &url);
         let errors = Client::lazy(config).ok()?.members()[0].status().await.ok()?.errors;
         let alarm = errors.iter().find(|it| it.contains("alarm:"))?.trim();
         Some(format!(
@@ -313,7 +314,7 @@ impl Survey {
         {
             all.push(
                 "afterwards, run `holdfast recover --stop` and then `holdfast recover` on each \
-                 API server's node, or restart the API servers: they cache the old data"
+                 API server that has kept running: it caches the old data"
                     .to_owned(),
             );
         }
@@ -342,6 +343,7 @@ impl Prepared {
         let api = async {
             let Some(api) = ApiServer::of(self).ok()? else { return Some(()) };
             api.lists_pods().await.and(api.reads_secrets().await).ok()?;
+            api.answers_at_endpoint().await.ok()?;
             api.hears_kubelet(&self.name, now_ms).await.then_some(())
         };
         let is_down = |name: &&str| {
@@ -376,7 +378,7 @@ impl Prepared {
         let stopped =
             Vec::from_iter(stopped.iter().filter(|part| part.0).map(|part| part.1)).join(", ");
         let balancers = layout.balancers.iter().map(|service| service.unit.as_str());
-        let started = Vec::from_iter(balancers.chain(services.units())).join(" and ");
+        let started = Vec::from_iter(balancers.chain(services.units())).join(", ");
         let wait = if layout.etcd.is_some() { ", and wait until etcd serves" } else { "" };
         let before = [
             (!images.is_empty()).then(|| format!("download {images}")),

@@ -153,8 +153,24 @@ impl Prepared {
         let services = layout.services().into_iter().chain(layout.balancers.clone());
         let settings = services
             .flat_map(|service| service.paths.into_iter().chain(service.command.file("config")));
+        let mounted = layout
+            .pods
+            .iter()
+            .flat_map(|(_, command)| &command.mounts)
+            .filter_map(|(_, source)| source.to_str());
+        let mounted = mounted
+            .filter(|path| {
+                ["/keepalived.conf", "/haproxy.cfg"].iter().any(|name| path.ends_with(name))
+            })
+            .map(str::to_owned);
         let agent = self.stored.iter().map(|stored| stored.agent_config.clone());
-        self.files.entries(&layout.manifests).into_iter().chain(settings).chain(agent).collect()
+        self.files
+            .entries(&layout.manifests)
+            .into_iter()
+            .chain(settings)
+            .chain(agent)
+            .chain(mounted)
+            .collect()
     }
 
     /// Puts this machine's address and name in the place of the old ones.

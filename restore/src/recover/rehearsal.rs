@@ -127,6 +127,7 @@ impl Coverage {
                     self.lacks("new certificates from your external CA".to_owned(), true);
                 }
                 Obstacle::Missing(path, _) => self.lacks(format!("{path} of {name}"), false),
+                Obstacle::Fault(_) if has_excluded_settings(stored) => {}
                 Obstacle::Fault(text) => {
                     self.lacks(format!("a correction on {name} ({text})"), false);
                 }
@@ -142,6 +143,12 @@ impl Coverage {
         }
         if layout.api_server().is_some_and(|pod| pod.flag("etcd-servers-overrides").is_some()) {
             self.lacks("the second etcd in --etcd-servers-overrides".to_owned(), true);
+        }
+        if let Some(etcd) = layout.etcd.as_ref().filter(|etcd| etcd.is_wrapped(&node.files)) {
+            self.lacks(
+                format!("whatever {} on {name} reads before it starts etcd", etcd.command.program),
+                true,
+            );
         }
         self.expiring.extend(expiring(stored, &layout, now_ms));
     }
@@ -191,7 +198,10 @@ impl Coverage {
                 is_excluded(&manifest),
             );
         } else if is_unknown {
-            self.lacks(format!("the unit or the manifest of etcd{why}"), false);
+            self.lacks(
+                format!("the unit or the manifest of etcd{why}"),
+                all.iter().any(|(node, _)| has_excluded_settings(node)),
+            );
         }
         let uses_vault_key = |(node, layout): &Stored<'_>| {
             node.omitted.iter().any(|file| {
@@ -205,6 +215,15 @@ impl Coverage {
             self.lacking_keys.push(id.clone());
         }
     }
+}
+
+/// No stored file tells of such a file, and what it sets is not known.
+fn has_excluded_settings(node: &NodeFiles) -> bool {
+    let (files, layout) = (FileSet::of(node), Layout::of(node));
+    let (named, settings) = (Needs::of(&files, &layout).paths, layout.services());
+    node.excluded.iter().any(|path| {
+        !named.contains_key(path) || settings.iter().any(|service| service.paths.contains(path))
+    })
 }
 
 fn expiring(node: &NodeFiles, layout: &Layout, now_ms: i64) -> Vec<Expiry> {

@@ -152,8 +152,13 @@ impl<'a> Steps<'a> {
         let (disk, present, displaced) =
             (&node.files.disk, Services::of(&node.present_layout()), node.displaced_unit());
         let mut balancers = node.layout().balancers;
+        let is_endpoint_down = match ApiServer::of(node) {
+            Ok(Some(api)) if !balancers.is_empty() => api.answers_at_endpoint().await.is_err(),
+            _ => false,
+        };
         balancers.retain(|service| {
-            !disk.runs_unit(&service.unit)
+            is_endpoint_down
+                || !disk.runs_unit(&service.unit)
                 || node.files.changed().any(|path| service.paths.contains(path))
         });
         self.balancers = balancers.into_iter().map(|service| service.unit).collect();

@@ -177,3 +177,17 @@ fn no_recovery_is_promised_for_an_old_etcd_or_a_container() {
             .contains("layout is unknown")
     );
 }
+
+#[test]
+fn no_recovery_is_promised_if_a_script_starts_etcd() {
+    let unit = UNIT.1.replace("/usr/bin/etcd", "/opt/start");
+    let current =
+        vec![collected(&[(UNIT.0, &unit), (SETTINGS, CONFIGURED), ("/opt/start", "#!/bin/sh")])];
+    let found = Coverage::judge(
+        &StoredNodes { current, unreadable: Vec::new() },
+        &Facts::default(),
+        &[],
+        0,
+    );
+    assert!(!found.recoverable && found.not_covered.concat().contains("/opt/start"), "{found:?}");
+}

@@ -76,12 +76,23 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
         Output::Json => {
             println!("{:#}", json!({"node": old.node, "taken_ms": old.taken_ms, "changes": found}));
         }
-        Output::Table => print(old, &side, &found)?,
+        Output::Table => {
+            if arguments.node.is_none()
+                && !found.is_empty()
+                && changes(newest, now, false).is_empty()
+            {
+                outln!(
+                    "This machine's files were last changed at {}.",
+                    text::time(newest.taken_ms)
+                );
+            }
+            print(old, &side, &found);
+        }
     }
     Ok(u8::from(!unreadable.is_empty()).into())
 }
 
-fn print(old: &NodeFiles, side: &str, found: &[Change]) -> anyhow::Result<()> {
+fn print(old: &NodeFiles, side: &str, found: &[Change]) {
     outln!("The files of {} from {} (-), and {side} (+)", old.node, text::time(old.taken_ms));
     for Change { path, kind, permissions, diff } in found {
         println!("\n{kind} {path}");
@@ -93,13 +104,12 @@ fn print(old: &NodeFiles, side: &str, found: &[Change]) -> anyhow::Result<()> {
             diff.as_deref().unwrap_or("(may hold secrets; --show-secrets prints its lines)\n")
         );
     }
-    let time = jiff::Timestamp::from_millisecond(old.taken_ms)?;
+    let time = text::time(old.taken_ms);
     match found {
         [] => outln!("Nothing differs."),
         _ => outln!(
-            "\nTo put that version back, run on {}:\n  holdfast files restore --time {time}",
+            "\nIf the earlier version (-) is right, run on {}:\n  holdfast files restore --time '{time}'",
             old.node
         ),
     }
-    Ok(())
 }

@@ -33,14 +33,7 @@ pub(super) fn write(
     );
     let keys = config.vault.encryption_config.as_deref().map(absolute);
     let keys = keys.and_then(|path| disk.text(&path)).context("cannot read the key file")?;
-    if disk.has(path) {
-        let is_current =
-            disk.text(path).is_some_and(|it| it.contains(&print) && it.ends_with(&*keys));
-        ensure!(
-            is_current,
-            "{path} is not the sheet of this vault and its keys: give another --sheet"
-        );
-    } else {
+    if !disk.has(path) {
         let head = format!(
             "Holdfast recovery sheet, {}. Whoever has it and can read the store owns the cluster.\n{facts}",
             text::time(now_ms)
@@ -52,6 +45,8 @@ pub(super) fn write(
             &journal::destination(&disk, path)?,
         )?;
     }
+    let is_current = disk.text(path).is_some_and(|it| it.contains(&print) && it.ends_with(&*keys));
+    ensure!(is_current, "{path} is not the sheet of this vault and its keys: give another --sheet");
     Ok(format!(
         "The recovery sheet is {path}. It has the key, without which nothing can be restored.\n\
          MOVE IT OFF THE CLUSTER, and keep credentials of the store with it.\n{facts}"

@@ -14,7 +14,7 @@ use super::needs::{Need, Needs};
 use super::unit::is_packaged;
 
 /// The words in the name of a setting whose value is not shown.
-const SECRET_WORDS: [&str; 7] = ["secret", "token", "pass", "key", "credential", "auth", "value"];
+const SECRET_WORDS: [&str; 7] = ["secret", "token", "pass", "key", "credential", "bearer", "value"];
 
 /// A file that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -38,10 +38,10 @@ fn permissions(file: &NodeFile) -> String {
 pub(crate) fn is_printable(name: &str, value: &str) -> bool {
     let (name, value) = (name.to_lowercase(), value.trim_matches([' ', '"', '\'', '\r', '\n']));
     let is_path = value.starts_with('/') && (value.contains('.') || name.ends_with("file"));
-    let is_public = ["authorization-mode", "cluster-token"]
-        .iter()
-        .any(|end| name.replace('_', "-").ends_with(end));
-    let has_login = value.contains("://") && value.contains('@');
+    let is_public = name.replace('_', "-").ends_with("cluster-token");
+    let has_login = value.contains("://") && value.contains('@')
+        || (name.ends_with("user") || name == "-u") && value.contains(':')
+        || name.ends_with("authorization");
     !has_login
         && (is_path
             || is_public

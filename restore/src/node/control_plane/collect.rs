@@ -170,7 +170,13 @@ impl Collector<'_> {
     }
 
     fn file(&mut self, path: &str, need: Need) {
-        if is_below(path, &self.wanted.exclude) {
+        // A link may give the file another name.
+        let locate = |path: &str| self.wanted.disk.locate(path).ok();
+        let mut real =
+            self.wanted.exclude.iter().filter_map(|folder| locate(folder).zip(locate(path)));
+        if is_below(path, &self.wanted.exclude)
+            || real.any(|(folder, file)| file.starts_with(folder))
+        {
             return self.excluded.extend((need >= Need::Signing).then(|| path.to_owned()));
         }
         let is_for_reference = need == Need::Reference || is_packaged(path) && need != Need::Listed;

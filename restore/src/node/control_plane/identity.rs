@@ -69,6 +69,8 @@ pub fn lost_files(old: &NodeFiles, new: &NodeFiles, exclude: &[String]) -> Vec<S
         KUBERNETES.iter().any(|name| command.runs(name) && is.pod(name).is_none())
     });
     needed.extend(pods.map(|(path, _)| path.clone()));
-    needed.retain(|path| !is_below(path, exclude));
+    needed.retain(|path| !is_below(path, exclude) && !new.excluded.contains(path));
+    needed.sort();
+    needed.dedup();
     needed
 }

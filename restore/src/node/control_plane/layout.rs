@@ -103,6 +103,23 @@ impl Service {
     }
 }
 
+/// A balancer's configuration, its `conf.d`, and what it names as in `include more/*.conf`.
+fn with_includes(files: &dyn Files, main: String) -> Vec<String> {
+    let text = files.text(&main).unwrap_or_default();
+    let named = text
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("include")?.split_whitespace().next_back());
+    let matching = |pattern: &str| {
+        let pattern = resolve(&main, pattern);
+        let (start, end) = pattern.split_once('*').unwrap_or((&pattern, &pattern));
+        let mut paths = files.entries(&resolve(&pattern, "."));
+        paths.retain(|path| path.starts_with(start) && path.ends_with(end));
+        paths
+    };
+    let included = Vec::from_iter(named.chain(["conf.d/*.cfg"]).flat_map(matching));
+    [vec![main], included].concat()
+}
+
 /// The host name of a stored node.
 pub(crate) fn host_of(node: &NodeFiles) -> &str {
     if node.host.is_empty() { &node.node } else { &node.host }
@@ -156,9 +173,8 @@ impl Layout {
             let is_used = has_api_server && (files.runs_unit(name) || is_enabled(files, name));
             let mut service = Service::of(Unit::find(files, name, host).filter(|_| is_used)?);
             let named = ["f", "use-file"].iter().find_map(|flag| service.command.file(flag));
-            service
-                .paths
-                .push(named.filter(|path| files.has(path)).unwrap_or((*config).to_owned()));
+            let main = named.filter(|path| files.has(path)).unwrap_or((*config).to_owned());
+            service.paths.extend(with_includes(files, main));
             Some(service)
         };
         Layout {
@@ -287,6 +303,14 @@ impl Etcd {
         };
         let all = names.iter().rev().map(String::as_str).chain([BUNDLED]).filter_map(ranked);
         all.max_by_key(|(rank, _)| *rank).map(|(_, etcd)| etcd)
+    }
+
+    /// Whether a script or a shell starts it, which may set what its unit does not show.
+    pub(crate) fn is_wrapped(&self, files: &dyn Files) -> bool {
+        let is_script =
+            files.content(&self.command.program).is_some_and(|content| content.starts_with(b"#!"));
+        self.unit.is_some()
+            && (is_script || ["sh", "bash"].iter().any(|shell| self.command.runs(shell)))
     }
 
     /// False for the etcd of a new package, which has only the default URLs on localhost.

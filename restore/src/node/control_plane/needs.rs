@@ -160,6 +160,7 @@ impl<'a> Needs<'a> {
         }
         for service in &layout.balancers {
             needs.program(&service.paths, &service.command, Need::Auxiliary);
+            service.paths.iter().for_each(|path| needs.named_by_balancer(path, &service.command));
             needs.nearby(&format!("/etc/{}", service.unit), 2, |_| true);
         }
         if layout.kubelet.is_some() {
@@ -328,6 +329,33 @@ impl<'a> Needs<'a> {
                     );
                 }
             }
+        }
+    }
+
+    /// The configurations of haproxy and keepalived are lines of keywords and values.
+    fn named_by_balancer(&mut self, path: &str, command: &Command) {
+        let text = self.files.text(path).unwrap_or_default();
+        let lines = text.lines().filter_map(|line| line.split(['#', '!']).next());
+        let words = Vec::from_iter(
+            lines.flat_map(str::split_whitespace).map(|word| word.trim_matches(['"', '\''])),
+        );
+        for pair in words.windows(2) {
+            let base = match pair[0] {
+                "crt" | "crt-list" => "crt-base",
+                "ca-file" | "crl-file" => "ca-base",
+                _ => {
+                    on_host(command, pair[1]).iter().for_each(|path| self.script(path));
+                    continue;
+                }
+            };
+            let folder = words.windows(2).find(|pair| pair[0] == base).map_or("", |pair| pair[1]);
+            let named = on_host(command, &Path::new(folder).join(pair[1]).to_string_lossy());
+            let is_public =
+                |path: &String| path.ends_with("/ca-certificates.crt") || path.contains(['@', '$']);
+            named
+                .iter()
+                .filter(|path| !is_public(path))
+                .for_each(|path| self.tree(path, Need::Auxiliary, 1));
         }
     }
 

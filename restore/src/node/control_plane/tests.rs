@@ -36,7 +36,7 @@ impl Machine {
             host: "CP1".to_owned(),
             node: None,
             paths: Vec::new(),
-            exclude: Vec::new(),
+            exclude: vec!["/excluded".to_owned()],
             agent_files: vec!["/agent/agent.yaml".to_owned()],
             key_file: Vec::new().into(),
             credentials: ["store-secret", "[default]\naws_secret_access_key = of/the+profile"]
@@ -146,7 +146,7 @@ fn a_diff_shows_settings_and_hides_secrets() {
             ("/var/lib/rancher/k3s/server/token", token),
         ])
     };
-    let config = "token: hush\netcd-s3-secret-key: /hush\nserver: https://user:hush@host\ntoken-file: /etc/token\n";
+    let config = "user: root:hush\ntoken: hush\netcd-s3-secret-key: /hush\nserver: https://user:hush@host\ntoken-file: /etc/token\n";
     let (old, new) =
         (node("--debug", "", "hush1"), FileSet::of(&node("--typo=1", config, "hush2")));
     let shown = format!("{:?}", changes(&old, &new, false));
@@ -156,4 +156,13 @@ fn a_diff_shows_settings_and_hides_secrets() {
     );
     assert!(format!("{:?}", changes(&old, &new, true)).contains("+hush2"));
     assert_eq!(changes(&old, &FileSet::of(&old), false), []);
+}
+
+#[test]
+fn an_excluded_file_is_not_stored_through_a_link() {
+    let unit = ("/etc/systemd/system/etcd.service", "ExecStart=etcd --key-file=/etc/tls/key");
+    let machine = Machine::with(&[unit, ("/excluded/key", "")]);
+    std::os::unix::fs::symlink("/excluded", machine.path("/etc/tls")).unwrap();
+    let node = machine.collect();
+    assert_eq!((paths(&node), node.excluded.concat()), (vec![unit.0], "/etc/tls/key".to_owned()));
 }

@@ -99,7 +99,7 @@ impl Unit {
             paths.push(path);
         }
         let expanded = words(&command).iter().flat_map(|word| unit.expand(word)).collect();
-        Some(Unit { paths, words: expanded, ..unit })
+        Some(Unit { paths, words: without_shell(expanded), ..unit })
     }
 
     /// What it starts.
@@ -123,6 +123,21 @@ impl Unit {
     }
 }
 
+/// The command of etcd in one such as RHEL's `bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd …"`. Flags
+/// that only the shell can complete stay unknown.
+fn without_shell(command: Vec<String>) -> Vec<String> {
+    let mut inner = match &command[..] {
+        [shell, flag, script] if shell.ends_with("sh") && flag == "-c" => words(script),
+        _ => return command,
+    };
+    let is_setup = |word: &String| word == "exec" || word.contains('=');
+    inner.drain(..inner.iter().take_while(|word| is_setup(word)).count());
+    if inner.iter().any(|word| word.contains(['$', '`'])) {
+        inner.truncate(1);
+    }
+    if inner.first().is_some_and(|program| program.ends_with("etcd")) { inner } else { command }
+}
+
 /// The settings in a unit's file, with continued lines joined.
 pub(super) fn lines(text: &str) -> Vec<(String, String)> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
@@ -134,8 +149,12 @@ pub(super) fn lines(text: &str) -> Vec<(String, String)> {
 /// Splits at spaces outside of quotes, and removes the quotes.
 fn words(text: &str) -> Vec<String> {
     let (mut words, mut quote) = (vec![String::new()], None);
-    for letter in text.chars() {
+    let mut letters = text.chars().peekable();
+    while let Some(letter) = letters.next() {
         match (letter, quote) {
+            ('\\', _) if letters.peek() == Some(&'"') => {
+                words.last_mut().into_iter().for_each(|word| word.extend(letters.next()))
+            }
             ('"' | '\'', None) => quote = Some(letter),
             _ if quote == Some(letter) => quote = None,
             (_, None) if letter.is_whitespace() => words.push(String::new()),
