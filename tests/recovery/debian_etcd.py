@@ -44,12 +44,14 @@ def install_package(node):
 
 def configure(node):
     address = ADDRESSES[node]
+    # Some installers add a port without TLS for local clients.
+    plain = ",http://127.0.0.1:2378" * (node == "e3")
     on(node, f"""systemctl stop etcd; rm -r /var/lib/etcd/default
         install -d -o etcd -g etcd -m 700 {PKI}
         install -o etcd -g etcd -m 600 /shared/issued/{{ca,{node},{node}-key}}.pem {PKI}""")
     # The member's name and its data directory stand in the package's unit.
     write_file(node, "/etc/default/etcd", f"""
-        ETCD_LISTEN_CLIENT_URLS="https://{address}:2379,https://127.0.0.1:2379"
+        ETCD_LISTEN_CLIENT_URLS="https://{address}:2379,https://127.0.0.1:2379{plain}"
         ETCD_ADVERTISE_CLIENT_URLS="https://{address}:2379"
         ETCD_LISTEN_PEER_URLS="https://{address}:2380"
         ETCD_INITIAL_ADVERTISE_PEER_URLS="https://{address}:2380"

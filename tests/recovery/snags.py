@@ -51,6 +51,16 @@ def mistyped_drop_in():
     expect_keys("first", "second")
 
 
+def hidden_data_directory():
+    """A script overrides the directory in the unit's settings."""
+    write_file(NODE, "/opt/start", "#!/bin/sh\nETCD_DATA_DIR=/data/private/etcd exec etcd\n")
+    write_file(NODE, DROP_IN, "[Service]\nExecStart=\nExecStart=/opt/start --data-dir /var/lib/etcd/unused\n")
+    on(NODE, "chmod +x /opt/start")
+    expect_in(recover(NODE, "--revision 2", 1)["error"], "does not use /var/lib/etcd/unused")
+    on(NODE, f"rm {DROP_IN}; holdfast undo --yes")
+    expect_keys("first", "second")
+
+
 def new_machine():
     """It has another address, can bind every address, and lacks a disk. The stored settings have a mistake."""
     on(NODE, f"echo ETCD_QUOTA_BACKEND_BYTES=8GB >>{SETTINGS}")
@@ -91,6 +101,7 @@ def bundled_server():
 def snags():
     create()
     mistyped_drop_in()
+    hidden_data_directory()
     new_machine()
     bundled_server()
     wait_until_protected([NODE])

@@ -32,7 +32,8 @@ enum Failure {
     Files(#[from] FilesError),
     #[error(
         "{} is gone or unreadable, so the vault keeps the last whole version. \
-         Put it back; if this is intended, run `holdfast files forget {node}`",
+         Put it back \
+         (see `holdfast files diff`); if this is intended, run `holdfast files forget {node}`",
         paths.join(", ")
     )]
     Lost { node: String, paths: Vec<String> },

@@ -11,7 +11,7 @@ use super::RecoverError;
 use super::addresses::{addresses, is_local, is_virtual};
 use super::journal::destination;
 use super::kubeadm::{ADMIN, runtime_socket};
-use super::obstacles::{Obstacle, obstacles};
+use super::obstacles::{Obstacle, invalid_files, obstacles};
 use super::prepare::Prepared;
 use super::probe::host_and_port;
 use super::services::{Services, installed, processes, run};
@@ -101,12 +101,12 @@ impl Checks {
         let list = Vec::from_iter(found.iter().map(ToString::to_string)).join(", ");
         self.warnings.extend(match &found[..] {
             [] => Some(format!("the control-plane endpoint {host} does not resolve here")),
+            [only] if is_virtual(&node.files, &node.layout(), *only) => None,
             [only] if is_local(*only) && !node.old_addresses.is_empty() && host == list => Some(
                 "the cluster has no control-plane endpoint, so its workers still call the old \
                  address: change `server` in /etc/kubernetes/kubelet.conf on each"
                     .to_owned(),
             ),
-            [only] if is_virtual(&node.files, &node.layout(), *only) => None,
             _ if found.iter().copied().any(is_local) => None,
             _ => Some(format!(
                 "the control-plane endpoint {host} leads to {list}, which is not this machine; that \
@@ -151,6 +151,9 @@ impl Checks {
                 Obstacle::Fault(text) => self.problems.push(text),
             }
         }
+        self.warnings.extend(invalid_files(node).into_iter().map(|(path, fault)| {
+            format!("the node will not start until {path} is corrected: {fault}")
+        }));
         let is_link = |path: &&String| {
             destination(&node.files.disk, path).is_ok_and(|real| real.is_symlink())
         };

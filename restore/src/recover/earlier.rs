@@ -143,7 +143,8 @@ impl Node {
             return Ok(());
         }
         Err(RecoverError::Unfit(format!(
-            "the files from {} do not fit the data: {}. `holdfast recover --time TIME --files-at TIME` takes both back, and loses the later writes{}",
+            "the files from {} do not fit the data: {}. Try the files of another time. If none fit, \
+             `holdfast recover --time TIME --files-at TIME` takes both back, and loses the later writes{}",
             text::time(old.taken_ms),
             faults.join("; "),
             downgrade.map(|text| format!("; first {text}")).unwrap_or_default()

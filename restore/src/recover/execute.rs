@@ -88,13 +88,17 @@ impl Run<'_> {
         let (way, place) = (decision.way, survey.place.clone());
         if way != Way::Keep {
             let now = Swaps::of(&place)?;
+            if self.steps.journal.data_dir.as_ref().is_some_and(|dir| *dir != place.data_dir) {
+                // The operator has corrected it, and the earlier swaps are another directory's.
+                self.steps.journal.swaps = None;
+            }
             let first = self.steps.journal.swaps.take().map_or(now.clone(), |it| it.0);
             self.steps.journal.swaps = Some((first, now));
             self.steps.journal.way = Some((way, plan.revision));
             self.steps.journal.has_moment = survey.request.has_moment;
             self.steps.journal.differing.clear();
+            self.steps.journal.data_dir = Some(place.data_dir.clone());
         }
-        self.steps.journal.data_dir = Some(place.data_dir.clone());
         let Recovery { survey, restarts_etcd, .. } = &mut self.recovery;
         self.steps
             .replace_files(&mut survey.node.prepared, survey.agent.as_ref(), *restarts_etcd)
@@ -177,6 +181,7 @@ impl Run<'_> {
         match self.steps.watch.during(served).await? {
             Ok(None) => Err(RecoverError::Unfit(OTHER_PASSWORD.to_owned())),
             Ok(Some(members)) => {
+                self.check_data_is_served().await?;
                 let known = self.recovery.survey.situation.others.iter().map(|it| it.name.clone());
                 self.steps.outcome.remaining =
                     known.filter(|name| members.iter().all(|it| it.name != *name)).collect();
@@ -197,6 +202,22 @@ impl Run<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// A setting that is not known here may give etcd another directory. A server locks its
+    /// database.
+    async fn check_data_is_served(&self) -> Result<(), RecoverError> {
+        let place = &self.recovery.survey.place;
+        if self.steps.journal.way.is_none() || place.check_not_running().is_err() {
+            return Ok(());
+        }
+        self.steps.services.stop(true).await?;
+        Err(RecoverError::Unfit(format!(
+            "etcd does not use {}, where the data was put, so it is stopped again. Name its real \
+             data directory in {}",
+            place.data_dir.display(),
+            self.recovery.survey.etcd.paths.join(" or ")
+        )))
     }
 
     /// For a member that has started on its own data, and does not serve.

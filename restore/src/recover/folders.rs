@@ -76,7 +76,12 @@ pub(super) fn make(node: &mut Prepared, journal: &mut Journal) -> Result<(), Rec
         if !folder.link.is_empty() {
             let to = destination(disk, &folder.path)?;
             journal.protect(std::slice::from_ref(&to))?;
-            journal::link(&folder.link, &to)?;
+            // For the `StateDirectory` of a `DynamicUser`, systemd accepts only a relative link.
+            let of_systemd = folder
+                .link
+                .strip_prefix("/var/lib/")
+                .filter(|rest| folder.path == rest.replacen("private/", "/var/lib/", 1));
+            journal::link(of_systemd.unwrap_or(&folder.link), &to)?;
             continue;
         }
         let real = locate_trusted(disk, &folder.path).map_err(cannot("create", &folder.path))?;

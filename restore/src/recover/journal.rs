@@ -16,6 +16,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use holdfast_kube::encryption::keys_in;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::{hex, is_plain_path};
 use holdfast_vault::proto::NodeFile;
@@ -185,6 +186,28 @@ impl Journal {
         let changed =
             self.digests.iter().filter(|(path, left)| digest(disk, path).as_ref() != Some(left));
         changed.map(|(path, _)| path.clone()).collect()
+    }
+
+    /// The files that an undo puts back, and that were changed after the run.
+    pub(super) fn edited(&self, disk: &Disk) -> Vec<(String, PathBuf)> {
+        let located = self
+            .corrected(disk)
+            .into_iter()
+            .filter_map(|path| Some(path.clone()).zip(destination(disk, &path).ok()));
+        located
+            .filter(|(_, real)| self.state != State::Undoing && self.files.contains_key(real))
+            .collect()
+    }
+
+    /// If the data stays, it may need keys that were added after the run. Takes the files with such
+    /// keys out of the undo, and returns them.
+    pub(super) fn spare_new_keys(&mut self, disk: &Disk) -> Vec<String> {
+        let mut spared = self.edited(disk);
+        spared.retain(|(path, _)| {
+            self.way.is_none() && !keys_in(&disk.content(path).unwrap_or_default()).is_empty()
+        });
+        self.files.retain(|file, _| spared.iter().all(|(_, real)| real != file));
+        spared.into_iter().map(|(path, _)| path).collect()
     }
 
     /// Notes how a run leaves these files.

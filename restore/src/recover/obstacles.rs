@@ -1,6 +1,10 @@
 //! What keeps a node from running with its planned files, on any machine. A recovery refuses for
 //! these, and `status` does not promise one.
 
+use holdfast_kube::providers::Providers;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
 use super::prepare::Prepared;
 use super::probe::host_and_port;
 use crate::node::control_plane::certificate::in_file;
@@ -48,6 +52,25 @@ pub(super) fn obstacles(node: &Prepared, now_ms: i64) -> Vec<Obstacle> {
     missing.chain(faults.into_iter().map(Obstacle::Fault)).collect()
 }
 
+/// The configuration files with a mistake, which a running program does not notice.
+pub(super) fn invalid_files(node: &Prepared) -> Vec<(String, String)> {
+    let (files, layout) = (&node.files, node.layout());
+    let fault = |path: &String| {
+        if Some(path) == layout.encryption_file().as_ref() {
+            return Providers::of(&files.content(path)?).fault();
+        }
+        let text =
+            files.text(path).filter(|_| matches!(path.rsplit('.').next(), Some("yaml" | "yml")))?;
+        let error =
+            IgnoredAny::deserialize(serde_yaml::Deserializer::from_str(&text).next()?).err()?;
+        Some(format!("it is no YAML at line {}", error.location()?.line()))
+    };
+    Needs::of(files, &layout)
+        .at_least(Need::Required)
+        .filter_map(|path| Some((path.clone(), fault(path)?)))
+        .collect()
+}
+
 pub(super) fn expired_ca(files: &dyn Files, path: &str, now_ms: i64) -> Option<String> {
     let ended = in_file(files, path).filter(|certificate| certificate.until_ms < now_ms)?;
     Some(format!(
@@ -65,7 +88,8 @@ fn of_settings(Etcd { command, unit, paths, .. }: &Etcd) -> impl Iterator<Item =
         });
     let is_relative = command.data_dir().is_none_or(|dir| dir.is_relative());
     [
-        is_relative.then(|| "etcd's settings name no absolute data directory".to_owned()),
+        is_relative
+            .then(|| "etcd's settings name no absolute data directory: set data-dir".to_owned()),
         forces.then(|| format!("remove force-new-cluster from {}", paths.join(", "))),
     ]
     .into_iter()

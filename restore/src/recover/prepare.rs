@@ -333,10 +333,6 @@ impl Prepared {
         else {
             return Ok(ids_of(closed));
         };
-        if let Some(fault) = Providers::of(&content).fault() {
-            self.warnings
-                .push(format!("the API server will not start until {path} is corrected: {fault}"));
-        }
         let mut more = find_keys(chain, &mut closed, opens).await.map_err(failed)?;
         for key in others.iter().flat_map(keys_of).filter(|key| key.is_first) {
             if !own.contains(&key) && !more.contains(&key) {

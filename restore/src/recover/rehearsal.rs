@@ -2,11 +2,10 @@
 //! the vault alone is enough.
 
 use holdfast_core::versions::EtcdVersion;
-use holdfast_kube::providers::Providers;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::{Facts, NodeFiles};
 
-use super::obstacles::{Obstacle, obstacles};
+use super::obstacles::{Obstacle, invalid_files, obstacles};
 use super::prepare::{Prepared, is_pattern};
 use crate::node::control_plane::certificate::in_file;
 use crate::node::control_plane::collect::exclusions;
@@ -133,14 +132,11 @@ impl Coverage {
                 }
             }
         }
-        // A running API server does not notice a mistake in its file, but a recovered one does not
-        // start.
-        if let Some(path) = layout.encryption_file()
-            && let Some(fault) =
-                node.files.content(&path).and_then(|content| Providers::of(&content).fault())
-        {
-            self.missing.push(format!("a valid {path} of {name} ({fault})"));
-        }
+        self.missing.extend(
+            invalid_files(&node)
+                .into_iter()
+                .map(|(path, fault)| format!("a valid {path} of {name} ({fault})")),
+        );
         if layout.api_server().is_some_and(|pod| pod.flag("etcd-servers-overrides").is_some()) {
             self.lacks("the second etcd in --etcd-servers-overrides".to_owned(), true);
         }

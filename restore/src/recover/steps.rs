@@ -22,6 +22,7 @@ use crate::member::swap::{DirectoryOps, DurableOps};
 use crate::node::control_plane::collect::AGENT_UNIT;
 use crate::node::control_plane::files::{FileSet, Files};
 use crate::node::control_plane::layout::KUBERNETES;
+use crate::node::control_plane::needs::SYSCTLS;
 use crate::support::text;
 
 /// How long etcd, and then the API server, may take to serve. kubelet waits up to five minutes
@@ -182,7 +183,13 @@ impl<'a> Steps<'a> {
             stop_unit(unit).await?;
         }
         self.done("stopped");
+        let sysctls = node.files.writes.entries(SYSCTLS);
         write_files(node, &mut self.journal)?;
+        for path in sysctls {
+            self.outcome.warnings.extend(
+                run(&["sysctl", "-q", "-p", &path]).await.err().map(|error| error.to_string()),
+            );
+        }
         install_binary(node, agent, &mut self.journal)?;
         self.done("wrote the files");
         Ok(())

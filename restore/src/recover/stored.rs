@@ -74,8 +74,10 @@ impl Prepared {
             !file.is_for_reference || settings.contains(&file.path) && !is_packaged(&file.path)
         };
         for file in stored.files.iter().filter(is_own).filter(|file| !kept.contains(&file.path)) {
-            // A file that a crash has left empty is as good as none.
-            let is_there = disk.content(&file.path).is_some_and(|content| !content.is_empty());
+            // A file that a crash has left empty is as good as none, and so is a broken manifest.
+            let is_pod = |layout: &Layout| layout.pods.iter().any(|(path, _)| *path == file.path);
+            let is_there = disk.content(&file.path).is_some_and(|content| !content.is_empty())
+                && (is_pod(&present) || !is_pod(&layout) || is_addition(&layout, &file.path));
             if !is_there || replaces && !(self.is_installed && is_agents(&stored, &file.path)) {
                 self.put_with_permissions(file);
             }

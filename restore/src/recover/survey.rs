@@ -495,7 +495,8 @@ impl Survey {
         else {
             return Ok(false);
         };
-        let is_same = journal.has_moment == self.request.has_moment
+        let is_same = journal.data_dir.as_ref() == Some(&self.place.data_dir)
+            && journal.has_moment == self.request.has_moment
             && (!journal.has_moment || revision == self.contents.revision);
         let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
         Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))

@@ -191,3 +191,35 @@ fn no_recovery_is_promised_if_a_script_starts_etcd() {
     );
     assert!(!found.recoverable && found.not_covered.concat().contains("/opt/start"), "{found:?}");
 }
+
+#[test]
+fn a_broken_manifest_gives_way_to_the_stored_one() {
+    let (manifest, member) = (pod("kube-apiserver", "--edited"), [UNIT, (SETTINGS, CONFIGURED)]);
+    let stored = collected(&[
+        member[0],
+        member[1],
+        (API_SERVER, &manifest),
+        ("/var/lib/kubelet/config.yaml", "a: ["),
+    ]);
+    let machine = Machine::with(&[member[0], member[1], (API_SERVER, "spec: [")]);
+    let node = machine.plan(&stored, None, None);
+    assert_eq!(*node.files.text(API_SERVER).unwrap(), manifest);
+    assert!(
+        matches!(&super::obstacles::invalid_files(&node)[..], [(path, _)] if path.ends_with("config.yaml"))
+    );
+}
+
+#[test]
+fn an_undo_of_files_leaves_keys_that_were_added_since() {
+    let manifest =
+        pod("kube-apiserver", "--encryption-provider-config=/etc/keys").replace("image", "name");
+    let machine = Machine::with(&[(API_SERVER, &manifest), ("/etc/keys", "typo")]);
+    let (stored, mut journal) =
+        (collected(&[(API_SERVER, &manifest), ("/etc/keys", "earlier")]), machine.journal());
+    write_files(&mut machine.plan(&stored, Some(1), None), &mut journal).unwrap();
+    let rotated = "resources: [{resources: [secrets], providers: [{aescbc: {keys: [{name: a, secret: c2VjcmV0}]}}]}]";
+    fs::write(machine.path("/etc/keys"), rotated).unwrap();
+    assert_eq!(journal.spare_new_keys(&machine.disk()), ["/etc/keys"]);
+    journal.put_back().unwrap();
+    assert_eq!(*machine.disk().text("/etc/keys").unwrap(), rotated);
+}

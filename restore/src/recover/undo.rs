@@ -8,6 +8,8 @@ use super::services::{run, start_unit, stop_unit};
 use super::{RecoverError, failed};
 use crate::member::swap::{self, DurableOps, Place};
 use crate::node::control_plane::collect::AGENT_UNIT;
+use crate::node::control_plane::files::Disk;
+use crate::support::note::WARNING;
 use crate::support::text;
 
 const WATCHERS: &str = "The revision goes back, so clients that have watched the recovered \
@@ -18,11 +20,15 @@ const STILL_A_MEMBER: &str = "The cluster that this node had joined still counts
     undo there too, or remove it with `holdfast ctl member remove`.";
 
 /// The last recovery on this node.
-pub struct Undo(Journal);
+pub struct Undo {
+    journal: Journal,
+    warnings: Vec<String>,
+}
 
 impl std::fmt::Display for Undo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let journal = &self.0;
+        let journal = &self.journal;
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "{WARNING}{warning}"))?;
         write!(
             f,
             "This undoes the recovery of {}: it puts the node's files back",
@@ -45,7 +51,17 @@ impl Undo {
     /// There is nothing to undo.
     pub fn last() -> Result<Undo, RecoverError> {
         let text = "there is no recovery to undo on this machine; for a restore, give --data-dir";
-        Journal::last(Path::new(journal::FOLDER))?.map(Undo).ok_or(RecoverError::Unfit(text.into()))
+        let mut journal =
+            Journal::last(Path::new(journal::FOLDER))?.ok_or(RecoverError::Unfit(text.into()))?;
+        let spared = journal
+            .spare_new_keys(&Disk::own())
+            .into_iter()
+            .map(|path| format!("{path} was changed since, and stays: the data may need its keys"));
+        let edited = journal
+            .edited(&Disk::own())
+            .into_iter()
+            .map(|(path, _)| format!("{path} was changed since; that change is undone too"));
+        Ok(Undo { warnings: spared.chain(edited).collect(), journal })
     }
 
     /// Stops the node, puts its data and its files back, and starts what ran before. A run that
@@ -54,7 +70,7 @@ impl Undo {
     /// # Errors
     /// A step has failed.
     pub async fn execute(self, now_ms: i64) -> Result<Vec<String>, RecoverError> {
-        let mut journal = self.0;
+        let mut journal = self.journal;
         journal.state = State::Undoing;
         journal.save()?;
         let (services, mut said) = (journal.services.clone(), Vec::new());

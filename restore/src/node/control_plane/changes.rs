@@ -41,7 +41,7 @@ pub(crate) fn is_printable(name: &str, value: &str) -> bool {
     let is_public = name.replace('_', "-").ends_with("cluster-token");
     let has_login = value.contains("://") && value.contains('@')
         || (name.ends_with("user") || name == "-u") && value.contains(':')
-        || name.ends_with("authorization");
+        || ["authorization", "vpn-auth", "vpn_auth", "-t"].iter().any(|end| name.ends_with(end));
     !has_login
         && (is_path
             || is_public
@@ -52,6 +52,20 @@ pub(crate) fn is_printable(name: &str, value: &str) -> bool {
 /// A line up to its first value that may be a secret.
 fn masked(line: &str) -> String {
     let is_gap = |letter: char| letter.is_whitespace() || "=:\"'".contains(letter);
+    // One word alone may be the value of the line before it.
+    let word = line
+        .get(1..)
+        .unwrap_or_default()
+        .trim()
+        .trim_end_matches([' ', '\\'])
+        .trim_matches(['"', '\'']);
+    if line.get(1..).is_some_and(|text| text.starts_with([' ', '\t']))
+        && word.starts_with(char::is_alphanumeric)
+        && !word.contains(' ')
+        && !word.ends_with(':')
+    {
+        return format!("{} (hidden)", &line[..1]);
+    }
     let mut rest = line;
     while let Some((name, after)) = rest.split_once(is_gap) {
         rest = after.trim_start_matches(is_gap);

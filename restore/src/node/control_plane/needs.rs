@@ -20,6 +20,8 @@ use crate::node::Command;
 
 /// How deep folders, and files that name files, are followed.
 pub(super) const DEEPEST: usize = 8;
+/// A file here may let haproxy listen on a shared address that the node does not have.
+pub(crate) const SYSCTLS: &str = "/etc/sysctl.d";
 /// The most entries of a folder that counts as configuration.
 const SMALL_FOLDER: usize = 64;
 /// The endings of flags whose value is a file to be read.
@@ -162,6 +164,11 @@ impl<'a> Needs<'a> {
             needs.program(&service.paths, &service.command, Need::Auxiliary);
             service.paths.iter().for_each(|path| needs.named_by_balancer(path, &service.command));
             needs.nearby(&format!("/etc/{}", service.unit), 2, |_| true);
+        }
+        for path in files.entries(SYSCTLS).iter().filter(|_| !layout.balancers.is_empty()) {
+            if files.text(path).is_some_and(|text| text.contains("ip_nonlocal_bind")) {
+                needs.add(path, Need::Optional);
+            }
         }
         if layout.kubelet.is_some() {
             needs.static_pods(layout);

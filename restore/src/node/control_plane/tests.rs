@@ -146,7 +146,8 @@ fn a_diff_shows_settings_and_hides_secrets() {
             ("/var/lib/rancher/k3s/server/token", token),
         ])
     };
-    let config = "user: root:hush\ntoken: hush\netcd-s3-secret-key: /hush\nserver: https://user:hush@host\ntoken-file: /etc/token\n";
+    let config = "agent-token: >-\n  hush\n\
+        user: root:hush\ntoken: hush\netcd-s3-secret-key: /hush\nserver: https://user:hush@host\ntoken-file: /etc/token\n";
     let (old, new) =
         (node("--debug", "", "hush1"), FileSet::of(&node("--typo=1", config, "hush2")));
     let shown = format!("{:?}", changes(&old, &new, false));

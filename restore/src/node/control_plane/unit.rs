@@ -153,7 +153,7 @@ fn words(text: &str) -> Vec<String> {
     while let Some(letter) = letters.next() {
         match (letter, quote) {
             ('\\', _) if letters.peek() == Some(&'"') => {
-                words.last_mut().into_iter().for_each(|word| word.extend(letters.next()))
+                words.last_mut().into_iter().for_each(|word| word.extend(letters.next()));
             }
             ('"' | '\'', None) => quote = Some(letter),
             _ if quote == Some(letter) => quote = None,
