@@ -1,5 +1,6 @@
 //! Debian 12's etcd 3.4, where it differs from later versions.
 
+use crate::bundled::services::page;
 use crate::daemon::logged::{FROM_LOG, State, active, delete, grant, prepare, put, write};
 use crate::daemon::recorded::{messages, on_vault, plan};
 use crate::growth::check_growth;
@@ -170,7 +171,8 @@ async fn hard_cases_restore_to_every_version() {
 async fn bundled_server_takes_over_a_member_that_has_written_no_key() {
     let mut etcd = Etcd::start("3.4").await;
     eventually(async || {
-        etcd.log().contains("enabled capabilities").then_some(()).ok_or("no cluster version")
+        let versions = page(&etcd, "version").await;
+        versions.contains(r#""etcdcluster":"3.4"#).then_some(()).ok_or(versions)
     })
     .await;
     etcd.stop().await;
