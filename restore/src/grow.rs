@@ -255,7 +255,7 @@ async fn add(
     steps.check_equal_data().await
 }
 
-async fn members(client: &Client) -> Result<Vec<Member>, ClientError> {
+pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, ClientError> {
     // etcd 3.4 ignores `linearizable`. The read needs a quorum, and brings the member up to date.
     // A refusal, for an alarm or a missing permission, must not keep members from being listed.
     if let Some(error) = client.serving().await.err().filter(ClientError::is_temporary) {

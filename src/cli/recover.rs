@@ -385,8 +385,9 @@ impl Run<'_> {
         let outcome = Box::pin(work(&progress)).await.map_err(|error| {
             let earlier =
                 if self.arguments.keeps_data { "an earlier --time" } else { "--files-at TIME" };
+            let has_log = matches!(error, RecoverError::Failing { .. });
             match describe(&error.into()) {
-                log if log.ends_with('\n') => anyhow!(
+                log if has_log => anyhow!(
                     "{log}Correct the cause and run this again; your changes stay. For earlier \
                      files (see `holdfast files diff`), give {earlier}. \
                      `holdfast undo` puts the node back"

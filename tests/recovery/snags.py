@@ -57,7 +57,10 @@ def hidden_data_directory():
     write_file(NODE, DROP_IN, "[Service]\nExecStart=\nExecStart=/opt/start --data-dir /var/lib/etcd/unused\n")
     on(NODE, "chmod +x /opt/start")
     expect_in(recover(NODE, "--revision 2", 1)["error"], "does not use /var/lib/etcd/unused")
-    on(NODE, f"rm {DROP_IN}; holdfast undo --yes")
+    on(NODE, f"rm {DROP_IN}; test -d /var/lib/etcd/unused/member")
+    recovers(NODE, "restore", "--revision 2")
+    expect_keys("first")
+    on(NODE, "holdfast undo --yes; test ! -e /var/lib/etcd/unused/member")
     expect_keys("first", "second")
 
 

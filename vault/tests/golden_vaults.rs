@@ -194,3 +194,12 @@ async fn each_scene_still_shows_its_feature() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_folders_of_a_node_are_read_as_they_were_written() {
+    let address = folder().join("folders").display().to_string();
+    let store = Store::open(&address, StoreOptions::default()).unwrap();
+    let vault = Vault::open(store, crate::support::options(1)).await.unwrap();
+    let node = vault.chain().read_files(vault.chain().all_files()[0]).await.unwrap();
+    assert!(node == scenes::node_with_folders());
+}

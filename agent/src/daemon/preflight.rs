@@ -112,7 +112,7 @@ fn node_files(wanted: &Wanted) -> Finding {
         return Finding::fail(check, reason, "set controlPlane.node");
     }
     if let Some(pattern) = wanted.exclude.iter().find(|path| path.contains(['*', '?'])) {
-        let detail = format!("{pattern} is no pattern, so it excludes nothing");
+        let detail = format!("wildcards are not supported, so {pattern} excludes nothing");
         return Finding::warn(check, detail, "name each file or directory in controlPlane.exclude");
     }
     if Layout::find(&FileSet::of(&node), &wanted.host).is_empty() {

@@ -15,6 +15,7 @@ pub mod identity;
 pub mod layout;
 pub(crate) mod needs;
 pub mod rancher;
+pub(crate) mod redaction;
 mod secrets;
 pub mod unit;
 

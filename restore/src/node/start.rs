@@ -134,7 +134,7 @@ fn parts(url: &str) -> Option<(&str, &str, &str)> {
     ["http", "https"].contains(&scheme).then_some((scheme, host, port))
 }
 
-fn is_https(urls: &[String]) -> bool {
+pub(crate) fn is_https(urls: &[String]) -> bool {
     urls.iter().any(|url| url.starts_with("https://"))
 }
 

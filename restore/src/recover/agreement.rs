@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::RecoverError;
 use super::decide::{Data, Other, Situation};
-use super::probe::{PATIENCE, connection};
+use super::probe::{TIMEOUT, connection};
 use crate::grow;
 use crate::member::check::{hashkv_of, open_database};
 use crate::read::fetch::blocking;
@@ -92,6 +92,6 @@ pub(super) async fn is_behind(login: &ClientConfig, url: &str, revision: i64) ->
 
 /// The revision of a linearizable read; `None` without a quorum.
 async fn agreed_revision(login: &ClientConfig, url: &str) -> Option<i64> {
-    let header = timeout(PATIENCE, client(login, url)?.members()[0].linearizable_header()).await;
+    let header = timeout(TIMEOUT, client(login, url)?.members()[0].linearizable_header()).await;
     Some(header.ok()?.ok()?.revision)
 }

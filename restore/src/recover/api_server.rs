@@ -13,6 +13,7 @@ use super::kubeadm::ADMIN;
 use super::prepare::Prepared;
 use super::services::wait_for;
 use super::{RecoverError, failed};
+use crate::node::Command;
 use crate::node::control_plane::certificate::Kubeconfig;
 
 /// The most pages of 500 Secrets that are read.
@@ -23,6 +24,12 @@ const ROLE: &str = "node-role.kubernetes.io/control-plane";
 /// The lease that a node's kubelet renews.
 pub(super) fn kubelet_lease(node: &str) -> String {
     format!("kube-node-lease/leases/{node}")
+}
+
+/// Where this machine reaches a program of Kubernetes that runs on it.
+pub(super) fn bound_address(command: &Command) -> IpAddr {
+    let bound = command.flag("bind-address").and_then(|text| text.parse::<IpAddr>().ok());
+    bound.filter(|address| !address.is_unspecified()).unwrap_or([127, 0, 0, 1].into())
 }
 
 /// A client with an administrator's rights.
@@ -59,12 +66,8 @@ impl ApiServer {
         let own = match command.flag("advertise-address") {
             // A shared address may lead to another node. Every API server has this name.
             Some(address) if address.parse().is_ok_and(|address| !is_own(address)) => {
-                let bound =
-                    command.flag("bind-address").and_then(|text| text.parse::<IpAddr>().ok());
-                let local = bound
-                    .filter(|address| !address.is_unspecified())
-                    .unwrap_or([127, 0, 0, 1].into());
-                client = client.resolve("kubernetes.default.svc", (local, 0).into());
+                client =
+                    client.resolve("kubernetes.default.svc", (bound_address(command), 0).into());
                 format!("https://kubernetes.default.svc:{port}")
             }
             Some(address) if address.contains(':') => format!("https://[{address}]:{port}"),

@@ -53,7 +53,7 @@ impl Checks {
         match &layout.etcd {
             // Asking it for a version could start etcd.
             Some(etcd) if etcd.is_wrapped(&node.files) => checks.warnings.push(format!(
-                "{} starts etcd, and what it sets is not known: check the plan's data directory",
+                "{} starts etcd, and what it sets is not known: check the plan's data directory, and that etcd is installed",
                 etcd.command.program
             )),
             Some(etcd) => checks.etcd_program(etcd).await,

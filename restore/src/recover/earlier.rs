@@ -30,10 +30,36 @@ use crate::support::text;
 pub fn stored_node<'n>(all: &'n [NodeFiles], host: &str) -> Option<&'n NodeFiles> {
     let (disk, identity) =
         (Disk::own(), Identity { host: host.to_owned(), name: None, address: None });
-    let member = Layout::find(&disk, host).member_name().map(str::to_owned);
-    choose(all, &disk, &identity).filter(|node| {
-        is_called(node, host)
-            || member.is_some() && Layout::of(node).member_name() == member.as_deref()
+    choose(all, &disk, &identity).filter(|node| is_own(node, &disk, &identity))
+}
+
+/// Whether a stored node has this machine's name, or that of its member.
+fn is_own(node: &NodeFiles, disk: &Disk, Identity { host, name, .. }: &Identity) -> bool {
+    let (stored, present) = (Layout::of(node), Layout::find(disk, host));
+    let member = name.as_deref().or(present.member_name());
+    is_called(node, name.as_ref().unwrap_or(host))
+        || member.is_some() && stored.member_name() == member
+}
+
+/// Only a new machine may take another node's files, or those of another cluster than its own.
+pub(super) fn check_owner(
+    node: &Prepared,
+    identity: &Identity,
+    keeps_data: bool,
+) -> Result<(), RecoverError> {
+    let Some(stored) = node.stored.as_ref().filter(|_| node.is_installed || keeps_data) else {
+        return Ok(());
+    };
+    if !is_own(stored, &node.files.disk, identity) {
+        return Err(RecoverError::Unfit(format!(
+            "the vault has no files of {}, and those of {} would make it another node",
+            identity.host, stored.node
+        )));
+    }
+    node.foreign_token().map_or(Ok(()), |path| {
+        Err(RecoverError::Unfit(format!(
+            "{path} is not the token of those files, so they do not fit this machine's data"
+        )))
     })
 }
 
@@ -42,14 +68,19 @@ pub(super) async fn version(
     chain: &Chain,
     newest: Option<&NodeFiles>,
     time_ms: i64,
+    warnings: &mut Vec<String>,
 ) -> Result<NodeFiles, RecoverError> {
     let newest = newest
         .ok_or_else(|| RecoverError::Unfit("the vault has no files of this node".to_owned()))?;
     let found =
-        StoredNodes::newest(chain, |node| node.node == newest.node && node.taken_ms <= time_ms);
-    let Some(mut old) = found.await.map_err(failed)?.current.pop() else {
+        StoredNodes::first(chain, |node| node.node == newest.node && node.taken_ms <= time_ms);
+    let StoredNodes { mut current, unreadable } = found.await.map_err(failed)?;
+    warnings.extend(unreadable.last().map(|(_, error)| {
+        format!("a version of a node's files is damaged, and may be the one of that time: {error}")
+    }));
+    let Some(mut old) = current.pop() else {
         return Err(RecoverError::Unfit(format!(
-            "the vault has no files of {} from {} or before",
+            "the vault has no readable files of {} from {} or before",
             newest.node,
             text::time(time_ms)
         )));
@@ -83,7 +114,9 @@ impl Node {
         let Some(newest) = node.stored.as_ref().filter(|_| node.files_at_ms.is_none()) else {
             return;
         };
-        let Ok(old) = version(chain, Some(newest), moment_ms).await else { return };
+        let Ok(old) = version(chain, Some(newest), moment_ms, &mut node.warnings).await else {
+            return;
+        };
         let found = match node.is_installed {
             true => changes(&old, &node.files, false),
             false => changes(&old, &FileSet::of(newest), false),
@@ -120,6 +153,7 @@ impl Node {
             let text = "a recovery of this node's data is not finished: run it again with --files-at, or run `holdfast undo`";
             return Err(RecoverError::Unfit(text.to_owned()));
         }
+        check_owner(node, &request.identity, request.keeps_data)?;
         let newest = self.all.iter().find(|node| node.node == old.node).unwrap_or(old);
         let mut faults = Vec::new();
         if !request.has_moment {

@@ -5,15 +5,14 @@
 
 use std::time::Duration;
 
-use holdfast_api::client::{Client, ClientConfig};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest};
+use holdfast_api::client::Client;
+use holdfast_api::etcdserverpb::Member;
 use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
 use super::decide::{Other, Way, has_other_data, shares_url};
-use super::journal::Swaps;
 use super::plan::Recovery;
-use super::probe::{connection, host_and_port};
+use super::probe::{connection, host_and_port, with_endpoints};
 use super::services::wait_for;
 use super::steps::{START, Steps, write_files};
 use super::{RecoverError, agreement, failed, local};
@@ -49,6 +48,8 @@ pub type Progress<'a> = &'a (dyn Fn(&str, Option<i64>) + Sync);
 struct Run<'a> {
     recovery: Recovery,
     steps: Steps<'a>,
+    /// Why the joining member does not run. `grow` passes on only a text.
+    failure: Option<RecoverError>,
 }
 
 impl Recovery {
@@ -71,7 +72,7 @@ impl Recovery {
         let mut steps = Steps::begin(&mut self.survey.node, self.survey.request.now_ms, progress);
         let survey = &self.survey;
         steps.pull_images(&survey.node.prepared, &survey.checks, survey.kubeadm.as_ref()).await?;
-        let mut run = Run { recovery: self, steps };
+        let mut run = Run { recovery: self, steps, failure: None };
         run.replace().await?;
         if run.start_etcd().await? {
             let survey = &run.recovery.survey;
@@ -87,17 +88,10 @@ impl Run<'_> {
         let Recovery { survey, decision, plan, .. } = &self.recovery;
         let (way, place) = (decision.way, survey.place.clone());
         if way != Way::Keep {
-            let now = Swaps::of(&place)?;
-            if self.steps.journal.data_dir.as_ref().is_some_and(|dir| *dir != place.data_dir) {
-                // The operator has corrected it, and the earlier swaps are another directory's.
-                self.steps.journal.swaps = None;
-            }
-            let first = self.steps.journal.swaps.take().map_or(now.clone(), |it| it.0);
-            self.steps.journal.swaps = Some((first, now));
+            self.steps.journal.protect_data(&place)?;
             self.steps.journal.way = Some((way, plan.revision));
             self.steps.journal.has_moment = survey.request.has_moment;
             self.steps.journal.differing.clear();
-            self.steps.journal.data_dir = Some(place.data_dir.clone());
         }
         let Recovery { survey, restarts_etcd, .. } = &mut self.recovery;
         self.steps
@@ -141,12 +135,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn client(&self, endpoints: Vec<String>) -> ClientConfig {
-        let mut config = ClientConfig { endpoints, ..self.recovery.survey.login.clone() };
-        config.tls.take_if(|_| config.endpoints.iter().all(|url| url.starts_with("http:")));
-        config
-    }
-
     /// Returns whether the member serves.
     async fn start_etcd(&mut self) -> Result<bool, RecoverError> {
         let (decision, survey) = (&self.recovery.decision, &self.recovery.survey);
@@ -160,18 +148,7 @@ impl Run<'_> {
             self.steps.done("started");
         }
         // A new client does not wait out the pauses between the failed connections of the last.
-        let members = async || {
-            let client = Client::lazy(local.clone())?;
-            // etcd 3.4 lists its members without a quorum too.
-            if let Err(error) = client.members()[0].linearizable_header().await
-                && error.is_temporary()
-            {
-                return Err(error);
-            }
-            let listed =
-                client.cluster().member_list(MemberListRequest { linearizable: true }).await;
-            client.check("MemberList", listed).map(|list| list.members)
-        };
+        let members = async || grow::members(&Client::lazy(local.clone())?).await;
         let may_wait = way == Way::Keep && !is_alone;
         let check = async || match members().await {
             Err(error) if error.to_string().contains("authentication failed") => Ok(None),
@@ -276,7 +253,7 @@ impl Run<'_> {
     async fn join(&mut self) -> Result<(), RecoverError> {
         let (decision, progress) = (self.recovery.decision.clone(), self.steps.progress);
         let request = GrowRequest {
-            client: self.client(decision.endpoints),
+            client: with_endpoints(&self.recovery.survey.login, decision.endpoints),
             members: vec![self.recovery.survey.new_member()],
             deadlines: GrowDeadlines { appear: Duration::from_secs(900), ..Default::default() },
         };
@@ -288,7 +265,8 @@ impl Run<'_> {
         if decision.keeps_data {
             self.steps.start().await?;
         }
-        grow::grow(&request, self, report).await.map_err(failed)?;
+        let grown = grow::grow(&request, self, report).await;
+        grown.map_err(|error| self.failure.take().unwrap_or_else(|| failed(error)))?;
         self.steps.done("joined");
         Ok(())
     }
@@ -307,6 +285,10 @@ impl Starter for Run<'_> {
     }
 
     async fn check(&mut self, _name: &str) -> Result<(), StartError> {
-        self.steps.watch.look().await.map_err(|error| StartError::Other(error.to_string()))
+        self.steps
+            .watch
+            .look()
+            .await
+            .map_err(|error| StartError::Other(self.failure.insert(error).to_string()))
     }
 }

@@ -8,7 +8,7 @@ use super::journal::{self, Journal, destination, locate_trusted, make_folders, s
 use super::prepare::Prepared;
 use super::{RecoverError, cannot, failed};
 use crate::member::swap::{Place, is_mount_point};
-use crate::node::control_plane::files::{Disk, is_below};
+use crate::node::control_plane::files::{Disk, is_below, resolve};
 use crate::node::control_plane::folders::{declared_mounts, inspect};
 use crate::node::control_plane::layout::Etcd;
 
@@ -77,11 +77,9 @@ pub(super) fn make(node: &mut Prepared, journal: &mut Journal) -> Result<(), Rec
             let to = destination(disk, &folder.path)?;
             journal.protect(std::slice::from_ref(&to))?;
             // For the `StateDirectory` of a `DynamicUser`, systemd accepts only a relative link.
-            let of_systemd = folder
-                .link
-                .strip_prefix("/var/lib/")
-                .filter(|rest| folder.path == rest.replacen("private/", "/var/lib/", 1));
-            journal::link(of_systemd.unwrap_or(&folder.link), &to)?;
+            let fits = !folder.link_text.is_empty()
+                && resolve(&folder.path, &folder.link_text) == folder.link;
+            journal::link(if fits { &folder.link_text } else { &folder.link }, &to)?;
             continue;
         }
         let real = locate_trusted(disk, &folder.path).map_err(cannot("create", &folder.path))?;

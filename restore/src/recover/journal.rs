@@ -69,6 +69,9 @@ pub struct Journal {
     pub(super) data_dir: Option<PathBuf>,
     /// The swaps of that directory before this recovery, and before its last run.
     pub(super) swaps: Option<(Swaps, Swaps)>,
+    /// The data directories of earlier runs, with their swaps before this recovery.
+    #[serde(default)]
+    earlier_data_dirs: BTreeMap<PathBuf, Swaps>,
     /// The members whose data differed from this node's when it had started.
     #[serde(default)]
     pub(super) differing: Vec<String>,
@@ -179,6 +182,26 @@ impl Journal {
             .entry(unit.to_owned())
             .or_insert(UnitState { is_enabled: is_enabled(disk, unit), is_active });
         self.had_agent |= unit == AGENT_UNIT && state.is_enabled;
+    }
+
+    /// Notes that a run is about to replace the data at this place.
+    pub(super) fn protect_data(&mut self, place: &Place) -> Result<(), RecoverError> {
+        let now = Swaps::of(place)?;
+        self.earlier_data_dirs = self.data_dirs();
+        let first = self.earlier_data_dirs.remove(&place.data_dir).unwrap_or_else(|| now.clone());
+        (self.data_dir, self.swaps) = (Some(place.data_dir.clone()), Some((first, now)));
+        Ok(())
+    }
+
+    /// Each directory that a run may have replaced, with its swaps before this recovery.
+    pub(super) fn data_dirs(&self) -> BTreeMap<PathBuf, Swaps> {
+        let last = self.data_dir.clone().zip(self.swaps.clone().map(|(first, _)| first));
+        self.earlier_data_dirs.clone().into_iter().chain(last).collect()
+    }
+
+    /// Whether a run has written and removed all the files of its plan.
+    pub(super) fn has_written_files(&self) -> bool {
+        !self.digests.is_empty()
     }
 
     /// The files that somebody has changed or removed since a run left them.

@@ -14,7 +14,7 @@ use super::decide::{Data, Other, Seen, shares_url};
 use crate::node::start::default_client_urls;
 
 /// How long a member may take to accept a connection, and to answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The most members that are asked.
 const MOST_MEMBERS: usize = 128;
 
@@ -26,9 +26,14 @@ pub(super) fn host_and_port(url: &str) -> Option<(String, u16)> {
 
 /// The settings for asking the one member at `url`.
 pub(super) fn connection(login: &ClientConfig, url: &str) -> ClientConfig {
-    let mut config = ClientConfig { endpoints: vec![url.to_owned()], ..login.clone() };
-    (config.connect_timeout, config.request_timeout) = (PATIENCE, PATIENCE);
-    config.tls.take_if(|_| url.starts_with("http:"));
+    let config = with_endpoints(login, vec![url.to_owned()]);
+    ClientConfig { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..config }
+}
+
+/// The login for these endpoints. A member may serve plain HTTP beside TLS.
+pub(super) fn with_endpoints(login: &ClientConfig, endpoints: Vec<String>) -> ClientConfig {
+    let mut config = ClientConfig { endpoints, ..login.clone() };
+    config.tls.take_if(|_| config.endpoints.iter().all(|url| url.starts_with("http:")));
     config
 }
 
@@ -41,7 +46,7 @@ pub(super) struct Prober<'a> {
 /// Whether something accepts connections at a URL.
 async fn connect(url: &str) -> Result<(), String> {
     let place = host_and_port(url).ok_or("this is no URL with a host")?;
-    match timeout(PATIENCE, TcpStream::connect(place)).await {
+    match timeout(TIMEOUT, TcpStream::connect(place)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.kind().to_string()),
         Err(_) => Err("timed out".to_owned()),

@@ -1,12 +1,15 @@
 //! Plans the recovery of each stored node on an empty machine, to tell `status` and drills whether
 //! the vault alone is enough.
 
+use std::net::IpAddr;
+
 use holdfast_core::versions::EtcdVersion;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::proto::{Facts, NodeFiles};
 
 use super::obstacles::{Obstacle, invalid_files, obstacles};
 use super::prepare::{Prepared, is_pattern};
+use super::probe::host_and_port;
 use crate::node::control_plane::certificate::in_file;
 use crate::node::control_plane::collect::exclusions;
 use crate::node::control_plane::coverage::{Coverage, Expiry, StoredNodes, find_keys};
@@ -65,7 +68,7 @@ impl Coverage {
         if !all.iter().all(has_left) {
             all.retain(|node| !has_left(node));
         }
-        all.iter().for_each(|(node, _)| found.rehearse(node, now_ms));
+        all.iter().for_each(|(node, _)| found.rehearse(node, facts, now_ms));
         found.add_members(&all, facts);
         found.add_kubernetes(&all, facts, key_ids);
         if facts
@@ -90,7 +93,7 @@ impl Coverage {
         }
     }
 
-    fn rehearse(&mut self, stored: &NodeFiles, now_ms: i64) {
+    fn rehearse(&mut self, stored: &NodeFiles, facts: &Facts, now_ms: i64) {
         let mut node =
             Prepared::combine(Disk::empty(), host_of(stored), Some(stored.clone()), None, None);
         // Their packages count as installed.
@@ -128,7 +131,7 @@ impl Coverage {
                 Obstacle::Missing(path, _) => self.lacks(format!("{path} of {name}"), false),
                 Obstacle::Fault(_) if has_excluded_settings(stored) => {}
                 Obstacle::Fault(text) => {
-                    self.lacks(format!("a correction on {name} ({text})"), false);
+                    self.lacks(format!("usable settings of {name} ({text})"), false);
                 }
             }
         }
@@ -145,6 +148,11 @@ impl Coverage {
                 format!("whatever {} on {name} reads before it starts etcd", etcd.command.program),
                 true,
             );
+        }
+        if let Some((urls, _)) = layout.etcd_of_api_server().filter(|_| layout.etcd.is_none())
+            && (!node.is_memberless() || urls.iter().all(|url| is_local_proxy(url, facts)))
+        {
+            self.lacks(format!("the etcd or proxy that {name} calls at {}", urls.join(",")), true);
         }
         self.expiring.extend(expiring(stored, &layout, now_ms));
     }
@@ -211,6 +219,15 @@ impl Coverage {
             self.lacking_keys.push(id.clone());
         }
     }
+}
+
+/// A recovery asks etcd before it starts anything, so nothing would answer at such a URL.
+fn is_local_proxy(url: &String, facts: &Facts) -> bool {
+    let is_loopback = |host: &str| {
+        host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    };
+    host_and_port(url).is_some_and(|(host, _)| is_loopback(&host))
+        && !facts.members.iter().any(|member| member.client_urls.contains(url))
 }
 
 /// No stored file tells of such a file, and what it sets is not known.

@@ -1,11 +1,12 @@
 //! The steps of a recovery that do not depend on etcd's data: images, files, units, and the wait
 //! for Kubernetes.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_policies::duration::millis;
 
-use super::api_server::{ApiServer, kubelet_lease};
+use super::api_server::{ApiServer, bound_address, kubelet_lease};
 use super::checks::{Checks, missing_images};
 use super::decide::Way;
 use super::execute::{Outcome, Progress};
@@ -284,17 +285,27 @@ fn leases_of(node: &Prepared) -> Vec<(&'static str, String)> {
     controllers.chain([("kubelet", kubelet_lease(&node.name))]).collect()
 }
 
-/// Another node may hold their leases. One with a wrong flag has a process too, for a moment.
+/// Another node may hold their leases, so each is asked at its own port.
 async fn controllers_run(node: &Prepared) -> Result<(), String> {
-    let (layout, running) =
-        (node.layout(), || KUBERNETES.map(|name| (name, processes(|process| process.runs(name)))));
-    let before = running();
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let is_down = |now: &(&str, Vec<_>)| {
-        layout.pod(now.0).is_some() && (now.1.is_empty() || !before.contains(now))
-    };
-    running()
-        .into_iter()
-        .find(is_down)
-        .map_or(Ok(()), |(name, _)| Err(format!("{name} does not run")))
+    // They sign their own certificates. The request carries no credentials.
+    let client = reqwest::Client::builder().tls_danger_accept_invalid_certs(true).no_proxy();
+    let client =
+        client.timeout(Duration::from_secs(5)).build().map_err(|error| error.to_string())?;
+    let layout = node.layout();
+    for (name, default_port) in [(KUBERNETES[1], 10257), (KUBERNETES[2], 10259)] {
+        let Some(pod) = layout.pod(name) else { continue };
+        let port =
+            pod.flag("secure-port").and_then(|port| port.parse().ok()).unwrap_or(default_port);
+        let url = format!("https://{}/healthz", SocketAddr::new(bound_address(pod), port));
+        if processes(|process| process.runs(name)).is_empty() {
+            return Err(format!("{name} does not run"));
+        }
+        // It may refuse an anonymous caller, which also shows that it has started.
+        if port != 0
+            && !client.get(&url).send().await.is_ok_and(|answer| !answer.status().is_server_error())
+        {
+            return Err(format!("{name} is not healthy at {url}"));
+        }
+    }
+    Ok(())
 }

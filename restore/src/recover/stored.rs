@@ -56,6 +56,9 @@ impl Prepared {
         let (files, disk) = (FileSet::of(&stored), self.files.disk.clone());
         let (layout, replaces) =
             (Layout::find(&files, &self.host), !self.is_installed || self.files_at_ms.is_some());
+        self.warnings.extend(self.foreign_token().map(|path| {
+            format!("{path} is not the vault's token. This machine's token and settings are replaced, so make sure that it serves no other cluster")
+        }));
         self.choose_units(&layout, &present, replaces);
         self.files.folders = folders::plan(&disk, &stored, replaces);
 
@@ -82,7 +85,7 @@ impl Prepared {
                 self.put_with_permissions(file);
             }
         }
-        if self.files_at_ms.is_some() && continued.is_none() {
+        if self.files_at_ms.is_some() && !continued.is_some_and(Journal::has_written_files) {
             self.remove_additions(&stored, &present);
         }
         for service in layout.services() {
@@ -98,17 +101,18 @@ impl Prepared {
             }));
     }
 
+    /// The machine's token of k3s or rke2, if the stored node has another. An installer makes one.
+    pub(super) fn foreign_token(&self) -> Option<String> {
+        let (node, path) = (self.stored.as_ref()?, self.present_layout().token()?);
+        let stored = FileSet::of(node).content(&Layout::of(node).token()?)?;
+        self.files.disk.content(&path).filter(|own| *own != stored).map(|_| path)
+    }
+
     /// What a package or an installer leaves on a new machine is none.
     fn has_control_plane(&self, present: &Layout) -> bool {
         let disk = &self.files.disk;
         if let Some(token) = present.token() {
-            let stored = self
-                .stored
-                .as_ref()
-                .and_then(|node| FileSet::of(node).content(&Layout::of(node).token()?));
-            return disk
-                .content(&token)
-                .is_some_and(|own| stored.is_none_or(|stored| stored == own));
+            return disk.content(&token).is_some() && self.foreign_token().is_none();
         }
         present.etcd.as_ref().is_some_and(|etcd| etcd.is_configured() || self.stored.is_none())
             || present.api_server().is_some()

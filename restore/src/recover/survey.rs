@@ -26,6 +26,7 @@ use crate::node::control_plane::certificate::Certificate;
 use crate::node::control_plane::coverage::StoredNodes;
 use crate::node::control_plane::files::{Disk, FileSet, Files, resolve};
 use crate::node::control_plane::layout::{Etcd, Layout, host_of};
+use crate::node::start::is_https;
 use crate::read::select::Selected;
 use crate::read::state::StateReader;
 use crate::support::origin::Origin;
@@ -138,8 +139,12 @@ impl Node {
         if unfinished.as_ref().is_none_or(|journal| journal.had_control_plane) {
             stored.iter().try_for_each(|node| check_same_cluster(node, &Disk::own()))?;
         }
+        let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
+        let mut warnings = Vec::from_iter(unreadable.into_iter().map(warning));
         if let Some(time_ms) = files_at_ms {
-            stored = Some(earlier::version(vault.chain(), stored.as_ref(), time_ms).await?);
+            stored = Some(
+                earlier::version(vault.chain(), stored.as_ref(), time_ms, &mut warnings).await?,
+            );
         }
         let mut prepared = Prepared::combine(
             Disk::own(),
@@ -151,8 +156,7 @@ impl Node {
         .adapt(identity)?;
         earlier::keep_membership(&mut prepared)?;
         prepared.origin = Origin::of(vault.chain());
-        let warning = |(node, error)| format!("the newest files of {node} cannot be read: {error}");
-        prepared.warnings.extend(unreadable.into_iter().map(warning));
+        prepared.warnings.extend(warnings);
         Ok(Node { prepared, all: current, unfinished })
     }
 
@@ -505,9 +509,8 @@ impl Survey {
 
 /// Data that was served only with TLS must not go to the open etcd of a new package.
 fn check_tls(node: &mut Prepared, etcd: &Etcd, newest: &Facts) -> Result<(), RecoverError> {
-    let has_tls = |urls: &[String]| urls.iter().any(|url| url.starts_with("https:"));
-    if has_tls(&etcd.command.client_urls())
-        || !newest.members.iter().any(|member| has_tls(&member.client_urls))
+    if is_https(&etcd.command.client_urls())
+        || !newest.members.iter().any(|member| is_https(&member.client_urls))
     {
         return Ok(());
     }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use holdfast_vault::proto::{Facts, NodeFiles};
 
 use super::addresses::Addresses;
+use super::earlier::check_owner;
 use super::folders::absent_mounts;
 use super::journal::Journal;
 use super::prepare::{Identity, Prepared};
@@ -90,7 +91,7 @@ fn folders_and_links_come_back_and_an_undo_removes_them() {
     write_files(&mut new.plan(&old.collect(), None, None), &mut journal).unwrap();
     assert_eq!(new.path("/etc/private").metadata().unwrap().mode() & 0o777, 0o710);
     assert!(
-        new.path("/etc/tls").is_symlink()
+        fs::read_link(new.path("/etc/tls")).unwrap().as_os_str() == "private"
             && new.disk().has("/etc/tls/key")
             && new.path("/data").is_dir()
     );
@@ -178,18 +179,72 @@ fn no_recovery_is_promised_for_an_old_etcd_or_a_container() {
     );
 }
 
+fn not_covered(files: &[(&str, &str)]) -> String {
+    let nodes = StoredNodes { current: vec![collected(files)], unreadable: Vec::new() };
+    Coverage::judge(&nodes, &Facts::default(), &[], 0).not_covered.concat()
+}
+
 #[test]
-fn no_recovery_is_promised_if_a_script_starts_etcd() {
-    let unit = UNIT.1.replace("/usr/bin/etcd", "/opt/start");
-    let current =
-        vec![collected(&[(UNIT.0, &unit), (SETTINGS, CONFIGURED), ("/opt/start", "#!/bin/sh")])];
-    let found = Coverage::judge(
-        &StoredNodes { current, unreadable: Vec::new() },
-        &Facts::default(),
-        &[],
-        0,
+fn no_recovery_is_promised_if_a_script_may_add_to_the_settings_of_etcd() {
+    let is_promised = |start: &str| {
+        let unit = UNIT.1.replace("/usr/bin/etcd", start);
+        not_covered(&[(UNIT.0, &unit), (SETTINGS, CONFIGURED), ("/opt/start", "#!/bin/sh")])
+            .is_empty()
+    };
+    assert!(is_promised("/bin/bash -c 'GOMAXPROCS=$(nproc) /usr/bin/etcd --name=${ETCD_NAME}'"));
+    for start in [
+        "/opt/start",
+        "/bin/sh -c 'etcd --wal-dir=$(cat /dir)'",
+        "/bin/sh -c 'ETCD_DATA_DIR=/srv/etcd etcd'",
+        "/usr/bin/env ETCD_NAME=a etcd",
+    ] {
+        assert!(!is_promised(start), "{start}");
+    }
+}
+
+#[test]
+fn no_recovery_is_promised_for_an_api_server_behind_a_local_proxy() {
+    let is_noted = |url: &str| {
+        not_covered(&[(API_SERVER, &pod("kube-apiserver", &format!("'--etcd-servers={url}'")))])
+            .contains(url)
+    };
+    assert_eq!(
+        ["https://127.0.0.1:2379", "https://localhost:23790", "https://10.0.0.1:2379"]
+            .map(is_noted),
+        [true, true, false]
     );
-    assert!(!found.recoverable && found.not_covered.concat().contains("/opt/start"), "{found:?}");
+}
+
+#[test]
+fn earlier_files_of_another_node_or_cluster_are_only_for_a_new_machine() {
+    let is_allowed = |stored: &NodeFiles, files: &[(&str, &str)], host: &str, keeps_data| {
+        let (machine, identity) =
+            (Machine::with(files), Identity { host: host.to_owned(), name: None, address: None });
+        check_owner(&machine.plan(stored, Some(1), None), &identity, keeps_data).is_ok()
+    };
+    let token = |content| [("/var/lib/rancher/k3s/server/token", content)];
+    let stored = collected(&token("one"));
+    assert!(
+        is_allowed(&stored, &token("one"), "cp1", true) && is_allowed(&stored, &[], "cp2", false)
+    );
+    assert!(!is_allowed(&stored, &token("one"), "cp2", false));
+    assert!(!is_allowed(&stored, &[], "cp2", true));
+    assert!(!is_allowed(&stored, &token("two"), "cp1", true));
+}
+
+#[test]
+fn a_drop_in_is_removed_after_a_killed_run_but_not_after_a_correction() {
+    let (drop_in, files) =
+        ("/etc/systemd/system/etcd.service.d/own.conf", [UNIT, (SETTINGS, CONFIGURED)]);
+    let (stored, machine) =
+        (collected(&files), Machine::with(&[files[0], files[1], (drop_in, "")]));
+    let mut journal = machine.journal();
+    journal.files_at_ms = Some(1);
+    for stays in [false, true] {
+        write_files(&mut machine.plan(&stored, Some(1), Some(&journal)), &mut journal).unwrap();
+        assert_eq!(machine.disk().has(drop_in), stays);
+        fs::write(machine.path(drop_in), "correction").unwrap();
+    }
 }
 
 #[test]

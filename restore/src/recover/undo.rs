@@ -85,8 +85,9 @@ impl Undo {
             }
         }
         services.stop(!journal.spares_etcd).await?;
-        let data_dir = journal.data_dir.as_ref().filter(|dir| dir.with_file_name("").exists());
-        if let (Some(dir), Some((before, _))) = (data_dir, &journal.swaps) {
+        for (dir, before) in
+            journal.data_dirs().iter().filter(|(dir, _)| dir.with_file_name("").exists())
+        {
             let place = || Place::inspect(dir).map_err(failed);
             swap::recover(&place()?, &mut DurableOps).map_err(failed)?;
             while Swaps::of(&place()?)?.follows(before) {

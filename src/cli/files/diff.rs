@@ -67,7 +67,7 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
                 None => !changes(node, now, false).is_empty(),
             }
     };
-    let StoredNodes { current, unreadable } = StoredNodes::newest(vault.chain(), is_wanted).await?;
+    let StoredNodes { current, unreadable } = StoredNodes::first(vault.chain(), is_wanted).await?;
     unreadable.iter().for_each(|(_, error)| errln!("DAMAGED: a version cannot be read: {error}"));
     let old = current.first().or(arguments.time.is_none().then_some(newest));
     let old = old.context("the vault has no files of this node from that time or before")?;

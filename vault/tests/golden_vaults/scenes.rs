@@ -8,7 +8,7 @@ use holdfast_vault::chain::rules::ChainLimits;
 use holdfast_vault::format::{SeededEntropy, SegmentSettings};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{Providers, RecoveryKey, Sealing, parse_encryption_config};
-use holdfast_vault::proto::Report;
+use holdfast_vault::proto::{NodeFiles, NodeFolder, Report};
 use holdfast_vault::prune::{AgentPolicy, PruneOptions};
 use holdfast_vault::snapshot::SnapshotOptions;
 use holdfast_vault::store::faults::Clocked;
@@ -101,6 +101,12 @@ pub const SCENES: &[Scene] = &[
         options: sealed,
         create: |setup| Box::pin(simple(setup, sealed)),
         shows: |text| text.lines().count() == 2,
+    },
+    Scene {
+        name: "folders",
+        options: sealed,
+        create: |setup| Box::pin(folders(setup)),
+        shows: |text| text.contains("files etcd1 settings"),
     },
     Scene {
         name: "files",
@@ -357,6 +363,33 @@ async fn files(setup: Setup) -> Vault {
     for (name, content) in [("cp1", "old"), ("cp2", "other"), ("cp1", "new")] {
         vault.store_files(&crate::node_files::node(name, content)).await.unwrap();
     }
+    vault
+}
+
+/// A node with a host name, folders and an excluded file.
+pub fn node_with_folders() -> NodeFiles {
+    let folder = NodeFolder {
+        path: "/var/lib/etcd".to_owned(),
+        mode: 0o2750,
+        uid: 101,
+        gid: 102,
+        user: "etcd".to_owned(),
+        group: "data".to_owned(),
+        link: "/var/lib/private/etcd".to_owned(),
+        link_text: "private/etcd".to_owned(),
+        is_mount: true,
+    };
+    NodeFiles {
+        host: "node1".to_owned(),
+        folders: vec![folder],
+        excluded: vec!["/etc/ca.key".to_owned()],
+        ..crate::node_files::node("etcd1", "settings")
+    }
+}
+
+async fn folders(setup: Setup) -> Vault {
+    let mut vault = simple(setup, sealed).await;
+    vault.store_files(&node_with_folders()).await.unwrap();
     vault
 }
 

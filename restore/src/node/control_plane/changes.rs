@@ -11,10 +11,8 @@ use super::collect::exclusions;
 use super::files::{FileSet, Files, is_below};
 use super::layout::{Layout, host_of};
 use super::needs::{Need, Needs};
+use super::redaction::masked;
 use super::unit::is_packaged;
-
-/// The words in the name of a setting whose value is not shown.
-const SECRET_WORDS: [&str; 7] = ["secret", "token", "pass", "key", "credential", "bearer", "value"];
 
 /// A file that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -32,49 +30,6 @@ pub struct Change {
 /// The mode and the owner, as in `0600 0:0`.
 fn permissions(file: &NodeFile) -> String {
     format!("{:04o} {}:{}", file.mode, file.uid, file.gid)
-}
-
-/// Whether a setting may be printed: its value is a path, or its name tells of no secret.
-pub(crate) fn is_printable(name: &str, value: &str) -> bool {
-    let (name, value) = (name.to_lowercase(), value.trim_matches([' ', '"', '\'', '\r', '\n']));
-    let is_path = value.starts_with('/') && (value.contains('.') || name.ends_with("file"));
-    let is_public = name.replace('_', "-").ends_with("cluster-token");
-    let has_login = value.contains("://") && value.contains('@')
-        || (name.ends_with("user") || name == "-u") && value.contains(':')
-        || ["authorization", "vpn-auth", "vpn_auth", "-t"].iter().any(|end| name.ends_with(end));
-    !has_login
-        && (is_path
-            || is_public
-            || ["true", "false"].contains(&value)
-            || !SECRET_WORDS.iter().any(|word| name.contains(word)))
-}
-
-/// A line up to its first value that may be a secret.
-fn masked(line: &str) -> String {
-    let is_gap = |letter: char| letter.is_whitespace() || "=:\"'".contains(letter);
-    // One word alone may be the value of the line before it.
-    let word = line
-        .get(1..)
-        .unwrap_or_default()
-        .trim()
-        .trim_end_matches([' ', '\\'])
-        .trim_matches(['"', '\'']);
-    if line.get(1..).is_some_and(|text| text.starts_with([' ', '\t']))
-        && word.starts_with(char::is_alphanumeric)
-        && !word.contains(' ')
-        && !word.ends_with(':')
-    {
-        return format!("{} (hidden)", &line[..1]);
-    }
-    let mut rest = line;
-    while let Some((name, after)) = rest.split_once(is_gap) {
-        rest = after.trim_start_matches(is_gap);
-        let value = rest.split_whitespace().next().unwrap_or_default();
-        if !value.is_empty() && !name.contains('/') && !is_printable(name, value) {
-            return format!("{}(hidden)", &line[..line.len() - rest.len()]);
-        }
-    }
-    line.to_owned()
 }
 
 /// The manifests, units and settings of a node's programs. Other files may be keys.
@@ -129,16 +84,15 @@ pub fn changes(old: &NodeFiles, now: &dyn Files, shows_secrets: bool) -> Vec<Cha
 }
 
 fn lines(before: &str, after: &str, shows_secrets: bool) -> String {
-    // k3s's installer puts a flag and its value on two continued lines.
-    let [before, after] = [before, after].map(|text| {
-        zeroize::Zeroizing::new(text.replace("' \\\n", "' ").replace("' \t'-", "' \\\n\t'-"))
-    });
-    let diff = TextDiff::configure()
-        .timeout(Duration::from_secs(2))
-        .diff_lines(before.as_str(), after.as_str());
+    let diff = TextDiff::configure().timeout(Duration::from_secs(2)).diff_lines(before, after);
     let text = zeroize::Zeroizing::new(diff.unified_diff().context_radius(0).to_string());
     let line = |line: &str| {
-        let line = if shows_secrets { line.to_owned() } else { masked(line) };
+        let line = match line.split_at_checked(1) {
+            Some((sign @ ("+" | "-" | " "), text)) if !shows_secrets => {
+                sign.to_owned() + &masked(text)
+            }
+            _ => line.to_owned(),
+        };
         line.replace(|letter: char| letter.is_control() && letter != '\t', "?") + "\n"
     };
     text.lines().map(line).collect()

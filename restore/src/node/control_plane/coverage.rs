@@ -60,8 +60,30 @@ impl StoredNodes {
         chain: &Chain,
         test: impl Fn(&NodeFiles) -> bool,
     ) -> Result<StoredNodes, ChainError> {
+        StoredNodes::search(chain, test, usize::MAX).await
+    }
+
+    /// The same for the first node that has such a version. No older version is read.
+    ///
+    /// # Errors
+    /// The store is away.
+    pub async fn first(
+        chain: &Chain,
+        test: impl Fn(&NodeFiles) -> bool,
+    ) -> Result<StoredNodes, ChainError> {
+        StoredNodes::search(chain, test, 1).await
+    }
+
+    async fn search(
+        chain: &Chain,
+        test: impl Fn(&NodeFiles) -> bool,
+        limit: usize,
+    ) -> Result<StoredNodes, ChainError> {
         let mut nodes = StoredNodes::default();
         for object in chain.all_files() {
+            if nodes.current.len() == limit {
+                break;
+            }
             match chain.read_files(object).await {
                 Ok(it) if !test(&it) => {}
                 Ok(it) if nodes.current.iter().any(|known| known.node == it.node) => {}

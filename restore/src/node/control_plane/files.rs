@@ -76,6 +76,17 @@ pub fn resolve(beside: &str, path: &str) -> String {
     plain.to_string_lossy().into_owned()
 }
 
+/// The files at a path whose last part may have a `*`. That matches no hidden file.
+pub(super) fn matching(files: &dyn Files, pattern: &str) -> Vec<String> {
+    let Some((start, end)) = pattern.split_once('*') else {
+        return Vec::from_iter(files.has(pattern).then(|| pattern.to_owned()));
+    };
+    let fits = |rest: &str| rest.ends_with(end) && !(start.ends_with('/') && rest.starts_with('.'));
+    let mut paths = files.entries(&resolve(pattern, "."));
+    paths.retain(|path| path.strip_prefix(start).is_some_and(fits));
+    paths
+}
+
 /// Whether a path is one of `folders`, or lies below one.
 pub(crate) fn is_below(path: &str, folders: &[impl AsRef<Path>]) -> bool {
     folders.iter().any(|folder| Path::new(path).starts_with(folder))

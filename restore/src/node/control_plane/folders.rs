@@ -36,7 +36,21 @@ pub(crate) fn inspect(disk: &Disk, path: &str) -> Option<NodeFolder> {
     let link =
         Some(target).filter(|target| target != path && is_plain_path(target)).unwrap_or_default();
     let (mode, uid, gid) = (meta.mode() & 0o7777, meta.uid(), meta.gid());
-    Some(NodeFolder { path: path.to_owned(), mode, uid, gid, link, ..NodeFolder::default() })
+    let written =
+        std::fs::read_link(disk.root.join(&path[1..])).ok().filter(|text| text.is_relative());
+    let written = written.and_then(|text| Some(text.to_str()?.to_owned()));
+    let link_text = written
+        .filter(|text| text.len() <= link.len() + path.len() && resolve(path, text) == link)
+        .unwrap_or_default();
+    Some(NodeFolder {
+        path: path.to_owned(),
+        mode,
+        uid,
+        gid,
+        link,
+        link_text,
+        ..NodeFolder::default()
+    })
 }
 
 /// These folders and those above them. Below a link, only the folders that it leads to are listed.

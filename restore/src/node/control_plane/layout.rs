@@ -5,7 +5,7 @@ use std::path::Path;
 use holdfast_policies::document::{Node, read_document};
 use holdfast_vault::proto::NodeFiles;
 
-use super::files::{FileSet, Files, resolve};
+use super::files::{FileSet, Files, matching, resolve};
 use super::rancher::Server;
 use super::unit::{self, Unit, is_enabled, is_packaged};
 use crate::node::Command;
@@ -109,14 +109,8 @@ fn with_includes(files: &dyn Files, main: String) -> Vec<String> {
     let named = text
         .lines()
         .filter_map(|line| line.trim().strip_prefix("include")?.split_whitespace().next_back());
-    let matching = |pattern: &str| {
-        let pattern = resolve(&main, pattern);
-        let (start, end) = pattern.split_once('*').unwrap_or((&pattern, &pattern));
-        let mut paths = files.entries(&resolve(&pattern, "."));
-        paths.retain(|path| path.starts_with(start) && path.ends_with(end));
-        paths
-    };
-    let included = Vec::from_iter(named.chain(["conf.d/*.cfg"]).flat_map(matching));
+    let patterns = named.chain(["conf.d/*.cfg"]).map(|pattern| resolve(&main, pattern));
+    let included = Vec::from_iter(patterns.flat_map(|pattern| matching(files, &pattern)));
     [vec![main], included].concat()
 }
 
@@ -310,7 +304,8 @@ impl Etcd {
         let is_script =
             files.content(&self.command.program).is_some_and(|content| content.starts_with(b"#!"));
         self.unit.is_some()
-            && (is_script || ["sh", "bash"].iter().any(|shell| self.command.runs(shell)))
+            && (is_script
+                || ["sh", "bash", "dash", "env"].iter().any(|shell| self.command.runs(shell)))
     }
 
     /// False for the etcd of a new package, which has only the default URLs on localhost.

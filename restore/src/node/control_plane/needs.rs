@@ -87,6 +87,8 @@ const SYSTEM: [&str; 31] = [
     "/etc/ssl/private",
     "/etc/systemd",
 ];
+/// The folders among them that also hold the operator's certificates and keys.
+const TLS_FOLDERS: [&str; 3] = ["/etc/pki/tls", "/etc/ssl/certs", "/etc/ssl/private"];
 /// Where a mounted file or folder counts as configuration, and the folders there that do not.
 const CONFIGURATION: [&str; 4] = ["/etc/", "/opt/", "/srv/", "/usr/local/etc/"];
 const SHARED_FOLDERS: [&str; 4] = ["/etc/pki", "/etc/ssl", "/etc/default", "/etc/sysconfig"];
@@ -272,14 +274,16 @@ impl<'a> Needs<'a> {
         let is_data =
             !path.starts_with("/etc/") && command.read_only.iter().all(|(_, own)| own != source);
         let is_written = outputs.iter().any(|output| is_below(output, &[&path]));
-        if !is_written && !is_below(&path, &SYSTEM) && !is_log(&path) {
+        let is_systems =
+            is_below(&path, &SYSTEM) && (!is_below(&path, &TLS_FOLDERS) || is_ca_bundle(&path));
+        let is_program =
+            self.files.content(&path).is_some_and(|content| content.starts_with(b"\x7fELF"));
+        if !is_written && !is_systems && !is_program && !is_log(&path) {
             let has_file_name = ["conf", "cfg", "yaml", "json", "sh"].contains(&extension(&path));
-            if (kind == "File" || kind.is_empty() && has_file_name)
-                && (self.is_configuration(&path) || !self.files.has(&path))
-            {
+            if kind == "File" || kind.is_empty() && has_file_name {
                 self.add(&path, need);
             } else if CONFIGURATION.iter().any(|start| path.starts_with(start)) {
-                match self.is_configuration(&path) {
+                match self.files.has(&path) {
                     true => self.add(&path, Need::Optional),
                     false if is_data => {}
                     false => self.nearby(&path, 2, |_| true),
@@ -357,8 +361,7 @@ impl<'a> Needs<'a> {
             };
             let folder = words.windows(2).find(|pair| pair[0] == base).map_or("", |pair| pair[1]);
             let named = on_host(command, &Path::new(folder).join(pair[1]).to_string_lossy());
-            let is_public =
-                |path: &String| path.ends_with("/ca-certificates.crt") || path.contains(['@', '$']);
+            let is_public = |path: &String| is_ca_bundle(path) || path.contains(['@', '$']);
             named
                 .iter()
                 .filter(|path| !is_public(path))
@@ -387,7 +390,10 @@ impl<'a> Needs<'a> {
 
     /// The configuration in a small folder.
     fn nearby(&mut self, path: &str, depth: usize, test: fn(&str) -> bool) {
-        if is_below(path, &self.data_dirs) || SHARED_FOLDERS.contains(&path) {
+        if is_below(path, &self.data_dirs)
+            || is_below(path, &SYSTEM)
+            || SHARED_FOLDERS.contains(&path)
+        {
             return;
         }
         let entries = self.visible_entries(path);
@@ -426,6 +432,13 @@ impl<'a> Needs<'a> {
         let known = self.paths.entry(resolve("/", path)).or_insert(need);
         *known = need.max(*known);
     }
+}
+
+/// The public CAs, as the distributions install them.
+fn is_ca_bundle(path: &str) -> bool {
+    ["/ca-certificates.crt", "/certs/ca-bundle.crt", "/pki/tls/cert.pem"]
+        .iter()
+        .any(|end| path.ends_with(end))
 }
 
 fn is_log(path: &str) -> bool {

@@ -167,3 +167,36 @@ fn an_excluded_file_is_not_stored_through_a_link() {
     let node = machine.collect();
     assert_eq!((paths(&node), node.excluded.concat()), (vec![unit.0], "/etc/tls/key".to_owned()));
 }
+
+#[test]
+fn a_wildcard_brings_each_file_of_variables() {
+    let unit =
+        ("/etc/systemd/system/etcd.service", "EnvironmentFile=%E/etcd/*.env\nExecStart=etcd");
+    let node = collected(&[
+        unit,
+        ("/etc/etcd/a.env", "ETCD_NAME=a"),
+        ("/etc/etcd/b.env", "ETCD_NAME=b"),
+        ("/etc/etcd/.c.env", ""),
+        ("/etc/etcd/d", ""),
+    ]);
+    assert_eq!(paths(&node), ["/etc/etcd/a.env", "/etc/etcd/b.env", unit.0]);
+    assert_eq!((Layout::of(&node).member_name(), node.omitted.len()), (Some("b"), 0));
+    assert_eq!(collected(&[unit]).omitted[0].path, "/etc/etcd/*.env");
+}
+
+#[test]
+fn a_mounted_file_is_stored_or_reported_unless_it_is_installed() {
+    let fate = |path: &str, content: &str| {
+        let pod = format!(
+            "spec: {{containers: [{{command: [etcd], volumeMounts: [{{name: a, mountPath: /a}}]}}], \
+             volumes: [{{name: a, hostPath: {{path: {path}}}}}]}}"
+        );
+        let node = collected(&[("/etc/kubernetes/manifests/etcd.yaml", &pod), (path, content)]);
+        (paths(&node).contains(&path), node.omitted.iter().any(|file| file.path == path))
+    };
+    assert_eq!(fate("/etc/kms/store.p12", "\0\0\0"), (true, false));
+    assert_eq!(fate("/etc/ssl/private/own.key", "key"), (true, false));
+    assert_eq!(fate("/etc/kms/large", &" ".repeat(2 << 20)), (false, true));
+    assert_eq!(fate("/opt/tool", "\x7fELF"), (false, false));
+    assert_eq!(fate("/etc/ssl/certs/ca-certificates.crt", "public"), (false, false));
+}

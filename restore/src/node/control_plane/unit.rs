@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_policies::document::read_variables;
 
-use super::files::{Files, is_below};
+use super::files::{Files, is_below, matching};
 use crate::node::Command;
 
 /// Where the operator's units are.
@@ -74,7 +74,14 @@ impl Unit {
         settings
             .extend(paths.iter().filter_map(|path| files.text(path)).flat_map(|text| lines(&text)));
         for (key, value) in settings {
-            let specifiers = [("%H", host), ("%l", short), ("%p", name), ("%N", name)];
+            let specifiers = [
+                ("%H", host),
+                ("%l", short),
+                ("%p", name),
+                ("%N", name),
+                ("%E", "/etc"),
+                ("%S", "/var/lib"),
+            ];
             let value = specifiers.iter().fold(value, |text, (from, to)| text.replace(from, to));
             if key.starts_with("Exec") {
                 let all = words(value.trim_start_matches(['-', '+', '!']));
@@ -90,10 +97,11 @@ impl Unit {
                 _ => {}
             }
         }
-        let counts =
-            |path: &&String| path.strip_prefix('-').is_none_or(|optional| files.has(optional));
-        for path in variable_files.iter().filter(counts) {
-            let path = path.trim_start_matches('-').to_owned();
+        let expand = |pattern: &String| match matching(files, pattern.trim_start_matches('-')) {
+            found if found.is_empty() && !pattern.starts_with('-') => vec![pattern.clone()],
+            found => found,
+        };
+        for path in variable_files.iter().flat_map(expand) {
             let text = files.text(&path).unwrap_or_default();
             unit.variables.extend(read_variables(&text.replace("\\\n", "")));
             paths.push(path);
@@ -123,19 +131,20 @@ impl Unit {
     }
 }
 
-/// The command of etcd in one such as RHEL's `bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd …"`. Flags
-/// that only the shell can complete stay unknown.
+/// The command of etcd in one such as RHEL's `bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd …"`. The
+/// shell stays if it adds to etcd's settings.
 fn without_shell(command: Vec<String>) -> Vec<String> {
     let mut inner = match &command[..] {
         [shell, flag, script] if shell.ends_with("sh") && flag == "-c" => words(script),
         _ => return command,
     };
-    let is_setup = |word: &String| word == "exec" || word.contains('=');
+    let is_setup =
+        |word: &String| word == "exec" || word.contains('=') && !word.starts_with("ETCD_");
     inner.drain(..inner.iter().take_while(|word| is_setup(word)).count());
-    if inner.iter().any(|word| word.contains(['$', '`'])) {
-        inner.truncate(1);
-    }
-    if inner.first().is_some_and(|program| program.ends_with("etcd")) { inner } else { command }
+    let is_etcd = inner.first().is_some_and(|program| {
+        program.rsplit('/').next() == Some("etcd") && !program.contains('=')
+    });
+    if is_etcd && !inner.iter().any(|word| word.contains(['$', '`'])) { inner } else { command }
 }
 
 /// The settings in a unit's file, with continued lines joined.
