@@ -10,8 +10,8 @@ use holdfast_policies::document::{Node, read_document};
 use crate::node::control_plane::files::resolve;
 use crate::node::start::{Certificate, TlsFiles};
 
-/// The flags that name files and may be given several times.
-const REPEATABLE: [&str; 2] = ["tls-sni-cert-key", "service-account-key-file"];
+/// The flags that name files and may be given several times. The last is haproxy's.
+const REPEATABLE: [&str; 3] = ["tls-sni-cert-key", "service-account-key-file", "f"];
 
 /// A program with its flags. Variables that begin with `ETCD_` count as flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,6 +27,12 @@ pub struct Command {
     pub(crate) volume_types: BTreeMap<PathBuf, String>,
     /// The mounts that are read-only.
     pub(crate) read_only: Vec<(PathBuf, PathBuf)>,
+    /// The namespace and the name of its pod; empty for a unit.
+    pub(crate) pod: [String; 2],
+    /// The seccomp profile that the host must have, as a path below kubelet's `seccomp` folder.
+    pub(crate) seccomp_profile: Option<String>,
+    /// The AppArmor profile that the host must have loaded.
+    pub(crate) apparmor_profile: Option<String>,
     /// The container's name; empty for a unit.
     pub(crate) container: String,
     /// The variables whose values are paths, with their names spelled as flags.
@@ -63,7 +69,8 @@ impl Command {
             Some((inner, value)) => (format!("{flag}.{}", inner.trim_matches(['-', '+'])), value),
             None => (flag.to_owned(), value),
         };
-        let earlier = self.flag(&flag).filter(|_| REPEATABLE.iter().any(|end| flag.ends_with(end)));
+        let is_repeatable = flag.rsplit('.').next().is_some_and(|name| REPEATABLE.contains(&name));
+        let earlier = self.flag(&flag).filter(|_| is_repeatable);
         let value = earlier.map_or(value.to_owned(), |earlier| format!("{earlier},{value}"));
         self.flags.insert(flag, value);
     }
@@ -107,7 +114,15 @@ impl Command {
             let list = |name| container.field(name).items().iter();
             let words = list("command").chain(list("args")).map(text).collect();
             let variable = |it: &Node| (text(it.field("name")), text(it.field("value")));
+            let profile = |kind: &str| {
+                let settings = [container, spec].map(|of| of.field("securityContext").field(kind));
+                let chosen = settings.iter().find(|set| set.field("type").scalar().is_some())?;
+                Some(chosen.field("localhostProfile").scalar()?.to_owned())
+            };
             Command {
+                pod: ["namespace", "name"].map(|name| text(pod.root.field("metadata").field(name))),
+                seccomp_profile: profile("seccompProfile"),
+                apparmor_profile: profile("appArmorProfile"),
                 image: text(container.field("image")),
                 mounts: list("volumeMounts").filter_map(on_host).collect(),
                 volume_types: spec.field("volumes").items().iter().filter_map(with_type).collect(),

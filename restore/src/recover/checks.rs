@@ -1,6 +1,7 @@
 //! Finds out before anything is changed whether this machine can run the node: programs, versions,
 //! images, files, addresses, ports.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -19,12 +20,20 @@ use crate::node::Command;
 use crate::node::control_plane::certificate::Kubeconfig;
 use crate::node::control_plane::files::Files;
 use crate::node::control_plane::layout::Etcd;
-use crate::node::control_plane::needs::Need;
+use crate::node::control_plane::needs::{Need, words_of_balancer};
+use crate::node::control_plane::unit::Unit;
 use crate::node::server::{ServerProgram, version_of};
 
 /// The minor version in a text such as `Kubernetes v1.34.3`.
 pub(super) fn minor(text: &str) -> Option<u32> {
     text.rsplit_once("v1.")?.1.split('.').next()?.parse().ok()
+}
+
+/// What to say of a manifest that defines a pod again.
+pub(super) fn duplicate(path: &str) -> String {
+    format!(
+        "{path} defines the same pod as another manifest, and kubelet may run either: move it out of that directory"
+    )
 }
 
 /// What the checks have found.
@@ -59,6 +68,7 @@ impl Checks {
             Some(etcd) => checks.etcd_program(etcd).await,
             None => {}
         }
+        checks.users(node).await;
         checks.files(node, now_ms);
         if layout.server.is_none() {
             checks.ports(node);
@@ -134,6 +144,42 @@ impl Checks {
         }
     }
 
+    /// Without its owner, a file keeps the old number, which the next new user may get.
+    async fn users(&mut self, node: &Prepared) {
+        let is_absent = async |user: &str| {
+            let is_number = user.parse::<u32>().is_ok();
+            !(user.is_empty() || is_number || installed("id").is_none())
+                && run(&["id", "--", user]).await.is_err()
+        };
+        let layout = node.layout();
+        let unit = layout.etcd.and_then(|etcd| Unit::find(&node.files, &etcd.unit?, &node.host));
+        if let Some(Unit { name, user, has_dynamic_user: false, .. }) = &unit
+            && is_absent(user).await
+        {
+            let user = user.escape_debug();
+            self.problems.push(format!("{name}.service runs as {user}: create that user"));
+        }
+        let mut users =
+            BTreeSet::from_iter(node.files.writes.0.values().map(|file| file.user.clone()));
+        for path in layout.balancers.iter().flat_map(|service| &service.paths) {
+            let words = words_of_balancer(&node.files, path);
+            users.extend(
+                words
+                    .windows(2)
+                    .filter(|pair| pair[0] == "script_user")
+                    .map(|pair| pair[1].clone()),
+            );
+        }
+        for user in users {
+            if is_absent(&user).await {
+                self.warnings.push(format!(
+                    "this machine lacks the user {}: create it first, or its files get another owner and its scripts do not run",
+                    user.escape_debug()
+                ));
+            }
+        }
+    }
+
     fn files(&mut self, node: &Prepared, now_ms: i64) {
         let (found, omitted) =
             (obstacles(node, now_ms), node.stored.iter().flat_map(|stored| &stored.omitted));
@@ -165,6 +211,7 @@ impl Checks {
                 .filter(is_link)
                 .map(|path| format!("the link {path} becomes a plain file")),
         );
+        self.warnings.extend(node.layout().duplicates.iter().map(|path| duplicate(path)));
         self.problems.extend(super::folders::absent_mounts(node));
     }
 

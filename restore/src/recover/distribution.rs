@@ -102,7 +102,7 @@ fn steps(
     snapshot: Option<&str>,
     join: Option<&str>,
 ) -> Vec<String> {
-    let (program, Service { unit, paths, command }) = (server.name, &server.service);
+    let (program, Service { unit, paths, command, .. }) = (server.name, &server.service);
     let start = format!("systemctl daemon-reload; systemctl enable {unit}; systemctl start {unit}");
     let Some(snapshot) = snapshot else {
         let Some(target) = join else {

@@ -220,7 +220,7 @@ async fn absence(container: &str, since: SystemTime) -> String {
     let is_relevant = |line: &&str| {
         line.starts_with('E') && line.contains(container) && !line.contains("https://")
     };
-    let lines = excerpt(log.lines().filter(is_relevant));
+    let lines = excerpt(log.lines().rfind(is_relevant).into_iter());
     format!("the pod {container} does not run yet; see `journalctl -u kubelet`\n{lines}")
         .trim_end()
         .to_owned()
@@ -256,10 +256,12 @@ fn excerpt<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let is_cause = |line: &&&str| causes.iter().any(|cause| line.contains(cause));
     let cause = earlier.iter().rfind(is_cause).filter(|_| !last.iter().any(|line| is_cause(&line)));
     let shown = |line: &str| {
-        format!(
-            "  {}\n",
-            String::from_iter(line.replace(char::is_control, " ").chars().take(LINE_LENGTH))
-        )
+        let mut letters = Vec::from_iter(line.replace(char::is_control, " ").chars());
+        // A chain of errors ends with its cause.
+        if letters.len() > LINE_LENGTH {
+            letters.splice(LINE_LENGTH / 2..=letters.len() - LINE_LENGTH / 2, ['…']);
+        }
+        format!("  {}\n", String::from_iter(letters))
     };
     cause.into_iter().flat_map(|line| [line, "…"]).chain(last.iter().copied()).map(shown).collect()
 }
@@ -291,5 +293,8 @@ mod tests {
         let shown = excerpt(log.lines());
         assert!(shown.contains("-typo") && shown.ends_with(" [2Jend\n"), "{shown}");
         assert_eq!(shown.lines().count(), LINES + 2);
+        let shown = excerpt([&*format!("start {} cause", "é".repeat(5000))].into_iter());
+        assert!(shown.starts_with("  start") && shown.ends_with("cause\n"), "{shown}");
+        assert_eq!(shown.trim().chars().count(), LINE_LENGTH);
     }
 }

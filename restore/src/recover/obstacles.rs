@@ -1,6 +1,8 @@
 //! What keeps a node from running with its planned files, on any machine. A recovery refuses for
 //! these, and `status` does not promise one.
 
+use std::collections::BTreeSet;
+
 use holdfast_kube::providers::Providers;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -52,7 +54,7 @@ pub(super) fn obstacles(node: &Prepared, now_ms: i64) -> Vec<Obstacle> {
     missing.chain(faults.into_iter().map(Obstacle::Fault)).collect()
 }
 
-/// The configuration files with a mistake, which a running program does not notice.
+/// The files with a mistake, which a running program does not notice.
 pub(super) fn invalid_files(node: &Prepared) -> Vec<(String, String)> {
     let (files, layout) = (&node.files, node.layout());
     let fault = |path: &String| {
@@ -68,7 +70,27 @@ pub(super) fn invalid_files(node: &Prepared) -> Vec<(String, String)> {
     Needs::of(files, &layout)
         .at_least(Need::Required)
         .filter_map(|path| Some((path.clone(), fault(path)?)))
+        .chain(unreadable_files(node, &layout))
         .collect()
+}
+
+/// The files of etcd that only root may read, if etcd runs as another user. Any wider access may
+/// come through a group or an ACL, which the vault does not know.
+fn unreadable_files(node: &Prepared, layout: &Layout) -> Vec<(String, String)> {
+    let Some(Etcd { unit: Some(name), user, command, .. }) = &layout.etcd else {
+        return Vec::new();
+    };
+    let unit = Unit::find(&node.files, name, &node.host).unwrap_or_default();
+    if ["", "root", "0"].contains(&&**user) || unit.may_read_all {
+        return Vec::new();
+    }
+    let is_closed = |path: &String| {
+        node.files.read(path).is_ok_and(|file| file.uid == 0 && file.mode & 0o044 == 0)
+    };
+    let flags = command.flags.keys().filter(|flag| flag.ends_with("-file"));
+    let closed = BTreeSet::from_iter(flags.filter_map(|flag| command.file(flag)).filter(is_closed));
+    let fault = format!("only root may read it, but etcd runs as {}", user.escape_debug());
+    closed.into_iter().map(|path| (path, fault.clone())).collect()
 }
 
 pub(super) fn expired_ca(files: &dyn Files, path: &str, now_ms: i64) -> Option<String> {

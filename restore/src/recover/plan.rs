@@ -11,7 +11,7 @@ use holdfast_vault::proto::{HighWater, NodeFiles};
 use serde::Serialize;
 
 use super::api_server::ApiServer;
-use super::checks::{Checks, minor};
+use super::checks::{Checks, duplicate, minor};
 use super::decide::{Decision, Seen, Way};
 use super::installation::Agent;
 use super::journal::destination;
@@ -22,6 +22,7 @@ use super::survey::Survey;
 use super::{RecoverError, agreement, failed, file, survivor};
 use crate::grow::{MemberStart, NewMember};
 use crate::member::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
+use crate::node::Command;
 use crate::node::EtcdManifest;
 use crate::node::control_plane::files::Files;
 use crate::node::control_plane::layout::{KUBERNETES, Layout};
@@ -219,6 +220,9 @@ impl Survey {
     }
 
     fn set_members(&mut self, decision: &Decision) -> Result<(), RecoverError> {
+        if decision.way != Way::Keep {
+            self.node.prepared.check_single_etcd_manifest()?;
+        }
         let own = self.new_member();
         let mut others = decision.members.clone();
         others.retain(|it| !super::decide::shares_url(&it.peer_urls, &own.peer_urls));
@@ -318,6 +322,12 @@ impl Survey {
                     .to_owned(),
             );
         }
+        if matches!(way, Way::Restore | Way::Survivor) && restore.bump.to.is_none() {
+            all.push(
+                "afterwards, restart etcd's clients: one that has seen a lost revision would miss changes"
+                    .to_owned(),
+            );
+        }
         let mut seen = BTreeSet::new();
         all.retain(|it| seen.insert(it.clone()));
         all
@@ -325,6 +335,19 @@ impl Survey {
 }
 
 impl Prepared {
+    /// A second manifest would start etcd with the old members or another data directory.
+    pub(super) fn check_single_etcd_manifest(&self) -> Result<(), RecoverError> {
+        let runs_etcd = |path: &&String| {
+            let containers = Command::of_pod(&self.files.content(path).unwrap_or_default());
+            containers.iter().flatten().any(|command| command.runs("etcd"))
+        };
+        let duplicates = self.layout().duplicates;
+        duplicates
+            .iter()
+            .find(runs_etcd)
+            .map_or(Ok(()), |path| Err(RecoverError::Unfit(duplicate(path))))
+    }
+
     /// Whether a file changes that etcd reads, now or afterwards.
     fn changes_etcd(&self) -> bool {
         let of_etcd = [

@@ -143,6 +143,9 @@ impl Coverage {
         if layout.api_server().is_some_and(|pod| pod.flag("etcd-servers-overrides").is_some()) {
             self.lacks("the second etcd in --etcd-servers-overrides".to_owned(), true);
         }
+        for profile in layout.pods.iter().filter_map(|(_, pod)| pod.apparmor_profile.as_ref()) {
+            self.lacks(format!("the AppArmor profile {} on {name}", profile.escape_debug()), true);
+        }
         if let Some(etcd) = layout.etcd.as_ref().filter(|etcd| etcd.is_wrapped(&node.files)) {
             self.lacks(
                 format!("whatever {} on {name} reads before it starts etcd", etcd.command.program),

@@ -21,9 +21,9 @@ use super::survey::Node;
 use super::{RecoverError, cannot, folders};
 use crate::member::swap::{DirectoryOps, DurableOps};
 use crate::node::control_plane::collect::AGENT_UNIT;
-use crate::node::control_plane::files::{FileSet, Files};
+use crate::node::control_plane::files::{FileSet, Files, matches_wildcard};
 use crate::node::control_plane::layout::KUBERNETES;
-use crate::node::control_plane::needs::SYSCTLS;
+use crate::node::control_plane::needs::{Need, Needs, SYSCTLS};
 use crate::support::text;
 
 /// How long etcd, and then the API server, may take to serve. kubelet waits up to five minutes
@@ -153,15 +153,19 @@ impl<'a> Steps<'a> {
     ) -> Result<(), RecoverError> {
         let (disk, present, displaced) =
             (&node.files.disk, Services::of(&node.present_layout()), node.displaced_unit());
-        let mut balancers = node.layout().balancers;
+        let layout = node.layout();
+        let mut balancers = layout.balancers.clone();
         let is_endpoint_down = match ApiServer::of(node) {
             Ok(Some(api)) if !balancers.is_empty() => api.answers_at_endpoint().await.is_err(),
             _ => false,
         };
         balancers.retain(|service| {
-            is_endpoint_down
-                || !disk.runs_unit(&service.unit)
-                || node.files.changed().any(|path| service.paths.contains(path))
+            let needs = Needs::of_balancer(&node.files, &layout, service).paths;
+            let is_read = |path: &String| {
+                needs.get(path) >= Some(&Need::Optional)
+                    || service.includes.iter().any(|pattern| matches_wildcard(pattern, path))
+            };
+            is_endpoint_down || !disk.runs_unit(&service.unit) || node.files.changed().any(is_read)
         });
         self.balancers = balancers.into_iter().map(|service| service.unit).collect();
         let others = self.balancers.iter().chain(&displaced).map(String::as_str);

@@ -13,9 +13,11 @@ use super::prepare::Prepared;
 use super::{RecoverError, folders};
 use crate::node::control_plane::certificate::{Certificate, in_file};
 use crate::node::control_plane::collect::{AGENT_UNIT, exclusions};
-use crate::node::control_plane::files::{FileSet, Files, is_below, resolve};
+use crate::node::control_plane::files::{
+    FileSet, Files, is_below, matching, private_file, resolve,
+};
 use crate::node::control_plane::layout::{Etcd, Layout, Service};
-use crate::node::control_plane::needs::is_addition;
+use crate::node::control_plane::needs::{Needs, is_addition};
 use crate::node::control_plane::unit::{Unit, is_enabled, is_packaged};
 
 /// The certificate of a CA that both have, with different keys.
@@ -70,6 +72,13 @@ impl Prepared {
             self.warnings.push(format!("your changes since the last run stay: {list}"));
         }
         kept.extend(self.new_certificates(&files, &layout));
+        // A recovery adapts only one manifest of a pod.
+        kept.extend(layout.duplicates.iter().cloned());
+        let left_out = layout.duplicates.iter().filter(|path| replaces && !disk.has(path));
+        self.warnings.extend(
+            left_out
+                .map(|path| format!("{path} is left out, because another manifest has its pod")),
+        );
         let settings =
             Vec::from_iter(layout.services().into_iter().flat_map(|service| service.paths));
         // Release d1d8821 took all settings below /usr for a package's.
@@ -86,11 +95,12 @@ impl Prepared {
             }
         }
         if self.files_at_ms.is_some() && !continued.is_some_and(Journal::has_written_files) {
-            self.remove_additions(&stored, &present);
+            self.remove_additions(&stored, &layout, &present);
         }
         for service in layout.services() {
             self.add_unit(&files, &service, replaces, &kept);
         }
+        self.add_logs();
         let absent = layout
             .balancers
             .iter()
@@ -153,6 +163,15 @@ impl Prepared {
         ["", "peer-"].into_iter().filter_map(pair).flatten().collect()
     }
 
+    /// Plans an empty file for each missing log without which a pod does not start.
+    fn add_logs(&mut self) {
+        let Needs { mut logs, paths, .. } = Needs::of(&self.files, &self.layout());
+        logs.retain(|log| !paths.contains_key(log) && !self.files.exists(log));
+        for log in logs {
+            self.files.put(private_file(&log, ""));
+        }
+    }
+
     /// Plans a file also if only its owner or mode differs.
     fn put_with_permissions(&mut self, file: &NodeFile) {
         let disk = &self.files.disk;
@@ -166,19 +185,21 @@ impl Prepared {
     }
 
     /// Drop-ins and manifests that came later would go on taking effect.
-    fn remove_additions(&mut self, stored: &NodeFiles, present: &Layout) {
+    fn remove_additions(&mut self, stored: &NodeFiles, then: &Layout, present: &Layout) {
         let mut known = exclusions(stored);
         known.extend(stored.files.iter().map(|file| file.path.clone()));
         known.extend(stored.omitted.iter().map(|file| file.path.clone()));
         let settings = present.services().into_iter().flat_map(|service| service.paths);
-        let all = settings.chain(present.pods.iter().map(|(path, _)| path.clone()));
+        let manifests =
+            present.pods.iter().map(|(path, _)| path).chain(&present.duplicates).cloned();
+        let drop_ins = settings.chain(manifests).filter(|path| is_addition(present, path));
+        // Release d1d8821 stored neither a host name nor included files.
+        let patterns = then.includes().filter(|_| !stored.host.is_empty());
+        let included = patterns.flat_map(|pattern| matching(&self.files.disk, pattern));
         let is_new = |path: &String| {
-            is_addition(present, path)
-                && !is_packaged(path)
-                && !is_below(path, &known)
-                && !is_agents(stored, path)
+            !is_packaged(path) && !is_below(path, &known) && !is_agents(stored, path)
         };
-        self.files.removed = all.filter(is_new).collect();
+        self.files.removed = drop_ins.chain(included).filter(is_new).collect();
     }
 
     /// A unit among the packages' may have been written or edited by hand. It comes back if the

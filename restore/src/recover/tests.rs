@@ -278,3 +278,84 @@ fn an_undo_of_files_leaves_keys_that_were_added_since() {
     journal.put_back().unwrap();
     assert_eq!(*machine.disk().text("/etc/keys").unwrap(), rotated);
 }
+
+#[test]
+fn files_that_a_program_includes_are_taken_back_unless_the_agent_did_not_store_such() {
+    let manifest = pod("kube-apiserver", "");
+    let files = [
+        (API_SERVER, &*manifest),
+        ("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--config-dir=/etc/kubelet"),
+        ("/etc/kubelet/old.conf", ""),
+        ("/lib/systemd/system/keepalived.service", "ExecStart=keepalived"),
+        ("/etc/systemd/system/multi-user.target.wants/keepalived.service", ""),
+        ("/etc/keepalived/keepalived.conf", "include more/*.conf"),
+    ];
+    let added = ["/etc/keepalived/more/new.conf", "/etc/kubelet/new.conf", "/etc/kubelet/notes"];
+    let machine = Machine::with(&[&files[..], &added.map(|path| (path, ""))].concat());
+    let stored = collected(&files);
+    assert!(machine.plan(&stored, Some(1), None).files.removed.iter().eq(&added[..2]));
+    let released = NodeFiles { host: String::new(), ..stored };
+    assert_eq!(machine.plan(&released, Some(1), None).files.removed.len(), 0);
+}
+
+#[test]
+fn a_log_that_a_pod_mounts_is_created_but_neither_stored_nor_emptied() {
+    let (log, policy) = ("/var/log/api/audit.log", "/etc/log/policy");
+    let manifest = format!(
+        "spec: {{containers: [{{image: a, command: [kube-apiserver, --audit-policy-file=/policy], \
+         volumeMounts: [{{name: a, mountPath: /a}}, {{name: b, mountPath: /policy}}]}}], volumes: \
+         [{{name: a, hostPath: {{path: {log}, type: File}}}}, \
+         {{name: b, hostPath: {{path: {policy}, type: File}}}}]}}"
+    );
+    let old = Machine::with(&[(API_SERVER, &manifest), (log, "entries")]);
+    let (stored, new) = (old.collect(), Machine::with(&[]));
+    write_files(&mut new.plan(&stored, None, None), &mut new.journal()).unwrap();
+    assert_eq!(*new.disk().text(log).unwrap(), "");
+    assert!(!new.disk().has(policy));
+    assert_eq!(old.plan(&stored, Some(1), None).files.changed().count(), 0);
+}
+
+#[test]
+fn a_copy_of_a_manifest_does_not_come_back_and_one_of_etcd_is_refused() {
+    let manifest = |name: &str| {
+        format!("metadata: {{name: etcd}}\n{}", pod("etcd", &format!("--name={name}")))
+    };
+    let (own, copy) = ("/etc/kubernetes/manifests/etcd.yaml", "/etc/kubernetes/manifests/etcd.bak");
+    let machine = Machine::with(&[(own, &manifest("new")), (copy, &manifest("old"))]);
+    let stored = machine.collect();
+    let node = Prepared::combine(Disk::empty(), "cp1", Some(stored.clone()), None, None);
+    assert!(node.files.changed().eq([own]) && node.warnings.concat().contains(copy));
+    assert_eq!(&*stored.node, "new");
+    node.check_single_etcd_manifest().unwrap();
+    let refusal = machine.plan(&stored, None, None).check_single_etcd_manifest().unwrap_err();
+    assert!(refusal.to_string().contains(copy), "{refusal}");
+    let before = collected(&[(own, &manifest("new"))]);
+    assert!(machine.plan(&before, Some(1), None).files.changed().eq([copy]));
+}
+
+#[test]
+fn no_recovery_is_promised_with_a_key_that_etcd_may_not_read() {
+    let missing = |lines: &str, (uid, mode)| {
+        let (unit, settings) =
+            (format!("{lines}\n{}", UNIT.1), format!("{CONFIGURED}ETCD_KEY_FILE=/key"));
+        let mut node = collected(&[(UNIT.0, &unit), (SETTINGS, &settings), ("/key", "key")]);
+        let key = node.files.iter_mut().find(|file| file.path == "/key").unwrap();
+        (key.uid, key.mode) = (uid, mode);
+        let nodes = StoredNodes { current: vec![node], unreadable: Vec::new() };
+        Coverage::judge(&nodes, &Facts::default(), &[], 0).missing.concat()
+    };
+    assert!(missing("User=etcd", (0, 0o600)).contains("/key of cp1 (only root may read it"));
+    let capable = "User=etcd\nAmbientCapabilities=CAP_DAC_READ_SEARCH";
+    for (lines, key) in
+        [("User=etcd", (0, 0o640)), ("User=etcd", (9, 0o600)), ("", (0, 0o600)), (capable, (0, 0))]
+    {
+        assert_eq!(missing(lines, key), "", "{lines} {key:?}");
+    }
+}
+
+#[test]
+fn an_apparmor_profile_is_named_as_not_covered() {
+    let manifest = "spec: {containers: [{command: [kube-apiserver], \
+        securityContext: {appArmorProfile: {type: Localhost, localhostProfile: own}}}]}";
+    assert!(not_covered(&[(API_SERVER, manifest)]).contains("AppArmor profile own"));
+}

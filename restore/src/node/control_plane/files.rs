@@ -77,14 +77,22 @@ pub fn resolve(beside: &str, path: &str) -> String {
 }
 
 /// The files at a path whose last part may have a `*`. That matches no hidden file.
-pub(super) fn matching(files: &dyn Files, pattern: &str) -> Vec<String> {
-    let Some((start, end)) = pattern.split_once('*') else {
+pub(crate) fn matching(files: &dyn Files, pattern: &str) -> Vec<String> {
+    if !pattern.contains('*') {
         return Vec::from_iter(files.has(pattern).then(|| pattern.to_owned()));
-    };
-    let fits = |rest: &str| rest.ends_with(end) && !(start.ends_with('/') && rest.starts_with('.'));
+    }
     let mut paths = files.entries(&resolve(pattern, "."));
-    paths.retain(|path| path.strip_prefix(start).is_some_and(fits));
+    paths.retain(|path| matches_wildcard(pattern, path));
     paths
+}
+
+/// False for a pattern without a `*`.
+pub(crate) fn matches_wildcard(pattern: &str, path: &str) -> bool {
+    let Some((start, end)) = pattern.split_once('*') else { return false };
+    path.strip_prefix(start).is_some_and(|rest| {
+        let is_hidden = start.ends_with('/') && rest.starts_with('.');
+        rest.ends_with(end) && !rest.contains('/') && !is_hidden
+    })
 }
 
 /// Whether a path is one of `folders`, or lies below one.

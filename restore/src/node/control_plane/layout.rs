@@ -61,6 +61,9 @@ ExecStart=kubelet --config=/var/lib/kubelet/config.yaml $KUBELET_KUBEADM_ARGS $K
 pub struct Layout {
     /// The containers of its static pods, with their manifests.
     pub pods: Vec<(String, Command)>,
+    /// The manifests that define one of those pods again, as an editor's backup does. kubelet may
+    /// run either.
+    pub duplicates: Vec<String>,
     /// Its member of etcd.
     pub etcd: Option<Etcd>,
     /// `k3s` or `rke2`, which run etcd by themselves.
@@ -84,11 +87,48 @@ pub struct Service {
     pub command: Command,
     /// The files that hold them.
     pub paths: Vec<String>,
+    /// The patterns of further files that it reads, such as `/etc/keepalived/conf.d/*.conf`.
+    pub includes: Vec<String>,
 }
 
 impl Service {
-    fn of(unit: Unit) -> Service {
-        Service { command: unit.command(), unit: unit.name, paths: unit.paths }
+    pub(super) fn new(unit: String, command: Command, paths: Vec<String>) -> Service {
+        Service { unit, command, paths, includes: Vec::new() }
+    }
+
+    fn kubelet(unit: Unit) -> Service {
+        let command = unit.command();
+        let drop_ins = command.file("config-dir").map(|folder| format!("{folder}/*.conf"));
+        Service {
+            includes: Vec::from_iter(drop_ins),
+            ..Service::new(unit.name, command, unit.paths)
+        }
+    }
+
+    /// haproxy or keepalived. Their flags name files, or folders of `.cfg` files, and those may
+    /// have lines such as `include more/*.conf`.
+    fn balancer(files: &dyn Files, unit: Unit, default: &str) -> Service {
+        let command = unit.command();
+        let mut named = ["f", "use-file"].map(|flag| command.urls(flag)).concat();
+        named.retain(|path| path.starts_with('/'));
+        if named.is_empty() {
+            named.push(default.to_owned());
+        }
+        let mut service = Service::new(unit.name, command, unit.paths);
+        for path in named.iter().map(|path| resolve("/", path)) {
+            let text = files.text(&path).unwrap_or_default();
+            let included = text
+                .lines()
+                .filter_map(|line| {
+                    line.trim().strip_prefix("include")?.split_whitespace().next_back()
+                })
+                .map(|pattern| resolve(&path, pattern));
+            let in_folder = (!files.has(&path)).then(|| format!("{path}/*.cfg"));
+            service.includes.extend(included.chain(in_folder));
+            service.paths.push(path);
+        }
+        service.paths.extend(service.includes.iter().flat_map(|pattern| matching(files, pattern)));
+        service
     }
 
     /// A setting of kubelet, by the names of its flag and of its field in the configuration.
@@ -103,15 +143,19 @@ impl Service {
     }
 }
 
-/// A balancer's configuration, its `conf.d`, and what it names as in `include more/*.conf`.
-fn with_includes(files: &dyn Files, main: String) -> Vec<String> {
-    let text = files.text(&main).unwrap_or_default();
-    let named = text
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("include")?.split_whitespace().next_back());
-    let patterns = named.chain(["conf.d/*.cfg"]).map(|pattern| resolve(&main, pattern));
-    let included = Vec::from_iter(patterns.flat_map(|pattern| matching(files, &pattern)));
-    [vec![main], included].concat()
+/// Removes the manifests that define a pod again, and returns them. The file that is named after
+/// the pod counts, else the first.
+fn take_duplicates(pods: &mut Vec<(String, Command)>) -> Vec<String> {
+    let is_duplicate = |(path, Command { pod, .. }): &&(String, Command)| {
+        let same = pods.iter().filter(|(_, other)| other.pod == *pod).map(|(path, _)| path);
+        let own_name = format!("/{}.yaml", pod[1]);
+        !pod[1].is_empty() && same.min_by_key(|path| !path.ends_with(&own_name)) != Some(path)
+    };
+    let mut duplicates =
+        Vec::from_iter(pods.iter().filter(is_duplicate).map(|(path, _)| path.clone()));
+    duplicates.dedup();
+    pods.retain(|(path, _)| !duplicates.contains(path));
+    duplicates
 }
 
 /// The host name of a stored node.
@@ -136,7 +180,7 @@ impl Layout {
     /// Reads it from the files of the machine `host`.
     pub fn find(files: &dyn Files, host: &str) -> Layout {
         let kubelet =
-            Unit::find_or(files, "kubelet", host, Some(PACKAGED_KUBELET)).map(Service::of);
+            Unit::find_or(files, "kubelet", host, Some(PACKAGED_KUBELET)).map(Service::kubelet);
         let named = kubelet
             .as_ref()
             .and_then(|kubelet| kubelet.setting(files, "pod-manifest-path", "staticPodPath"));
@@ -150,7 +194,8 @@ impl Layout {
             let found = files.content(&path).and_then(|content| Command::of_pod(&content).ok());
             found.into_iter().flatten().map(move |command| (path.clone(), command))
         };
-        let pods: Vec<_> = manifests.flat_map(containers).collect();
+        let mut pods: Vec<_> = manifests.flat_map(containers).collect();
+        let duplicates = take_duplicates(&mut pods);
         let runs_etcd = |(path, command): &&(String, Command)| {
             command.runs("etcd") || *path == format!("{folder}/etcd.yaml")
         };
@@ -165,11 +210,11 @@ impl Layout {
         let server = Server::find(files, host).filter(|_| !has_pods);
         let balancer = |(name, config): &(&str, &str)| {
             let is_used = has_api_server && (files.runs_unit(name) || is_enabled(files, name));
-            let mut service = Service::of(Unit::find(files, name, host).filter(|_| is_used)?);
-            let named = ["f", "use-file"].iter().find_map(|flag| service.command.file(flag));
-            let main = named.filter(|path| files.has(path)).unwrap_or((*config).to_owned());
-            service.paths.extend(with_includes(files, main));
-            Some(service)
+            Some(Service::balancer(
+                files,
+                Unit::find(files, name, host).filter(|_| is_used)?,
+                config,
+            ))
         };
         Layout {
             etcd: in_pod.or_else(|| Etcd::of_units(files, host).filter(|_| server.is_none())),
@@ -179,6 +224,7 @@ impl Layout {
             manifests: folder,
             server,
             pods,
+            duplicates,
         }
     }
 
@@ -190,10 +236,15 @@ impl Layout {
     /// The units without which it has no control plane.
     pub(crate) fn services(&self) -> Vec<Service> {
         let etcd = self.etcd.clone().and_then(|Etcd { unit, command, paths, .. }| {
-            Some(Service { unit: unit?, command, paths })
+            Some(Service::new(unit?, command, paths))
         });
         let server = self.server.as_ref().map(|server| server.service.clone());
         [etcd, self.kubelet.clone(), server].into_iter().flatten().collect()
+    }
+
+    /// The patterns of the files that kubelet and the balancers read beside their settings.
+    pub(crate) fn includes(&self) -> impl Iterator<Item = &String> {
+        self.kubelet.iter().chain(&self.balancers).flat_map(|service| &service.includes)
     }
 
     /// The name of its member of etcd, which may differ from that of its Node.

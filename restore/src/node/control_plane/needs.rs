@@ -11,10 +11,10 @@ use holdfast_policies::document::{Node, read_document, read_text};
 use holdfast_vault::format::MAX_FILES;
 
 use super::collect::AGENT_UNIT;
-use super::files::{Files, is_below, resolve};
+use super::files::{Files, is_below, matches_wildcard, resolve};
 use super::layout::{
     AUTHORITIES, Etcd, KUBELET_CONFIG, KUBELET_FILES, KUBELET_FLAGS, KUBERNETES, Layout,
-    NODE_PASSWORD, PKI,
+    NODE_PASSWORD, PKI, Service,
 };
 use crate::node::Command;
 
@@ -27,8 +27,8 @@ const SMALL_FOLDER: usize = 64;
 /// The endings of flags whose value is a file to be read.
 const INPUTS: [&str; 6] = ["file", "config", "certificate", "-key", "-ca", "config-dir"];
 /// The words in flags whose value is written, or read only at the first start.
-const OUTPUTS: [&str; 8] =
-    ["log", "logfile", "pid", "pidfile", "lock", "write", "output", "bootstrap"];
+const OUTPUTS: [&str; 9] =
+    ["log", "logfile", "pid", "pidfile", "lock", "write", "output", "bootstrap", "state"];
 /// The fields by which configuration files name further files.
 const REFERENCES: [&str; 17] = [
     // Admission, authorization and egress of the API server.
@@ -121,6 +121,8 @@ pub(crate) struct Needs<'a> {
     pub(crate) paths: BTreeMap<String, Need>,
     /// The folders that matter even without a stored file.
     pub(super) folders: BTreeSet<String>,
+    /// The logs that a pod mounts as a `File`. It starts only if they exist.
+    pub(crate) logs: BTreeSet<String>,
 }
 
 fn extension(path: &str) -> &str {
@@ -133,7 +135,9 @@ pub(crate) fn is_addition(layout: &Layout, path: &str) -> bool {
     let folder = resolve(path, ".");
     let is_core =
         KUBERNETES.iter().chain(&["etcd"]).any(|name| path.ends_with(&format!("/{name}.yaml")));
-    extension(&folder) == "d" || folder == layout.manifests && !is_core
+    extension(&folder) == "d"
+        || folder == layout.manifests && !is_core
+        || layout.includes().any(|pattern| matches_wildcard(pattern, path))
 }
 
 impl<'a> Needs<'a> {
@@ -143,6 +147,7 @@ impl<'a> Needs<'a> {
             files,
             paths: BTreeMap::new(),
             folders: data_dirs.iter().cloned().collect(),
+            logs: BTreeSet::new(),
             data_dirs,
         }
     }
@@ -154,6 +159,17 @@ impl<'a> Needs<'a> {
         needs
     }
 
+    /// Those of one load balancer.
+    pub(crate) fn of_balancer(
+        files: &'a dyn Files,
+        layout: &Layout,
+        service: &Service,
+    ) -> Needs<'a> {
+        let mut needs = Needs::new(files, layout);
+        needs.balancer(service);
+        needs
+    }
+
     /// Those of all its programs.
     pub(crate) fn of(files: &'a dyn Files, layout: &Layout) -> Needs<'a> {
         let mut needs = Needs::of_etcd(files, layout);
@@ -162,11 +178,7 @@ impl<'a> Needs<'a> {
         {
             needs.program(&service.paths, &service.command, Need::Required);
         }
-        for service in &layout.balancers {
-            needs.program(&service.paths, &service.command, Need::Auxiliary);
-            service.paths.iter().for_each(|path| needs.named_by_balancer(path, &service.command));
-            needs.nearby(&format!("/etc/{}", service.unit), 2, |_| true);
-        }
+        layout.balancers.iter().for_each(|service| needs.balancer(service));
         for path in files.entries(SYSCTLS).iter().filter(|_| !layout.balancers.is_empty()) {
             if files.text(path).is_some_and(|text| text.contains("ip_nonlocal_bind")) {
                 needs.add(path, Need::Optional);
@@ -212,12 +224,28 @@ impl<'a> Needs<'a> {
         }
     }
 
+    fn balancer(&mut self, Service { unit, command, paths, .. }: &Service) {
+        self.program(&[], command, Need::Auxiliary);
+        paths.iter().for_each(|path| self.tree(path, Need::Auxiliary, 0));
+        let words =
+            Vec::from_iter(paths.iter().flat_map(|path| words_of_balancer(self.files, path)));
+        self.named_by_balancer(&words);
+        self.nearby(&format!("/etc/{unit}"), 2, |_| true);
+    }
+
     fn static_pods(&mut self, layout: &Layout) {
         self.tree(&layout.manifests, Need::Optional, 1);
+        let root = layout.kubelet.as_ref().and_then(|kubelet| kubelet.command.file("root-dir"));
+        let root = root.as_deref().unwrap_or("/var/lib/kubelet");
         for (path, command) in layout.pods.iter().filter(|(path, _)| !path.contains(AGENT_UNIT)) {
+            let is_core = KUBERNETES.iter().chain(&["etcd"]).any(|name| command.runs(name));
             match KUBERNETES.iter().any(|name| command.runs(name)) {
                 true => self.program(std::slice::from_ref(path), command, Need::Required),
                 false => self.program(&[], command, Need::Auxiliary),
+            }
+            if let Some(profile) = &command.seccomp_profile {
+                let need = if is_core { Need::Required } else { Need::Auxiliary };
+                self.add(&format!("{root}/seccomp/{profile}"), need);
             }
         }
         // What kubeadm reads when it renews certificates or upgrades the node.
@@ -254,7 +282,7 @@ impl<'a> Needs<'a> {
                 .filter(|_| !name.ends_with("secret-key"))
                 .filter_map(|value| on_host(command, value))
             {
-                if name.split(['-', '.']).any(|word| OUTPUTS.contains(&word)) {
+                if is_output(name) {
                     self.folder(resolve(&path, "."));
                     outputs.push(path);
                 } else if is_flag && INPUTS.iter().any(|end| name.ends_with(end)) {
@@ -273,12 +301,15 @@ impl<'a> Needs<'a> {
         let kind = command.volume_types.get(source).map_or("", String::as_str);
         let is_data =
             !path.starts_with("/etc/") && command.read_only.iter().all(|(_, own)| own != source);
-        let is_written = outputs.iter().any(|output| is_below(output, &[&path]));
-        let is_systems =
-            is_below(&path, &SYSTEM) && (!is_below(&path, &TLS_FOLDERS) || is_ca_bundle(&path));
+        let is_written = is_log(&path) || outputs.iter().any(|output| is_below(output, &[&path]));
         let is_program =
             self.files.content(&path).is_some_and(|content| content.starts_with(b"\x7fELF"));
-        if !is_written && !is_systems && !is_program && !is_log(&path) {
+        if is_written && kind == "File" && !is_systems(&path) {
+            self.folder(resolve(&path, "."));
+            self.logs.insert(path);
+            return;
+        }
+        if !is_written && !is_systems(&path) && !is_program {
             let has_file_name = ["conf", "cfg", "yaml", "json", "sh"].contains(&extension(&path));
             if kind == "File" || kind.is_empty() && has_file_name {
                 self.add(&path, need);
@@ -303,7 +334,7 @@ impl<'a> Needs<'a> {
         if is_known && depth < DEEPEST || ROTATED.iter().any(|name| path.contains(name)) {
             return;
         }
-        self.tree(path, need, 1);
+        self.tree(path, need, 3);
         for file in self.files.entries(path).iter().map(String::as_str).chain([path]) {
             self.named_in(file, command, need, depth);
         }
@@ -343,29 +374,47 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// The configurations of haproxy and keepalived are lines of keywords and values.
-    fn named_by_balancer(&mut self, path: &str, command: &Command) {
-        let text = self.files.text(path).unwrap_or_default();
-        let lines = text.lines().filter_map(|line| line.split(['#', '!']).next());
-        let words = Vec::from_iter(
-            lines.flat_map(str::split_whitespace).map(|word| word.trim_matches(['"', '\''])),
-        );
+    /// The configurations of haproxy and keepalived are lines of keywords and values. Any text file
+    /// whose path stands there is stored. Only certificates have relative paths.
+    fn named_by_balancer(&mut self, words: &[String]) {
+        let below = |base: &str, name: &str| {
+            let folder = words.windows(2).find(|pair| pair[0] == base).map_or("", |pair| &pair[1]);
+            let path = resolve(&format!("{folder}/{base}"), name);
+            (!path.contains(['@', '$']) && !is_ca_bundle(&path)).then_some(path)
+        };
         for pair in words.windows(2) {
-            let base = match pair[0] {
-                "crt" | "crt-list" => "crt-base",
-                "ca-file" | "crl-file" => "ca-base",
-                _ => {
-                    on_host(command, pair[1]).iter().for_each(|path| self.script(path));
-                    continue;
+            let (keyword, value) = (&*pair[0], &*pair[1]);
+            match keyword {
+                "crt" => below("crt-base", value).iter().for_each(|path| self.certificate(path)),
+                "crt-list" => {
+                    let Some(list) = below("crt-base", value) else { continue };
+                    self.add(&list, Need::Auxiliary);
+                    for name in words_of_balancer(self.files, &list) {
+                        let listed = below("crt-base", &name).filter(|path| self.files.has(path));
+                        listed.iter().for_each(|path| self.certificate(path));
+                    }
                 }
-            };
-            let folder = words.windows(2).find(|pair| pair[0] == base).map_or("", |pair| pair[1]);
-            let named = on_host(command, &Path::new(folder).join(pair[1]).to_string_lossy());
-            let is_public = |path: &String| is_ca_bundle(path) || path.contains(['@', '$']);
-            named
-                .iter()
-                .filter(|path| !is_public(path))
-                .for_each(|path| self.tree(path, Need::Auxiliary, 1));
+                "ca-file" | "crl-file" => {
+                    below("ca-base", value)
+                        .iter()
+                        .for_each(|path| self.tree(path, Need::Auxiliary, 1));
+                }
+                _ if value.starts_with('/')
+                    && !is_output(keyword)
+                    && self.is_configuration(value) =>
+                {
+                    self.add(value, Need::Optional);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// A certificate of haproxy, or a folder of them. Its key may lie beside it.
+    fn certificate(&mut self, path: &str) {
+        self.tree(path, Need::Auxiliary, 1);
+        for name in [path, path.rsplit_once('.').map_or(path, |(stem, _)| stem)] {
+            self.add(&format!("{name}.key"), Need::Optional);
         }
     }
 
@@ -374,7 +423,7 @@ impl<'a> Needs<'a> {
         let is_text = |content: bytes::Bytes| {
             !content.contains(&0) || read_text(&content).is_ok_and(|text| !text.contains('\0'))
         };
-        !is_below(path, &SYSTEM) && !is_log(path) && self.files.content(path).is_some_and(is_text)
+        !is_systems(path) && !is_log(path) && self.files.content(path).is_some_and(is_text)
     }
 
     /// A script that the operator has written. Other programs are installed, not stored.
@@ -432,6 +481,25 @@ impl<'a> Needs<'a> {
         let known = self.paths.entry(resolve("/", path)).or_insert(need);
         *known = need.max(*known);
     }
+}
+
+/// The words of a balancer's configuration, without comments. `map(/a,b)` has three.
+pub(crate) fn words_of_balancer(files: &dyn Files, path: &str) -> Vec<String> {
+    let text = files.text(path).unwrap_or_default();
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('!'));
+    let is_gap = |letter: char| letter.is_whitespace() || "\"'(),".contains(letter);
+    let words = lines.filter_map(|line| line.split('#').next()).flat_map(|line| line.split(is_gap));
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+}
+
+/// Whether the name of a flag or keyword says that its file is written.
+fn is_output(name: &str) -> bool {
+    name.split(['-', '.', '_']).any(|word| OUTPUTS.contains(&word))
+}
+
+/// Whether a file belongs to the machine or its packages.
+fn is_systems(path: &str) -> bool {
+    is_below(path, &SYSTEM) && (!is_below(path, &TLS_FOLDERS) || is_ca_bundle(path))
 }
 
 /// The public CAs, as the distributions install them.

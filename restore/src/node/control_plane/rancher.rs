@@ -44,10 +44,8 @@ impl Server {
             add_settings(&mut command, &content);
         }
         let (command, paths) = (with_unit(command), [unit.paths.clone(), configs].concat());
-        let server = Server {
-            name,
-            service: Service { unit: server_unit(name).to_owned(), command, paths },
-        };
+        let server =
+            Server { name, service: Service::new(server_unit(name).to_owned(), command, paths) };
         (!unit.paths.is_empty() || files.has(&server.path("token"))).then_some(server)
     }
 

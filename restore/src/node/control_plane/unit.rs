@@ -26,6 +26,10 @@ pub struct Unit {
     pub variables: Vec<(String, String)>,
     /// The user that runs it; empty for root.
     pub user: String,
+    /// Whether systemd makes up that user, so that the machine need not have it.
+    pub has_dynamic_user: bool,
+    /// Whether a capability lets that user read every file.
+    pub may_read_all: bool,
     /// The paths among the words of `ExecStart`, `ExecStartPre` and the like.
     pub executables: Vec<String>,
 }
@@ -90,6 +94,12 @@ impl Unit {
             match key.as_str() {
                 "ExecStart" => value.trim_start_matches(['-', '+', '!']).clone_into(&mut command),
                 "User" => unit.user = value,
+                "DynamicUser" => {
+                    unit.has_dynamic_user = ["yes", "true", "on", "1"].contains(&&*value);
+                }
+                "AmbientCapabilities" => {
+                    unit.may_read_all |= value.to_uppercase().contains("_DAC_");
+                }
                 "Environment" if value.is_empty() => unit.variables.clear(),
                 "Environment" => unit.variables.extend(read_variables(&words(&value).join("\n"))),
                 "EnvironmentFile" if value.is_empty() => variable_files.clear(),
