@@ -152,7 +152,11 @@ impl SetupArguments {
                 config.vault.address()?
             ),
         }
-        check(config).await?;
+        let is_detected = files.writes.has(DEFAULT_CONFIG);
+        check(config).await.map_err(|error| match is_detected {
+            true => anyhow!("{error}. To give etcd a password or other certificates, see docs/guide/plain-etcd.md"),
+            false => error,
+        })?;
         let place = VaultPlace::configured(&config.vault, &connect())?;
         let vault = match is_new {
             true => {
@@ -236,6 +240,12 @@ pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
     let mut config = arguments.config(&mut files)?;
     config.vault.credentials = arguments.credentials.or(config.vault.credentials)?;
     let agent = plan_agent(&config, &mut files)?;
+    if config.control_plane.is_none() {
+        errln!(
+            "Warning: only etcd's data is backed up, so a new machine needs your own copies of \
+             the certificates and settings. `controlPlane: {{}}` in {DEFAULT_CONFIG} stores them."
+        );
+    }
     let (mut vault, is_new) = runtime.block_on(arguments.open(&mut config.clone(), &mut files))?;
     let has_new_proxy = variables::provide(&config, &mut files)?;
     write(&mut files)?;

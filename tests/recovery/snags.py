@@ -65,12 +65,15 @@ def hidden_data_directory():
 
 
 def new_machine():
-    """It has another address, can bind every address, and lacks a disk. The stored settings have a mistake."""
+    """It has another address, can bind every address, and lacks a user and a disk. The stored settings have a mistake."""
     on(NODE, f"echo ETCD_QUOTA_BACKEND_BYTES=8GB >>{SETTINGS}")
     wait_until_file_stored(NODE, SETTINGS)
     before = describe(NODE, LASTING_PATHS)
     replace({NODE: "10.0.0.7"})
     install_package(NODE)
+    on(NODE, "systemctl stop etcd; usermod --login other etcd")
+    refuses(NODE, "etcd.service runs as etcd: create that user")
+    on(NODE, "usermod --login etcd other; systemctl start etcd")
     on(NODE, "sysctl net.ipv4.ip_nonlocal_bind=1; echo '/dev/absent /data ext4 noauto' >>/etc/fstab")
     refuses(NODE, "/data is in /etc/fstab")
     on(NODE, "sed -i /absent/d /etc/fstab")
@@ -92,7 +95,7 @@ def bundled_server():
     wait_until_file_stored(NODE, "/etc/default/holdfast-server")
     replace({NODE: "10.0.0.7"})
     install_package(NODE)
-    recovers(NODE, "restore")
+    expect_in(str(recovers(NODE, "restore")["plan"]["warnings"]), "restart etcd's clients")
     on(NODE, "holdfast undo --yes; systemctl is-enabled etcd")
     expect_keys()
     recovers(NODE, "restore")
