@@ -19,7 +19,7 @@ use super::services::{Services, installed, processes, run};
 use crate::node::Command;
 use crate::node::control_plane::certificate::Kubeconfig;
 use crate::node::control_plane::files::Files;
-use crate::node::control_plane::layout::Etcd;
+use crate::node::control_plane::layout::{Etcd, omitted_files};
 use crate::node::control_plane::needs::{Need, words_of_balancer};
 use crate::node::control_plane::unit::Unit;
 use crate::node::server::{ServerProgram, version_of};
@@ -182,7 +182,7 @@ impl Checks {
 
     fn files(&mut self, node: &Prepared, now_ms: i64) {
         let (found, omitted) =
-            (obstacles(node, now_ms), node.stored.iter().flat_map(|stored| &stored.omitted));
+            (obstacles(node, now_ms), node.stored.iter().flat_map(omitted_files));
         for file in omitted.filter(|file| !node.files.has(&file.path)) {
             self.warnings.push(format!("{} is not in the vault: {}", file.path, file.reason));
         }

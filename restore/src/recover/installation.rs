@@ -11,7 +11,7 @@ use super::{RecoverError, cannot, journal};
 use crate::node::control_plane::collect::{AGENT_UNIT, agent_setting, hook_paths};
 use crate::node::control_plane::files::{Files, Planned, private_file, resolve};
 use crate::node::control_plane::layout::{Layout, MANIFESTS};
-use crate::node::control_plane::unit::{OWN_UNITS, Unit};
+use crate::node::control_plane::unit::{OWN_UNITS, Unit, is_packaged};
 
 /// Where the agent's configuration is, unless its unit says otherwise.
 pub const AGENT_CONFIG: &str = "/etc/holdfast/agent.yaml";
@@ -52,6 +52,18 @@ pub(super) fn field(files: &dyn Files, config: &str, section: &str, name: &str) 
 pub(super) fn config_path(node: &Prepared) -> String {
     let stored = node.stored.as_ref().filter(|it| !it.agent_config.is_empty());
     stored.map_or(AGENT_CONFIG.to_owned(), |it| it.agent_config.clone())
+}
+
+/// The warning that the unit of a single binary comes back to a machine that has the package.
+fn hidden_package(node: &Prepared) -> Option<String> {
+    let unit = format!("{OWN_UNITS}/{AGENT_UNIT}.service");
+    let installed = Unit::find(&node.files.disk, AGENT_UNIT, &node.host)?;
+    (node.files.writes.has(&unit) && is_packaged(installed.paths.first()?)).then(|| {
+        format!(
+            "{unit} comes back, and hides the package's unit. Install the package again \
+             afterwards, so that its agent takes over"
+        )
+    })
 }
 
 impl Agent {
@@ -115,6 +127,7 @@ impl Agent {
         if is_own && !node.files.has(&variables) && !supply.credentials.is_empty() {
             node.files.put(private_file(&variables, supply.credentials.to_vec()));
         }
+        node.warnings.extend(hidden_package(node));
         let hook = hook_paths(&node.files, &config)
             .into_iter()
             .take(1)

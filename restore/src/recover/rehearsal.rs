@@ -14,7 +14,9 @@ use crate::node::control_plane::certificate::in_file;
 use crate::node::control_plane::collect::exclusions;
 use crate::node::control_plane::coverage::{Coverage, Expiry, StoredNodes, find_keys};
 use crate::node::control_plane::files::{Disk, FileSet, Files, is_below};
-use crate::node::control_plane::layout::{Etcd, Layout, MANIFESTS, host_of};
+use crate::node::control_plane::layout::{
+    Etcd, Layout, MANIFESTS, host_of, is_of_old_agent, omitted_files,
+};
 use crate::node::control_plane::needs::{Need, Needs};
 
 /// A certificate that ends within this time is reported.
@@ -103,9 +105,15 @@ impl Coverage {
             .for_each(|file| node.files.put(file));
         let (name, layout, excluded) = (&stored.node, node.layout(), exclusions(stored));
         self.nodes.push(name.clone());
-        self.missing.extend(
-            stored.lacking().map(|file| format!("{} of {name} ({})", file.path, file.reason)),
-        );
+        let lacking = omitted_files(stored).filter(|file| !file.is_vault_key);
+        self.missing
+            .extend(lacking.map(|file| format!("{} of {name} ({})", file.path, file.reason)));
+        if is_of_old_agent(stored) {
+            self.lacks(
+                format!("any file that the older agent of {name} leaves out (upgrade that agent)"),
+                true,
+            );
+        }
         self.not_covered
             .extend(stored.excluded.iter().map(|path| format!("your copy of {path} of {name}")));
         // That is how kubeadm sets up a cluster with an external CA.

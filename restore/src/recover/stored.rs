@@ -16,9 +16,12 @@ use crate::node::control_plane::collect::{AGENT_UNIT, exclusions};
 use crate::node::control_plane::files::{
     FileSet, Files, is_below, matching, private_file, resolve,
 };
-use crate::node::control_plane::layout::{Etcd, Layout, Service};
+use crate::node::control_plane::layout::{Etcd, Layout, Service, is_of_old_agent};
 use crate::node::control_plane::needs::{Needs, is_addition};
 use crate::node::control_plane::unit::{Unit, is_enabled, is_packaged};
+
+const OLD_AGENT: &str = "an older agent has stored these files, without scripts and without the \
+    modes of directories. Every user can enter a new directory, so check those with private keys";
 
 /// The certificate of a CA that both have, with different keys.
 pub(super) fn other_ca(stored: &NodeFiles, other: &dyn Files) -> Option<String> {
@@ -61,6 +64,9 @@ impl Prepared {
         self.warnings.extend(self.foreign_token().map(|path| {
             format!("{path} is not the vault's token. This machine's token and settings are replaced, so make sure that it serves no other cluster")
         }));
+        if replaces && is_of_old_agent(&stored) {
+            self.warnings.push(OLD_AGENT.to_owned());
+        }
         self.choose_units(&layout, &present, replaces);
         self.files.folders = folders::plan(&disk, &stored, replaces);
 
@@ -193,8 +199,7 @@ impl Prepared {
         let manifests =
             present.pods.iter().map(|(path, _)| path).chain(&present.duplicates).cloned();
         let drop_ins = settings.chain(manifests).filter(|path| is_addition(present, path));
-        // Release d1d8821 stored neither a host name nor included files.
-        let patterns = then.includes().filter(|_| !stored.host.is_empty());
+        let patterns = then.includes().filter(|_| !is_of_old_agent(stored));
         let included = patterns.flat_map(|pattern| matching(&self.files.disk, pattern));
         let is_new = |path: &String| {
             !is_packaged(path) && !is_below(path, &known) && !is_agents(stored, path)

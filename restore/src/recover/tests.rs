@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
-use holdfast_vault::proto::{Facts, NodeFiles};
+use holdfast_vault::proto::{Facts, NodeFiles, OmittedFile};
 
 use super::addresses::Addresses;
 use super::earlier::check_owner;
@@ -358,4 +358,16 @@ fn an_apparmor_profile_is_named_as_not_covered() {
     let manifest = "spec: {containers: [{command: [kube-apiserver], \
         securityContext: {appArmorProfile: {type: Localhost, localhostProfile: own}}}]}";
     assert!(not_covered(&[(API_SERVER, manifest)]).contains("AppArmor profile own"));
+}
+
+#[test]
+fn files_of_an_older_agent_give_neither_a_promise_nor_an_alarm() {
+    let omitted = vec![OmittedFile { path: "/data/etcd".to_owned(), ..OmittedFile::default() }];
+    let stored =
+        NodeFiles { host: String::new(), omitted, ..collected(&[UNIT, (SETTINGS, CONFIGURED)]) };
+    let warnings = Machine::with(&[]).plan(&stored, None, None).warnings;
+    assert!(warnings.concat().contains("modes of directories"), "{warnings:?}");
+    let nodes = StoredNodes { current: vec![stored], unreadable: Vec::new() };
+    let found = Coverage::judge(&nodes, &Facts::default(), &[], 0);
+    assert!(!found.recoverable && found.missing.is_empty(), "{found:?}");
 }

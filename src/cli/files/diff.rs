@@ -10,6 +10,7 @@ use holdfast_policies::moment::Moment;
 use holdfast_restore::control_plane::changes::{Change, changes};
 use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::control_plane::files::{Disk, FileSet, Files};
+use holdfast_restore::control_plane::layout::is_of_old_agent;
 use holdfast_restore::recover::stored_node;
 use holdfast_restore::text;
 use holdfast_vault::proto::NodeFiles;
@@ -94,6 +95,9 @@ pub(super) async fn run(arguments: &DiffArguments) -> anyhow::Result<ExitCode> {
 
 fn print(old: &NodeFiles, side: &str, found: &[Change]) {
     outln!("The files of {} from {} (-), and {side} (+)", old.node, text::time(old.taken_ms));
+    if is_of_old_agent(old) {
+        outln!("An older agent has stored fewer files, so an added file may have existed then.");
+    }
     for Change { path, kind, permissions, diff } in found {
         println!("\n{kind} {path}");
         permissions.iter().for_each(|[before, after]| {

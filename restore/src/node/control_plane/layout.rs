@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use holdfast_policies::document::{Node, read_document};
-use holdfast_vault::proto::NodeFiles;
+use holdfast_vault::proto::{NodeFiles, OmittedFile};
 
 use super::files::{FileSet, Files, matching, resolve};
 use super::rancher::Server;
@@ -160,7 +160,19 @@ fn take_duplicates(pods: &mut Vec<(String, Command)>) -> Vec<String> {
 
 /// The host name of a stored node.
 pub(crate) fn host_of(node: &NodeFiles) -> &str {
-    if node.host.is_empty() { &node.node } else { &node.host }
+    if is_of_old_agent(node) { &node.node } else { &node.host }
+}
+
+/// Whether an agent of release d1d8821 has stored the node. That stores no host name, no folders,
+/// no scripts, and few of the files that settings name.
+pub fn is_of_old_agent(node: &NodeFiles) -> bool {
+    node.host.is_empty()
+}
+
+/// The files that a node's agent could not store. Release d1d8821 also lists etcd's data directory.
+pub(crate) fn omitted_files(node: &NodeFiles) -> impl Iterator<Item = &OmittedFile> {
+    let data_dirs = Layout::of(node).data_dirs();
+    node.omitted.iter().filter(move |file| !data_dirs.contains(&file.path))
 }
 
 /// A node's member of etcd.
