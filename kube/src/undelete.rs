@@ -12,6 +12,7 @@
 //! state there is: a retry and a second run both look at the cluster and go on from what they find.
 
 mod cluster;
+mod exclusions;
 mod execute;
 mod helm;
 mod plan;
@@ -21,10 +22,12 @@ mod scope;
 mod stateful;
 mod verify;
 mod volumes;
+mod workloads;
 
 use std::time::Duration;
 
 pub use cluster::{Identity, Loss, first_loss, identity};
+pub use exclusions::{Exclusion, ExclusionError};
 pub use plan::{Action, Plan, Step};
 pub use report::{Outcome, Report};
 pub use rules::portable;
@@ -62,6 +65,10 @@ pub struct Options {
     pub drop_unknown_fields: bool,
     /// Workloads are created even if other objects of their namespace are missing.
     pub keep_going: bool,
+    /// What is left out.
+    pub exclude: Vec<Exclusion>,
+    /// The plan and the report list every object.
+    pub is_verbose: bool,
     /// How long to keep trying, and then how long to wait until objects are ready.
     pub wait: Duration,
     /// The time in milliseconds since 1970.

@@ -116,7 +116,8 @@ impl Plan<'_> {
         let line = |((step, progress), outcome): ((&Step, Progress), Outcome)| {
             (step.place.clone(), outcome, progress.notes)
         };
-        Report { objects: self.steps.iter().zip(progress).zip(outcomes).map(line).collect() }
+        let objects = self.steps.iter().zip(progress).zip(outcomes).map(line).collect();
+        Report { objects, is_verbose: self.options.is_verbose }
     }
 
     /// Tries all that is not done. Returns the first object that may succeed later.

@@ -50,6 +50,7 @@ pub struct Step {
     /// It is completed last, so that a second run finds the deletion again.
     pub(super) is_root: bool,
     pub(super) old_uid: String,
+    pub(super) old_owners: Vec<String>,
     /// The UID and the owners' UIDs of the object that has its name now.
     pub(super) live: Option<(String, Vec<String>)>,
     pub(super) binding: Option<Binding>,
@@ -108,6 +109,10 @@ impl Step {
     }
 }
 
+fn owner_uids(object: &Object) -> Vec<String> {
+    object.owners().iter().filter_map(|owner| Some(owner["uid"].as_str()?.to_owned())).collect()
+}
+
 /// What keeps a terminating object.
 fn what_holds(live: &Object) -> String {
     let conditions = live.list("/status/conditions").iter().filter(|it| it["status"] == "True");
@@ -160,6 +165,7 @@ impl<'a> Plan<'a> {
             }
         }
         plan.warn_of_terminating(&steps);
+        plan.exclude(&mut steps);
         plan.choose_versions(&mut steps).await;
         plan.steps = plan.look_at(steps).await?;
         plan.check_unreadable(scope.unreadable).await;
@@ -168,6 +174,7 @@ impl<'a> Plan<'a> {
         plan.check_containers().await;
         plan.bind_claims().await?;
         plan.check_earlier_volumes().await;
+        plan.weigh_exclusions().await;
         plan.check_rights().await;
         plan.check_releases().await;
         plan.check_scaling().await;
@@ -204,7 +211,7 @@ impl<'a> Plan<'a> {
                 Ok(Some(live)) if !live.is_terminating() => {}
                 Ok(_) => {
                     let notes = vec!["it is gone too, and may be a dependent".to_owned()];
-                    self.steps.push(Step { notes, ..self.step(false, place) });
+                    self.steps.push(self.added(place, notes));
                 }
                 Err(_) => unknown.push(place),
             }
@@ -228,6 +235,14 @@ impl<'a> Plan<'a> {
         Ok(old)
     }
 
+    /// A step for an object outside of the scope.
+    fn added(&self, place: Place, notes: Vec<String>) -> Step {
+        let mut step = self.step(false, place);
+        step.notes.extend(notes);
+        self.exclude(std::slice::from_mut(&mut step));
+        step
+    }
+
     /// A step as far as the backup decides it.
     fn step(&self, is_root: bool, place: Place) -> Step {
         let resource = self.state.resource(&place.folder);
@@ -240,6 +255,7 @@ impl<'a> Plan<'a> {
             notes: Vec::new(),
             resource,
             old_uid: String::new(),
+            old_owners: Vec::new(),
             live: None,
             binding: None,
             unready: None,
@@ -259,6 +275,7 @@ impl<'a> Plan<'a> {
             }
         };
         (step.stage, step.old_uid) = (rules::stage(&old), old.uid().to_owned());
+        step.old_owners = owner_uids(&old);
         old.api_version().clone_into(&mut step.api_version);
         step.notes.extend(rules::note(&old));
         match (rules::reason_to_skip(&old, self.state, &self.options), old.unknown.first()) {
@@ -411,10 +428,7 @@ impl<'a> Plan<'a> {
             // It is read again before anything is written.
             other => other.unwrap_or_default(),
         };
-        let uids = |it: &Object| {
-            Vec::from_iter(it.owners().iter().filter_map(|it| Some(it["uid"].as_str()?.to_owned())))
-        };
-        step.live = live.as_ref().map(|it| (it.uid().to_owned(), uids(it)));
+        step.live = live.as_ref().map(|it| (it.uid().to_owned(), owner_uids(it)));
         match (&step.action, self.old(&step), &live) {
             (Action::Blocked(_), Ok(old), Some(live))
                 if old.unknown.is_empty() && !live.is_terminating() =>
@@ -568,7 +582,7 @@ impl<'a> Plan<'a> {
                     );
                 }
                 Binding::Recreated if !is_planned => {
-                    let step = self.look(self.step(false, place)).await?;
+                    let step = self.look(self.added(place, Vec::new())).await?;
                     self.steps.push(step);
                 }
                 Binding::Old | Binding::Recreated => {}

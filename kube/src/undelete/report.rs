@@ -9,6 +9,8 @@ use super::plan::{Action, Plan, Step};
 use crate::layout::Place;
 use crate::print::{plain, title, type_name};
 
+/// The most objects of one type that get a line each for the same remark.
+const MAX_NAMED: usize = 5;
 const VOLUMES: &str = "The contents of volumes are not in etcd: a PVC gets back its volume, but not files that were lost.";
 
 /// What became of an object.
@@ -31,6 +33,7 @@ pub enum Outcome {
 pub struct Report {
     /// Each object, with notes.
     pub objects: Vec<(Place, Outcome, Vec<String>)>,
+    pub(super) is_verbose: bool,
 }
 
 /// One object: a word for what happens, and what there is to say.
@@ -52,34 +55,68 @@ fn line<'a>(
     Line { place, word, details: detail.into_iter().chain(notes.iter().cloned()).collect() }
 }
 
-/// Skipped objects are only counted, by reason and type.
-fn write(f: &mut fmt::Formatter<'_>, lines: &[Line<'_>]) -> fmt::Result {
-    let mut skipped = BTreeMap::<&str, BTreeMap<String, usize>>::new();
-    let mut counts = Vec::<(&str, usize)>::new();
-    for Line { place, word, details } in lines {
-        match counts.iter_mut().find(|it| it.0 == *word) {
-            Some((_, count)) => *count += 1,
-            None => counts.push((word, 1)),
-        }
-        match &details[..] {
-            [reason] if word.starts_with("skip") => {
-                *skipped.entry(reason).or_default().entry(type_name(&place.folder)).or_default() +=
-                    1;
-            }
-            [] => writeln!(f, "  {word:<9}  {}", title(place))?,
-            _ => writeln!(f, "  {word:<9}  {}: {}", title(place), plain(&details.join("; ")))?,
+impl Line<'_> {
+    fn write(&self, f: &mut fmt::Formatter<'_>, subject: &str) -> fmt::Result {
+        let colon = if self.details.is_empty() { "" } else { ": " };
+        let details = self.details.join("; ");
+        writeln!(f, "  {:<9}  {}{colon}{}", self.word, plain(subject), plain(&details))
+    }
+
+    /// How many objects of its type with the same text are named. More are counted.
+    fn most_named(&self) -> usize {
+        match self.word {
+            "overwrite" => usize::MAX,
+            _ if self.details.is_empty() => 1,
+            _ => MAX_NAMED,
         }
     }
-    let word = counts.iter().find(|it| it.0.starts_with("skip")).map_or("", |it| it.0);
-    for (reason, types) in skipped {
-        let types = Vec::from_iter(types.iter().map(|(name, count)| format!("{name} ({count})")));
-        writeln!(f, "  {word:<9}  {}: {reason}", plain(&types.join(", ")))?;
+}
+
+/// Gathers the lines with equal keys, in the order of their first ones.
+fn grouped<'l, 'a, K: Ord>(
+    lines: impl IntoIterator<Item = &'l Line<'a>>,
+    key: impl Fn(&'l Line<'a>) -> K,
+) -> Vec<Vec<&'l Line<'a>>> {
+    let (mut groups, mut positions) = (Vec::<Vec<_>>::new(), BTreeMap::new());
+    for line in lines {
+        let position = *positions.entry(key(line)).or_insert(groups.len());
+        groups.resize_with(groups.len().max(position + 1), Vec::new);
+        groups[position].push(line);
     }
-    write!(
-        f,
-        "In all: {}.",
-        Vec::from_iter(counts.iter().map(|(word, count)| format!("{word} {count}"))).join(", ")
-    )
+    groups
+}
+
+/// Counts by type what needs no attention. Skipped objects share a line for each reason.
+fn summarize(f: &mut fmt::Formatter<'_>, lines: &[Line<'_>]) -> fmt::Result {
+    let count =
+        |same: &[&Line<'_>]| format!("{} ({})", type_name(&same[0].place.folder), same.len());
+    let (skipped, others): (Vec<_>, Vec<_>) =
+        lines.iter().partition(|line| line.word.starts_with("skip") && line.details.len() == 1);
+    for same in grouped(others, |line| (line.word, &line.place.folder, &line.details)) {
+        let first = same[0];
+        if same.len() <= first.most_named() {
+            same.iter().try_for_each(|line| line.write(f, &title(line.place)))?;
+        } else if first.details.is_empty() {
+            first.write(f, &count(&same))?;
+        } else {
+            first.write(f, &format!("{} and {} more", title(first.place), same.len() - 1))?;
+        }
+    }
+    for same in grouped(skipped, |line| &line.details) {
+        let types = grouped(same.iter().copied(), |line| &line.place.folder);
+        same[0].write(f, &Vec::from_iter(types.iter().map(|same| count(same))).join(", "))?;
+    }
+    Ok(())
+}
+
+fn write(f: &mut fmt::Formatter<'_>, lines: &[Line<'_>], is_verbose: bool) -> fmt::Result {
+    match is_verbose {
+        true => lines.iter().try_for_each(|line| line.write(f, &title(line.place)))?,
+        false => summarize(f, lines)?,
+    }
+    let words = grouped(lines, |line| line.word);
+    let counts = words.iter().map(|same| format!("{} {}", same[0].word, same.len()));
+    write!(f, "In all: {}.", Vec::from_iter(counts).join(", "))
 }
 
 fn as_json(lines: &[Line<'_>]) -> Value {
@@ -131,7 +168,10 @@ impl Plan<'_> {
 
 impl fmt::Display for Plan<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, &self.lines())?;
+        write(f, &self.lines(), self.options.is_verbose)?;
+        if !self.options.is_verbose && self.steps.len() > 1 {
+            f.write_str(" -v lists every object.")?;
+        }
         if self.is_blocked() && !self.options.keep_going {
             write!(
                 f,
@@ -174,7 +214,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, &self.lines())?;
+        write(f, &self.lines(), self.is_verbose)?;
         let has_failed = self.objects.iter().any(|it| matches!(it.1, Outcome::Failed(_)));
         f.write_str(match (has_failed, self.is_whole()) {
             (true, _) => "\nNot everything is back. Remove the cause and run the same command again: it goes on from here.",

@@ -12,7 +12,7 @@ use futures::future::LocalBoxFuture;
 use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
-use holdfast_kube::undelete::{self, Identity, Options, Plan};
+use holdfast_kube::undelete::{self, Exclusion, Identity, Options, Plan};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::objects::search::{Caller, Choice, Search, SearchError};
@@ -51,7 +51,10 @@ pub(crate) struct UndeleteArguments {
     #[arg(long, value_name = "REVISION", conflicts_with_all =
         ["objects", "ScopeArguments", "all", "helm_release", "PointArguments"])]
     deletion: Option<i64>,
-    /// Give objects that exist their old content; never volumes, PVCs, pods or Jobs
+    /// Leave out types or objects, with their dependents: jobs,secrets or deploy/web; repeatable
+    #[arg(long, value_name = "TYPE[/NAME]", value_delimiter = ',')]
+    exclude: Vec<Exclusion>,
+    /// Give the named objects their old content if they exist; never volumes, PVCs, pods or Jobs
     #[arg(long)]
     overwrite: bool,
     /// What to do for a PVC whose PersistentVolume is gone [default: do not create the PVC]
@@ -69,6 +72,9 @@ pub(crate) struct UndeleteArguments {
     /// Print the plan and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// List every object, not only counts and what needs attention
+    #[arg(short, long)]
+    verbose: bool,
     /// Do not ask
     #[arg(short, long)]
     yes: bool,
@@ -142,6 +148,8 @@ impl Caller for UndeleteArguments {
             }),
             drop_unknown_fields: self.drop_unknown_fields,
             keep_going: self.keep_going,
+            exclude: self.exclude.clone(),
+            is_verbose: self.verbose,
             wait: self.wait,
             now_ms: now_ms(),
         }
@@ -206,6 +214,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
             earlier = None;
         }
     }
+    plan.check_exclusions()?;
     let chosen @ Choice { state, time, reason, .. } = earlier.unwrap_or(&choice);
     plan.warnings.extend(choice.warnings.iter().cloned());
     if arguments.which.is_default() && earlier.is_none() {

@@ -50,7 +50,7 @@ impl Cluster<'_> {
 
     fn undelete_line(&self, line: &str) -> String {
         let own = format!(" --kubeconfig {}", self.api.kubeconfig().display());
-        format!("undelete {line} --yes{}", if line.contains("--kubeconfig") { "" } else { &own })
+        format!("undelete {line} -v --yes{}", if line.contains("--kubeconfig") { "" } else { &own })
     }
 
     async fn undelete(&mut self, line: &str) -> CommandOutput {

@@ -1,0 +1,64 @@
+//! The pods that an object starts, and what they use.
+
+use serde_json::Value;
+
+use crate::Object;
+use crate::layout::{ACCOUNTS, CLAIMS, Place};
+
+/// In a volume, a source of a projected volume, or a container's `env` and `envFrom`: where the
+/// name of another object is, and the folder of that object.
+const NAMES: [(&str, &str); 8] = [
+    ("/persistentVolumeClaim/claimName", CLAIMS),
+    ("/secret/secretName", "secrets"),
+    ("/secret/name", "secrets"),
+    ("/secretRef/name", "secrets"),
+    ("/valueFrom/secretKeyRef/name", "secrets"),
+    ("/configMap/name", "configmaps"),
+    ("/configMapRef/name", "configmaps"),
+    ("/valueFrom/configMapKeyRef/name", "configmaps"),
+];
+
+/// The metadata and spec of its pods; `None` if it starts none.
+fn template(object: &Object) -> Option<&Value> {
+    object.json.pointer(match object.built_in_kind() {
+        "Pod" => "",
+        "CronJob" => "/spec/jobTemplate/spec/template",
+        "Deployment"
+        | "StatefulSet"
+        | "DaemonSet"
+        | "Job"
+        | "ReplicaSet"
+        | "ReplicationController" => "/spec/template",
+        _ => return None,
+    })
+}
+
+pub(super) fn pod_spec(object: &Object) -> Option<&Value> {
+    template(object)?.get("spec")
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// The service account of its pods.
+pub(super) fn account(object: &Object) -> Option<Place> {
+    let name = pod_spec(object)?["serviceAccountName"].as_str().filter(|name| !name.is_empty());
+    Some(Place::new(ACCOUNTS, object.namespace(), name.unwrap_or("default")))
+}
+
+/// The Secrets, ConfigMaps, claims and the account that its pods name.
+pub(super) fn references(object: &Object) -> impl Iterator<Item = Place> {
+    let spec = pod_spec(object).unwrap_or(&Value::Null);
+    let projected = items(&spec["volumes"]).flat_map(|it| items(&it["projected"]["sources"]));
+    let containers = items(&spec["initContainers"]).chain(items(&spec["containers"]));
+    let variables = containers.flat_map(|it| items(&it["env"]).chain(items(&it["envFrom"])));
+    let named = items(&spec["volumes"]).chain(projected).chain(variables).flat_map(|source| {
+        NAMES.iter().filter_map(|(pointer, folder)| Some((*folder, source.pointer(pointer)?)))
+    });
+    let pulled = items(&spec["imagePullSecrets"]).map(|secret| ("secrets", &secret["name"]));
+    named
+        .chain(pulled)
+        .filter_map(|(folder, name)| Some(Place::new(folder, object.namespace(), name.as_str()?)))
+        .chain(account(object).filter(|account| account.name != "default"))
+}
