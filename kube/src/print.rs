@@ -4,6 +4,7 @@ pub(crate) mod columns;
 pub mod diff;
 pub mod jsonpath;
 mod list;
+mod secret;
 pub mod yaml;
 
 use std::borrow::Cow;
