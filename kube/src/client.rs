@@ -3,13 +3,15 @@
 mod connection;
 mod credentials;
 mod kubeconfig;
+mod settings;
+mod transport;
 
 use std::sync::{Mutex, PoisonError};
 
-pub use reqwest::Method;
+pub use hyper::Method;
 use serde_json::Value;
 
-pub use connection::Connection;
+pub use connection::{Connection, Settings, SettingsError, Trust};
 use credentials::Credentials;
 pub use kubeconfig::{Kubeconfig, KubeconfigError};
 
@@ -43,7 +45,7 @@ impl Client {
     /// # Errors
     /// See [`KubeconfigError`].
     pub fn new(config: Kubeconfig) -> Result<Client, KubeconfigError> {
-        let http = config.client(&Credentials::of(&config)?)?;
+        let http = config.connect(Credentials::of(&config)?)?;
         Ok(Client { config, http: Mutex::new((http, 0)) })
     }
 
@@ -83,7 +85,7 @@ impl Client {
         let http = {
             let mut current = lock();
             if current.1 == generation {
-                let made = Credentials::of(&self.config).and_then(|it| self.config.client(&it));
+                let made = Credentials::of(&self.config).and_then(|own| self.config.connect(own));
                 *current = (made.map_err(|error| ApiError::local(&error))?, generation + 1);
             }
             current.0.clone()

@@ -48,7 +48,7 @@ pub(crate) const CRATES: [Row; 14] = [
     row("server/core", CORE, &[API, BOLT]),
     row("server", SERVER, &[API, BOLT, CORE, POLICIES]),
     row("ctl", CTL, &[API, BOLT, CORE]),
-    row("kube", KUBE, &[CORE, POLICIES]),
+    row("kube", KUBE, &[API, CORE, POLICIES]),
     row("restore", RESTORE, &[API, BOLT, CORE, KUBE, POLICIES, VAULT]),
     row("agent", AGENT, &[API, BOLT, CORE, KUBE, POLICIES, RESTORE, VAULT]),
     row(

@@ -1,9 +1,23 @@
 //! Sends requests to one API server, with credentials that do not change.
 
-use reqwest::Method;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper::header::HeaderMap;
+use hyper::{Method, Request, StatusCode};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::proxy::matcher::Intercept;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde_json::Value;
+use tokio_rustls::rustls;
+use tower::BoxError;
+use zeroize::Zeroizing;
 
 use super::ApiError;
+use super::transport::Connector;
+
+const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 
 /// The form in which an answer is asked for.
 #[derive(Clone, Copy)]
@@ -20,19 +34,97 @@ const METADATA: Form = Form {
     max_bytes: 256 << 20,
 };
 
+/// Which servers are accepted.
+pub enum Trust {
+    /// Those that these authorities have signed, as PEM.
+    Authorities(Vec<u8>),
+    /// Those that the system's authorities have signed.
+    System,
+    /// All.
+    Any,
+}
+
+/// How an API server is called.
+pub struct Settings {
+    /// Which servers are accepted.
+    pub trust: Trust,
+    /// The name in its certificate; `None`: the host of its address.
+    pub server_name: Option<String>,
+    /// The client's certificate and key, as PEM.
+    pub identity: Option<Zeroizing<Vec<u8>>>,
+    /// What each request has, such as a token.
+    pub headers: HeaderMap,
+    /// The proxy that leads to it.
+    pub proxy: Option<Intercept>,
+    /// The time for a new connection.
+    pub connect_timeout: Duration,
+    /// The time for a whole request.
+    pub timeout: Duration,
+}
+
+impl Settings {
+    /// Without credentials or a proxy. An API server itself gives up on a request after a minute.
+    pub fn new(trust: Trust) -> Settings {
+        Settings {
+            trust,
+            server_name: None,
+            identity: None,
+            headers: HeaderMap::new(),
+            proxy: None,
+            connect_timeout: Duration::from_secs(10),
+            timeout: Duration::from_secs(65),
+        }
+    }
+}
+
+/// [`Settings`] cannot be used. The messages have the names of a kubeconfig's fields.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// The address has another scheme.
+    #[error("server must begin with https:// or http://")]
+    Scheme,
+    /// The authorities cannot be read.
+    #[error("certificate-authority is not PEM")]
+    Authority,
+    /// The system has no authorities.
+    #[error("it has no certificate-authority, and neither has this machine")]
+    NoAuthority,
+    /// The name is malformed.
+    #[error("tls-server-name is neither a name nor an address")]
+    ServerName,
+    /// The identity cannot be read.
+    #[error("the client's certificate and key are not PEM")]
+    Identity,
+    /// The TLS library refuses the identity.
+    #[error("the client's certificate and key cannot be used: {0}")]
+    Tls(#[from] rustls::Error),
+}
+
 /// An API server's address, and a client that has the credentials and the time limits for it.
 #[derive(Clone)]
 pub struct Connection {
-    pub(super) http: reqwest::Client,
-    pub(super) url: String,
-    /// The address in messages. The URL may have the certificate's name in its place.
-    pub(super) server: String,
+    http: Client<Connector, Full<Bytes>>,
+    server: String,
+    headers: HeaderMap,
+    timeout: Duration,
 }
 
 impl Connection {
     /// Nothing is sent yet.
-    pub fn new(url: &str, http: reqwest::Client) -> Connection {
-        Connection { http, url: url.to_owned(), server: url.to_owned() }
+    ///
+    /// # Errors
+    /// See [`SettingsError`].
+    pub fn new(server: &str, settings: &Settings) -> Result<Connection, SettingsError> {
+        if !server.starts_with("https://") && !server.starts_with("http://") {
+            return Err(SettingsError::Scheme);
+        }
+        let mut builder = Client::builder(TokioExecutor::new());
+        Ok(Connection {
+            http: builder.pool_timer(TokioTimer::new()).build(Connector::new(settings)?),
+            server: server.trim_end_matches('/').to_owned(),
+            headers: settings.headers.clone(),
+            timeout: settings.timeout,
+        })
     }
 
     /// The API server's address.
@@ -68,34 +160,47 @@ impl Connection {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, ApiError> {
-        let failed = |error: reqwest::Error| {
-            let message = format!("no answer from {}: {}", self.server, ApiError::local(&error));
+        let exchange = tokio::time::timeout(self.timeout, self.exchange(form, method, path, body));
+        let answer = exchange.await.unwrap_or_else(|_| Err("the request timed out".into()));
+        let (status, bytes) = answer.map_err(|error| {
+            let message = format!("no answer from {}: {}", self.server, ApiError::local(&*error));
             ApiError { code: 0, message }
-        };
-        let kind = if method == Method::PATCH {
-            "application/merge-patch+json"
-        } else {
-            "application/json"
-        };
-        let mut request = self.http.request(method, format!("{}{path}", self.url));
-        request = request.header("accept", form.media_type);
-        if let Some(body) = body {
-            request = request.header("content-type", kind).body(as_go_writes(body));
-        }
-        let (mut answer, mut bytes) = (request.send().await.map_err(failed)?, Vec::new());
-        while let Some(part) = answer.chunk().await.map_err(failed)?
-            && bytes.len() < form.max_bytes
-        {
-            bytes.extend(part);
-        }
-        let (status, value) =
-            (answer.status(), serde_json::from_slice::<Value>(&bytes).unwrap_or_default());
+        })?;
+        let value = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let message = match value["message"].as_str() {
             _ if status.is_success() && value.is_object() => return Ok(value),
             Some(message) => crate::print::plain(message).into_owned(),
             None => format!("{} answered {status}, and not as an API server", self.server),
         };
         Err(ApiError { code: status.as_u16(), message })
+    }
+
+    async fn exchange(
+        &self,
+        form: Form,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(StatusCode, Vec<u8>), BoxError> {
+        let kind = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
+        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.server));
+        request = request.header("accept", form.media_type).header("user-agent", USER_AGENT);
+        if body.is_some() {
+            request = request.header("content-type", kind);
+        }
+        let mut request = request.body(body.map(as_go_writes).unwrap_or_default().into())?;
+        request.headers_mut().extend(self.headers.clone());
+        let (mut answer, mut bytes) = (self.http.request(request).await?, Vec::new());
+        while let Some(frame) = answer.frame().await
+            && bytes.len() < form.max_bytes
+        {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        Ok((answer.status(), bytes))
     }
 }
 

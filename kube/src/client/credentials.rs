@@ -1,5 +1,5 @@
-//! What a kubeconfig's user shows to the API server: a certificate, a token, or what a credential
-//! plugin prints.
+//! What a kubeconfig's user shows to the API server: a certificate, a token, a password, or what a
+//! credential plugin prints.
 
 use std::io::{IsTerminal, Read};
 use std::process::{Command, Stdio};
@@ -7,10 +7,13 @@ use std::process::{Command, Stdio};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_policies::document::{LONGEST_BYTES, Node, read_document};
-use serde_json::json;
+use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::kubeconfig::{Kubeconfig, KubeconfigError};
+use super::kubeconfig::{Kubeconfig, KubeconfigError, is_true};
+
+/// The extension of a cluster that its credential plugin gets.
+const PLUGIN_EXTENSION: &str = "client.authentication.k8s.io/exec";
 
 pub(super) struct Credentials {
     /// The certificate and its key, as PEM.
@@ -23,6 +26,11 @@ fn bearer(token: &str) -> Zeroizing<String> {
     ["Bearer ", token.trim()].concat().into()
 }
 
+pub(super) fn basic(user: &str, password: &str) -> Zeroizing<String> {
+    let pair = Zeroizing::new([user, ":", password].concat());
+    ["Basic ", &Zeroizing::new(STANDARD.encode(&pair))].concat().into()
+}
+
 fn identity(certificate: &[u8], key: &[u8]) -> Zeroizing<Vec<u8>> {
     [certificate, b"\n", key].concat().into()
 }
@@ -30,15 +38,24 @@ fn identity(certificate: &[u8], key: &[u8]) -> Zeroizing<Vec<u8>> {
 impl Credentials {
     pub(super) fn of(config: &Kubeconfig) -> Result<Credentials, KubeconfigError> {
         let user = &config.user;
-        let pair = user.content("client-certificate")?.zip(user.content("client-key")?);
-        let in_file = user.content("tokenFile")?;
+        let pair = match (user.content("client-certificate")?, user.content("client-key")?) {
+            (Some(_), None) => return Err(user.wrong("client-certificate needs a client-key")),
+            (certificate, key) => certificate.zip(key),
+        };
+        let in_file = match user.content("tokenFile") {
+            Err(_) if user.text("token").is_some() => None,
+            read => read?,
+        };
+        let password = user.text("password").unwrap_or_default();
         let provider = user.field("auth-provider");
         let token =
             in_file.as_ref().and_then(|it| std::str::from_utf8(it).ok()).or(user.text("token"));
         let token = token.or(provider.field("config").field("id-token").scalar());
         let own = Credentials {
             identity: pair.map(|it| identity(&it.0, &it.1)),
-            authorization: token.map(bearer),
+            authorization: token
+                .map(bearer)
+                .or_else(|| Some(basic(user.text("username")?, password))),
         };
         match (user.field("exec"), provider) {
             _ if own.identity.is_some() || own.authorization.is_some() => Ok(own),
@@ -51,6 +68,31 @@ impl Credentials {
     }
 }
 
+fn to_json(node: &Node) -> Value {
+    match node {
+        Node::Null => Value::Null,
+        Node::Bool(switch) => (*switch).into(),
+        Node::Number(digits) => digits.parse().unwrap_or_else(|_| digits.as_str().into()),
+        Node::Text(text) => text.as_str().into(),
+        Node::List(items) => items.iter().map(to_json).collect(),
+        Node::Map(entries) => {
+            entries.iter().map(|entry| (entry.key.clone(), to_json(&entry.value))).collect()
+        }
+    }
+}
+
+/// What a plugin with `provideClusterInfo` is told.
+fn cluster_info(config: &Kubeconfig) -> Result<Value, KubeconfigError> {
+    let cluster = &config.cluster;
+    let authority = cluster.content("certificate-authority")?.map(|pem| STANDARD.encode(pem));
+    let mut extensions = cluster.field("extensions").items().iter();
+    let own = extensions.find(|entry| entry.field("name").scalar() == Some(PLUGIN_EXTENSION));
+    Ok(json!({"server": config.server(), "certificate-authority-data": authority,
+        "tls-server-name": cluster.text("tls-server-name"), "proxy-url": cluster.text("proxy-url"),
+        "insecure-skip-tls-verify": cluster.is_on("insecure-skip-tls-verify"),
+        "config": own.map(|entry| to_json(entry.field("extension")))}))
+}
+
 fn from_plugin(config: &Kubeconfig, exec: &Node) -> Result<Credentials, KubeconfigError> {
     let text = |name| exec.field(name).scalar().unwrap_or_default();
     let name = text("command");
@@ -59,11 +101,8 @@ fn from_plugin(config: &Kubeconfig, exec: &Node) -> Result<Credentials, Kubeconf
     };
     let is_interactive = text("interactiveMode") != "Never" && std::io::stdin().is_terminal();
     let mut request = json!({"apiVersion": text("apiVersion"), "kind": "ExecCredential", "spec": {"interactive": is_interactive}});
-    if text("provideClusterInfo") == "true" {
-        let authority =
-            config.cluster.content("certificate-authority")?.map(|it| STANDARD.encode(it));
-        request["spec"]["cluster"] =
-            json!({"server": config.server(), "certificate-authority-data": authority});
+    if is_true(exec.field("provideClusterInfo")) {
+        request["spec"]["cluster"] = cluster_info(config)?;
     }
     let variables = exec.field("env").items().iter();
     let child = Command::new(if name.contains('/') { config.user.path(name) } else { name.into() })

@@ -2,19 +2,12 @@
 //! that has a name decides what it means, and paths are relative to their file.
 
 use std::io::Read;
-use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use holdfast_policies::document::{LONGEST_BYTES, Node, read_document};
-use reqwest::header::{HeaderMap, HeaderValue};
-use reqwest::{Certificate, Identity, Proxy, Url};
 use zeroize::Zeroizing;
-
-use super::Connection;
-use super::credentials::Credentials;
 
 /// A kubeconfig cannot be used. The message shows none of its secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +43,11 @@ fn read(path: &Path) -> std::io::Result<Zeroizing<Vec<u8>>> {
     Ok(content)
 }
 
+/// kubectl reads YAML 1.1, which has several words for it.
+pub(super) fn is_true(switch: &Node) -> bool {
+    ["true", "yes", "y", "on"].contains(&&*switch.scalar().unwrap_or_default().to_lowercase())
+}
+
 impl Section {
     pub(super) fn field(&self, name: &str) -> &Node {
         let own = |(kind, at): (&str, usize)| {
@@ -64,6 +62,10 @@ impl Section {
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.field(name).scalar().filter(|it| !it.is_empty())
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        is_true(self.field(name))
     }
 
     pub(super) fn path(&self, relative: &str) -> PathBuf {
@@ -136,84 +138,5 @@ impl Kubeconfig {
     /// The API server's address.
     pub fn server(&self) -> &str {
         self.cluster.text("server").unwrap_or_default()
-    }
-
-    /// A connection with these credentials.
-    pub(super) fn client(&self, credentials: &Credentials) -> Result<Connection, KubeconfigError> {
-        let (cluster, user) = (&self.cluster, &self.user);
-        let mut url =
-            Url::parse(self.server()).map_err(|error| cluster.wrong(format!("server: {error}")))?;
-        let mut client = reqwest::Client::builder()
-            .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(Duration::from_secs(10))
-            .timeout(Duration::from_secs(65))
-            .default_headers(self.headers(credentials, url.scheme() == "https")?);
-        if let Some(pem) = cluster.content("certificate-authority")? {
-            let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|it| !it.is_empty());
-            client = client.tls_certs_only(
-                authorities.ok_or_else(|| cluster.wrong("certificate-authority is not PEM"))?,
-            );
-        } else if cluster.text("insecure-skip-tls-verify") == Some("true") {
-            client = client.tls_danger_accept_invalid_certs(true);
-        }
-        if let Some(pem) = &credentials.identity {
-            let identity = Identity::from_pem(pem);
-            client = client.identity(
-                identity.map_err(|_| user.wrong("the client's certificate and key are not PEM"))?,
-            );
-        }
-        if let Some(proxy) = cluster.text("proxy-url") {
-            client = client.proxy(
-                Proxy::all(proxy)
-                    .map_err(|_| cluster.wrong("proxy-url is not a proxy's address"))?,
-            );
-        } else if matches!(url.host_str(), Some("127.0.0.1" | "localhost" | "[::1]")) {
-            client = client.no_proxy();
-        }
-        if let Some(name) = cluster.text("tls-server-name") {
-            let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-            let addresses = (host, url.port_or_known_default().unwrap_or(443)).to_socket_addrs();
-            let addresses = addresses.map_err(|error| cluster.wrong(format!("server: {error}")))?;
-            // An address in a URL is called without being looked up.
-            if name.parse::<std::net::IpAddr>().is_ok() && url.host_str() != Some(name) {
-                return Err(cluster.wrong("tls-server-name must be a name, not an address"));
-            }
-            client = client.resolve_to_addrs(name, &Vec::from_iter(addresses));
-            url.set_host(Some(name))
-                .map_err(|error| cluster.wrong(format!("tls-server-name: {error}")))?;
-        }
-        let client =
-            client.build().map_err(|error| cluster.wrong(super::ApiError::local(&error)))?;
-        let url = url.as_str().trim_end_matches('/').to_owned();
-        Ok(Connection { http: client, url, server: self.server().to_owned() })
-    }
-
-    fn headers(
-        &self,
-        credentials: &Credentials,
-        is_private: bool,
-    ) -> Result<HeaderMap, KubeconfigError> {
-        let user = &self.user;
-        let groups =
-            user.field("as-groups").items().iter().map(|it| ("impersonate-group", it.scalar()));
-        let single = [
-            (
-                "authorization",
-                credentials.authorization.as_deref().map(String::as_str).filter(|_| is_private),
-            ),
-            ("impersonate-user", user.text("as")),
-            ("impersonate-uid", user.text("as-uid")),
-        ];
-        let mut headers = HeaderMap::new();
-        for (name, value) in single.into_iter().chain(groups) {
-            let Some(value) = value else { continue };
-            let wrong =
-                |_| user.wrong(format!("the value for the header {name} has a control character"));
-            let mut value = HeaderValue::from_str(value).map_err(wrong)?;
-            value.set_sensitive(true);
-            headers.append(name, value);
-        }
-        Ok(headers)
     }
 }

@@ -1,10 +1,9 @@
 //! Asks this node's API server whether Kubernetes works.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use holdfast_kube::client::{ApiError, Connection};
-use reqwest::{Certificate, Client, Identity, Method};
+use holdfast_kube::client::{ApiError, Connection, Method, Settings, Trust};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -40,9 +39,8 @@ pub(crate) struct ApiServer {
 }
 
 impl ApiServer {
-    /// The one at `url`, for which `client` has the credentials.
-    pub(crate) fn at(url: &str, client: Client) -> ApiServer {
-        let own = Connection::new(url, client);
+    /// The one that a connection leads to.
+    pub(crate) fn at(own: Connection) -> ApiServer {
         ApiServer { endpoint: own.clone(), own }
     }
 
@@ -53,12 +51,13 @@ impl ApiServer {
         let missing = || RecoverError::Unfit(format!("{ADMIN} cannot be read"));
         let admin = Kubeconfig::read(&node.files, ADMIN).ok_or_else(missing)?;
         let pem = Zeroizing::new([&admin.certificate[..], b"\n", &admin.key].concat());
-        let mut client = Client::builder()
-            .tls_certs_only(Certificate::from_pem_bundle(&admin.authority).map_err(failed)?)
-            .identity(Identity::from_pem(&pem).map_err(failed)?)
-            .no_proxy()
-            .connect_timeout(Duration::from_secs(2))
-            .timeout(Duration::from_secs(15));
+        let mut settings = Settings {
+            identity: Some(pem),
+            connect_timeout: Duration::from_secs(2),
+            timeout: Duration::from_secs(15),
+            ..Settings::new(Trust::Authorities(admin.authority.to_vec()))
+        };
+        let endpoint = Connection::new(&admin.server, &settings).map_err(failed)?;
         let port = command.flag("secure-port").unwrap_or("6443");
         let is_own = |address| {
             is_local(address) && Addresses::of(&node.files, &layout).all().contains(&address)
@@ -66,17 +65,15 @@ impl ApiServer {
         let own = match command.flag("advertise-address") {
             // A shared address may lead to another node. Every API server has this name.
             Some(address) if address.parse().is_ok_and(|address| !is_own(address)) => {
-                client =
-                    client.resolve("kubernetes.default.svc", (bound_address(command), 0).into());
-                format!("https://kubernetes.default.svc:{port}")
+                settings.server_name = Some("kubernetes.default.svc".to_owned());
+                let port = port.parse().map_err(failed)?;
+                format!("https://{}", SocketAddr::new(bound_address(command), port))
             }
             Some(address) if address.contains(':') => format!("https://[{address}]:{port}"),
             Some(address) => format!("https://{address}:{port}"),
             None => admin.server.clone(),
         };
-        let client = client.build().map_err(failed)?;
-        let endpoint = Connection::new(&admin.server, client.clone());
-        Ok(Some(ApiServer { own: Connection::new(&own, client), endpoint }))
+        Ok(Some(ApiServer { own: Connection::new(&own, &settings).map_err(failed)?, endpoint }))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, String> {

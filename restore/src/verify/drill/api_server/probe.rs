@@ -13,6 +13,7 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use holdfast_kube::client::{Connection, Settings, Trust};
 use holdfast_vault::format::hex;
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -140,15 +141,13 @@ fn credentials() -> Result<ApiServer, Box<dyn Error>> {
     getrandom::fill(&mut random).map_err(io::Error::other)?;
     let token = hex(&random);
     fs::write("tokens.csv", format!("{token},drill,drill,system:masters\n"))?;
-    let client = reqwest::Client::builder()
-        .tls_certs_only([reqwest::Certificate::from_der(own.cert.der())?])
-        .default_headers(HeaderMap::from_iter([(
-            AUTHORIZATION,
-            format!("Bearer {token}").parse()?,
-        )]))
-        .no_proxy()
-        .timeout(Duration::from_secs(70));
-    Ok(ApiServer::at(URL, client.build()?))
+    let settings = Settings {
+        headers: HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {token}").parse()?)]),
+        connect_timeout: Duration::from_secs(70),
+        timeout: Duration::from_secs(70),
+        ..Settings::new(Trust::Authorities(own.cert.pem().into()))
+    };
+    Ok(ApiServer::at(Connection::new(URL, &settings)?))
 }
 
 fn start(job: &Job, configuration: &[u8]) -> io::Result<Child> {
