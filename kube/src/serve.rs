@@ -3,6 +3,7 @@
 
 mod api;
 mod discovery;
+mod review;
 
 use std::convert::Infallible;
 use std::io::{self, BufWriter, Write};
@@ -144,6 +145,8 @@ async fn respond(
         authorization: header("authorization").into(),
         body: body.ok().and_then(Result::ok).map(|it| it.to_bytes().into()).unwrap_or_default(),
     };
+    let seconds = request.query.get("timeoutSeconds").and_then(|text| text.parse().ok());
+    let timeout = seconds.filter(|seconds| *seconds > 0).map_or(Duration::MAX, Duration::from_secs);
     let ((parts, receiver), (begin, begun)) = (mpsc::channel(4), oneshot::channel());
     tokio::task::spawn_blocking(move || {
         let Answer { code, media_type, warnings, is_watch, write } = api.answer(&request);
@@ -157,8 +160,9 @@ async fn respond(
     let (code, media_type, warnings, is_watch) =
         begun.await.unwrap_or((500, api::JSON, Default::default(), false));
     let parts = futures::stream::unfold(receiver, async |mut it| Some((it.recv().await?, it)));
-    // Nothing ever changes, so a watch stays open and silent.
+    // Nothing ever changes, so a watch stays open and silent for as long as the client asks.
     let end = futures::stream::pending().take(usize::from(is_watch));
+    let end = end.take_until(tokio::time::sleep(timeout));
     let mut response = hyper::Response::builder().status(code).header("content-type", media_type);
     for warning in warnings {
         let ascii = warning.replace(|it: char| !it.is_ascii_graphic() || "\"\\".contains(it), " ");

@@ -1,6 +1,7 @@
 //! `holdfast kube`. `history` needs only an etcd. The others run beside a real kube-apiserver with
 //! controllers, but without kubelets: `tests/recovery.py` has the scenario with running pods.
 
+mod clients;
 mod history;
 mod reading;
 mod undelete;

@@ -7,8 +7,8 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::Warn;
 use super::discovery::{AGGREGATED, Discovery};
+use super::{Warn, review};
 use crate::print::columns::Columns;
 use crate::print::title;
 use crate::selection::{Selection, Target};
@@ -30,6 +30,14 @@ pub(super) struct Request {
     pub(super) accept: String,
     pub(super) authorization: Zeroizing<String>,
     pub(super) body: Vec<u8>,
+}
+
+impl Request {
+    /// An API server takes any word but these for "on". Python sends `True`.
+    fn is_on(&self, parameter: &str) -> bool {
+        let value = self.query.get(parameter);
+        value.is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
+    }
 }
 
 type Writer<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
@@ -132,14 +140,19 @@ impl Api {
         }
         let path = Vec::from_iter(request.path.split('/').filter(|it| !it.is_empty()));
         if !request.is_read {
-            return match path.last() {
-                Some(&"selfsubjectaccessreviews") => review(&request.body),
-                _ => Answer::failure(
+            return match review::answer(&path, &request.body) {
+                Some(Ok(review)) => Answer::of(201, review),
+                Some(Err(message)) => Answer::failure(400, "BadRequest", &message),
+                None => Answer::failure(
                     405,
                     "MethodNotAllowed",
                     "this is a backup, and it is read-only",
                 ),
             };
+        }
+        if let ["healthz" | "livez" | "readyz"] = path[..] {
+            let write = Box::new(|out: &mut dyn Write| out.write_all(b"ok"));
+            return Answer { media_type: "text/plain", write, ..Answer::of(200, Value::Null) };
         }
         if request.accept.split(',').any(|it| it.trim() == AGGREGATED)
             && let Some(document) = self.discovery.aggregated(&path)
@@ -151,7 +164,7 @@ impl Api {
         }
         let Some((target, version)) = self.target(&path) else {
             let message =
-                "a backup has objects, but no logs, metrics, schemas or other subresources";
+                "a backup has objects in their stored version, but no logs, metrics or schemas";
             return Answer::failure(404, "NotFound", message);
         };
         let wants = |word| request.accept.split(',').next().is_some_and(|it| it.contains(word));
@@ -173,6 +186,7 @@ impl Api {
             _ => return None,
         };
         let (namespace, plural, name) = match rest {
+            ["namespaces", _, "status"] => (None, &rest[0], &rest[1..]),
             ["namespaces", namespace, plural, name @ ..] => (Some(namespace), plural, name),
             [plural, name @ ..] => (None, plural, name),
             [] => return None,
@@ -181,7 +195,9 @@ impl Api {
             self.discovery.resources(group, version)?.iter().find(|it| it.plural == *plural)?;
         let (namespace, own) =
             (namespace.map(|it| (*it).to_owned()), name.first().map(|it| (*it).to_owned()));
-        let fits = name.len() < 2 && (resource.is_namespaced || namespace.is_none());
+        // The subresource `status` is the whole object.
+        let fits = matches!(name, [] | [_] | [_, "status"])
+            && (resource.is_namespaced || namespace.is_none());
         fits.then(|| (Target { resource: resource.clone(), namespace, name: own }, version))
     }
 
@@ -251,8 +267,8 @@ impl Api {
         form: Form,
     ) -> Result<Answer<'a>, Answer<'a>> {
         let parameter = |name| request.query.get(name).map_or("", String::as_str);
-        let is_watch = ["true", "1"].contains(&parameter("watch"));
-        if parameter("sendInitialEvents") == "true" {
+        let is_watch = request.is_on("watch");
+        if request.is_on("sendInitialEvents") {
             return Err(Answer::failure(400, "BadRequest", "sendInitialEvents is not supported"));
         }
         let limit = match parameter("limit").parse() {
@@ -301,15 +317,4 @@ impl Api {
         };
         Ok(Answer { code: 200, media_type: JSON, warnings, is_watch, write: Box::new(write) })
     }
-}
-
-/// Tells a client such as k9s that it may read, and nothing else.
-fn review(body: &[u8]) -> Answer<'static> {
-    let Ok(mut review @ Value::Object(_)) = serde_json::from_slice(body) else {
-        return Answer::failure(415, "UnsupportedMediaType", "send the review as JSON");
-    };
-    let verb = review["spec"]["resourceAttributes"]["verb"].as_str().unwrap_or("get");
-    let is_allowed = ["get", "list", "watch"].contains(&verb);
-    review["status"] = json!({"allowed": is_allowed});
-    Answer::of(201, review)
 }

@@ -11,7 +11,7 @@ use crate::resources::{Resource, preference};
 /// The media type of the documents that have all resources, so that a client needs two requests.
 pub(super) const AGGREGATED: &str =
     "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-const VERBS: [&str; 3] = ["get", "list", "watch"];
+pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];
 
 type Versions = BTreeMap<String, Vec<Arc<Resource>>>;
 
@@ -112,10 +112,13 @@ impl Discovery {
     /// The document at a path, if it is one of these.
     pub(super) fn document(&self, path: &[&str]) -> Option<Value> {
         match *path {
-            ["version"] => Some(
-                json!({"major": "1", "minor": self.release.split('.').nth(1), "gitVersion": self.release}),
+            // Generated clients, such as Python's, refuse a document without these fields.
+            ["version"] => Some(json!({"major": "1", "minor": self.release.split('.').nth(1),
+                "gitVersion": self.release, "gitCommit": "", "gitTreeState": "", "buildDate": "",
+                "goVersion": "", "compiler": "", "platform": ""})),
+            ["api"] => Some(
+                json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}),
             ),
-            ["api"] => Some(json!({"kind": "APIVersions", "versions": ["v1"]})),
             ["api", version] => self.list("", version),
             ["apis"] => {
                 let named = self.groups.iter().filter(|it| !it.0.is_empty());

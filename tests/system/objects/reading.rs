@@ -14,16 +14,19 @@ const CLUSTER_TABLES: &str =
     "ns,nodes,pv,sc,pc,crd,clusterrolebindings,mutatingwebhookconfigurations";
 
 /// `holdfast kube serve`. Killed when dropped.
-struct Served {
+pub(super) struct Served {
     process: Child,
-    kubeconfig: PathBuf,
+    pub(super) kubeconfig: PathBuf,
 }
 
 impl Served {
     fn start(cluster: &Cluster<'_>, revision: i64) -> Served {
-        let line = cluster.line(&format!("serve --revision {revision}"));
-        let mut command = cluster.site.command(&cluster.site.on_vault(&words(&line)));
-        command.env("TMPDIR", cluster.site.path("")).stdout(Stdio::piped()).stderr(Stdio::null());
+        Served::of(cluster.site, &cluster.line(&format!("serve --revision {revision}")))
+    }
+
+    pub(super) fn of(site: &Site, line: &str) -> Served {
+        let mut command = site.command(&site.on_vault(&words(line)));
+        command.env("TMPDIR", site.path("")).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut served = Served { process: command.spawn().unwrap(), kubeconfig: PathBuf::new() };
         let line =
             BufReader::new(served.process.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -145,6 +148,22 @@ fn check_discovery(cluster: &Cluster<'_>, served: &Served) {
     assert_has(&raw("/apis/apps/v1"), &["APIResourceList", "deployments"]);
 }
 
+/// kubectl asks these in protobuf, as k9s does.
+fn check_reviews(cluster: &Cluster<'_>, served: &Served) {
+    for (line, answer) in [
+        ("auth can-i watch deploy -A", "yes"),
+        ("auth can-i get /readyz", "yes"),
+        ("auth can-i delete secret/orders-login -n shop", "no - this is a backup"),
+        ("auth can-i get pods --subresource log", "no - a backup has"),
+        ("auth can-i --list", "[get list watch]"),
+        ("auth whoami", "holdfast"),
+        ("get --raw /readyz", "ok"),
+    ] {
+        let output = served.client(cluster, "kubectl", line).output().unwrap();
+        assert_has(&String::from_utf8_lossy(&output.stdout), &[answer]);
+    }
+}
+
 fn check_guards(cluster: &Cluster<'_>, served: &Served) {
     assert_eq!(std::fs::metadata(&served.kubeconfig).unwrap().permissions().mode() & 0o777, 0o600);
     // With a certificate, kubectl sends no token and asks for no password.
@@ -201,6 +220,7 @@ async fn objects_of_forty_kinds_read_as_on_a_real_api_server() {
     compare_output(&cluster, &real, &served, revision).await;
     assert_has(&run(&mut served.client(&cluster, "helm", "list")), &["blog-1.0.0", "deployed"]);
     check_discovery(&cluster, &served);
+    check_reviews(&cluster, &served);
     check_guards(&cluster, &served);
     holdfast_peers::signal("TERM", served.process.id());
     assert!(served.process.wait().unwrap().success() && !served.kubeconfig.exists());
