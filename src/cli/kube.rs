@@ -1,5 +1,6 @@
 //! `holdfast kube`: the Kubernetes objects in a backup. This file has what its commands share.
 
+mod cluster;
 mod deleted;
 mod diff;
 mod get;

@@ -5,14 +5,14 @@ use super::super::point::{PointArguments, print_warnings, warn_of_earlier_histor
 use super::super::progress::Progress;
 use super::super::recover::confirm;
 use super::super::store::Output;
+use super::cluster::ClusterArguments;
 use super::{ScopeArguments, SourceArguments};
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use futures::future::LocalBoxFuture;
-use holdfast_kube::client::{Client, Kubeconfig};
 use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
-use holdfast_kube::undelete::{self, Exclusion, Identity, Options, Plan};
+use holdfast_kube::undelete::{self, Exclusion, Options, Plan};
 use holdfast_restore::objects::deletions::Past;
 use holdfast_restore::objects::losses::Losses;
 use holdfast_restore::objects::search::{Caller, Choice, Search, SearchError};
@@ -22,11 +22,8 @@ use holdfast_vault::chain::Chain;
 use serde_json::json;
 use std::any::Any;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-
-const CLUSTER: &str = "The cluster";
 
 /// Arguments of `holdfast kube undelete`.
 #[derive(Args)]
@@ -83,15 +80,8 @@ pub(crate) struct UndeleteArguments {
     output: Output,
     #[command(flatten)]
     which: PointArguments,
-    /// The kubeconfig [default: $KUBECONFIG, else ~/.kube/config, else /etc/kubernetes/admin.conf]
-    #[arg(long, help_heading = CLUSTER, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
-    /// Its context [default: the current one]
-    #[arg(long, help_heading = CLUSTER, value_name = "NAME")]
-    context: Option<String>,
-    /// Go on although the cluster is not known to be the one that the backup comes from
-    #[arg(long, help_heading = CLUSTER)]
-    other_cluster: bool,
+    #[command(flatten)]
+    cluster: ClusterArguments,
     #[command(flatten)]
     source: SourceArguments,
 }
@@ -105,18 +95,6 @@ enum LostVolumes {
 }
 
 impl UndeleteArguments {
-    fn client(&self) -> anyhow::Result<Client> {
-        let listed = std::env::var_os("KUBECONFIG").filter(|it| !it.is_empty());
-        let own = std::env::home_dir().unwrap_or_default().join(".kube/config");
-        let admin = PathBuf::from("/etc/kubernetes/admin.conf");
-        let files = match (&self.kubeconfig, listed) {
-            (Some(file), _) => vec![file.clone()],
-            (None, Some(list)) => std::env::split_paths(&list).collect(),
-            (None, None) => vec![if !own.exists() && admin.exists() { admin } else { own }],
-        };
-        Ok(Client::new(Kubeconfig::load(&files, self.context.as_deref())?)?)
-    }
-
     fn search<'a>(&'a self, selection: &'a Selection, past: Past<'a>) -> Search<'a> {
         let (helm_release, has_moment) = (self.helm_release.clone(), !self.which.is_default());
         Search { caller: self, selection, helm_release, deletion: self.deletion, has_moment, past }
@@ -178,14 +156,14 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         "name the objects, as in namespace/shop, or else give --selector, --all, --helm-release or \
          --deletion; `holdfast kube deleted` prints such commands"
     );
-    let (client, source) = (arguments.client()?, arguments.source.open().await?);
+    let (client, source) = (arguments.cluster.client()?, arguments.source.open().await?);
     let chain = source.vault.chain();
     let points = Points::find(chain).await?;
     let past = Past::new(chain, &points, &source.reader);
     let search = arguments.search(&selection, past);
     let tell = |_: &_| search.past.damage().iter().for_each(|it| errln!("WARNING: {it}"));
     let mut choice = search.choose().await.inspect_err(tell)?;
-    let destination = destination(arguments, &client, &choice).await?;
+    let destination = arguments.cluster.destination(&client, &choice.state, &choice.roots).await?;
     search.check_is_newest(&choice, &client).await?;
     search.check_no_later_state(&choice, &client).await.inspect_err(tell)?;
     let end = points.restorable.spans.last().filter(|_| arguments.which.is_default());
@@ -243,31 +221,6 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         _ => is_blind.then_some(Caveat::Blind),
     };
     carry_out(arguments, &plan, &plain(client.config().server()), chosen, caveat).await
-}
-
-/// Describes the cluster, or refuses it if it may not be that of the backup.
-async fn destination(
-    arguments: &UndeleteArguments,
-    client: &Client,
-    choice: &Choice,
-) -> anyhow::Result<String> {
-    let (context, server) = (plain(&client.config().context), plain(client.config().server()));
-    let doubt = match undelete::identity(client, &choice.state, &choice.roots).await? {
-        Identity::Same => None,
-        Identity::Other => {
-            Some("is not the cluster of this backup: its namespace kube-system has another UID")
-        }
-        Identity::Unknown => {
-            Some("may not be the cluster of this backup: the user can read nothing that tells")
-        }
-    };
-    if let Some(doubt) = doubt.filter(|_| !arguments.other_cluster) {
-        bail!(
-            "{server} (context {context}) {doubt}. Choose another with --context, or give --other-cluster"
-        );
-    }
-    let which = doubt.unwrap_or("is the cluster of this backup");
-    Ok(format!("{server} (context {context}), which {which}"))
 }
 
 /// Why a plan is not taken at its word.
