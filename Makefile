@@ -16,6 +16,7 @@
 #   make robustness    only that harness; ROUNDS
 #   make faults  3 and 5 members under kills, partitions, power loss and more, checked for linearizability; SEED
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
+#   make revert  `holdfast revert` of 100,000 keys, with time and memory, and 200 rounds against a model; SEED
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
@@ -35,7 +36,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference
+	lifecycle upgrade recovery reference revert
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -70,8 +71,8 @@ lint:
 	tests/peers/build.sh cargo-deny
 	"$(HOLDFAST_PEERS)/cargo-deny" --workspace --locked check licenses bans sources
 
-kills differ soak: export HOLDFAST_UPSTREAM = 1
-kills differ soak: export HOLDFAST_SEED = $(or $(SEED),1)
+kills differ soak revert: export HOLDFAST_UPSTREAM = 1
+kills differ soak revert: export HOLDFAST_SEED = $(or $(SEED),1)
 
 kills:
 	tests/peers/build.sh etcd-3.6 bbolt
@@ -142,6 +143,12 @@ lifecycle: development-binary
 	tests/peers/build.sh etcd-3.6
 	$(TARGET)/debug/lifecycle --holdfast $(TARGET)/debug/holdfast --seed $(or $(SEED),1) \
 		--sequences $(or $(SEQUENCES),300) $(if $(STEPS),--steps $(STEPS))
+
+revert:
+	tests/peers/build.sh etcd-3.6
+	$(CARGO) build --release --locked -p holdfast
+	HOLDFAST_BIN=$(TARGET)/release/holdfast HOLDFAST_REVERT_KEYS=100000 HOLDFAST_REVERT_ROUNDS=200 \
+		$(SYSTEM_TEST) --test-threads 1 revert::scale revert::model
 
 soak:
 	tests/peers/build.sh etcd-3.6

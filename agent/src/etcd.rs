@@ -1,7 +1,7 @@
 //! Everything that the agent asks of etcd, except for the watch of the revision log.
 
 pub mod contested;
-pub(crate) mod continuity;
+pub mod continuity;
 pub mod failures;
 pub mod hash;
 pub(crate) mod leases;

@@ -8,6 +8,7 @@
 //! - `member`: restores one member.
 //! - [`grow`]: adds the other members.
 //! - [`objects`]: the Kubernetes objects in a vault.
+//! - [`revert`]: makes keys in a running etcd what they were.
 //! - [`recover`]: brings a whole node back.
 //! - `verify`: says whether a restore would work.
 //!
@@ -20,6 +21,7 @@ pub mod node;
 pub mod objects;
 mod read;
 pub mod recover;
+pub mod revert;
 mod support;
 mod verify;
 

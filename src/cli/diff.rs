@@ -1,14 +1,19 @@
-//! `holdfast diff`: the keys that differ between two snapshots. Exit codes are those of diff(1).
+//! `holdfast diff`: the keys that differ between two states. Exit codes are those of diff(1).
 
 use super::browse::{key_json, output, printable, put, revision, written};
 use super::input::InputArguments;
 use super::point::PointArguments;
 use super::progress::Progress;
 use super::store::Output;
-use super::{describe, runtime};
+use super::{describe, now_ms, runtime};
+use anyhow::ensure;
 use clap::Args;
 use holdfast_restore::browse::diff::{Change, diff};
+use holdfast_restore::browse::{KeyRange, KeyTable, join, patch};
+use holdfast_restore::point::Points;
 use holdfast_restore::select::Selected;
+use holdfast_restore::{Origin, text};
+use holdfast_vault::chain::Chain;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,11 +21,19 @@ use std::io::{IsTerminal, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
+/// From this age on, `now` is worth a warning. `status` calls a log of this age a problem.
+const OLD_MS: i64 = 3 * 60_000;
+/// The JSON document is built in memory.
+const MAX_JSON_PATCH_BYTES: usize = 64 << 20;
+
+type Changes = BTreeMap<Vec<u8>, Change>;
+
 /// Arguments of `holdfast diff`.
 #[derive(Args)]
 #[command(after_help = "Exit code 0: no difference, 1: differences found, 2: error.")]
 pub(crate) struct DiffArguments {
-    /// The first state: a snapshot's number, `latest`, `@REVISION`, a time, or `now`
+    /// The first state: a time, `@REVISION`, a snapshot's number, `latest` for the newest snapshot,
+    /// or `now` for the newest state with the revision log
     #[arg(value_name = "A", value_parser = PointArguments::parse)]
     first: PointArguments,
     /// The second state
@@ -31,6 +44,9 @@ pub(crate) struct DiffArguments {
     prefix: OsString,
     #[command(flatten)]
     backup: InputArguments,
+    /// Show how the values differ, except those of Kubernetes; reads both states whole
+    #[arg(short, long)]
+    patch: bool,
     /// Print keys to a terminal unescaped; control characters in them can change the display
     #[arg(long)]
     raw: bool,
@@ -60,57 +76,137 @@ fn compare(arguments: &DiffArguments) -> anyhow::Result<bool> {
             Ok((selected, revision))
         };
         let (first, second) = (select(&arguments.first).await?, select(&arguments.second).await?);
+        explain(arguments, vault.chain(), [&first, &second]).await;
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let mut chain = vault.into_chain();
         let prefix = arguments.prefix.clone().into_vec();
         let changes = diff(&mut chain, (&first.0, &second.0), &prefix).await?;
+        let mut tables = None;
+        if arguments.patch && !changes.is_empty() {
+            let range = KeyRange { key: prefix, is_prefix: true };
+            let old = KeyTable::read(&chain, &first.0, &range).await?;
+            tables = Some([old, KeyTable::read(&chain, &second.0, &range).await?]);
+        }
         drop(progress);
         let side = |(selected, revision): &(Selected, i64)| {
             json!({"snapshot": selected.number, "revision": revision})
         };
-        written(match arguments.output {
-            Output::Json => print_json(&changes, &side(&first), &side(&second)),
-            Output::Table => print(&changes, arguments.raw),
-        })?;
+        match arguments.output {
+            Output::Json => print_json(&changes, tables.as_ref(), [&first, &second].map(side))?,
+            Output::Table => print(&changes, tables.as_ref(), arguments.raw)?,
+        }
         Ok(changes.is_empty())
     })
 }
 
-fn print(changes: &BTreeMap<Vec<u8>, Change>, raw: bool) -> std::io::Result<()> {
+/// Says where the two states may not be what the user thinks.
+async fn explain(arguments: &DiffArguments, chain: &Chain, sides: [&(Selected, i64); 2]) {
+    let lineage = |selected: &Selected| Some(&chain.catalogue().get(selected.number)?.lineage_id);
+    let [(first, from), (second, to)] = sides;
+    let is_backwards = match lineage(first) == lineage(second) {
+        true => from > to,
+        false => first.number > second.number,
+    };
+    if is_backwards {
+        errln!(
+            "Note: this comparison runs backwards, from revision {from} to the earlier {to}. So + \
+             is a key that was deleted, and - one that was made."
+        );
+    }
+    let points = [&arguments.first, &arguments.second];
+    let has_now = points.iter().any(|point| point.is_default());
+    let latest = points.iter().position(|point| point.is_latest());
+    let may_go_further = latest.is_some() && !chain.head().log_epochs().is_empty();
+    if !(has_now || may_go_further) || Origin::of(chain) == Origin::File {
+        return;
+    }
+    // `latest` works without the log.
+    let end = match Points::find(chain).await {
+        Ok(points) => points.restorable.newest.map(|span| span.end()),
+        Err(error) => return errln!("WARNING: the vault may have later changes: {error}"),
+    };
+    match (end, latest.map(|at| sides[at])) {
+        (Some(end), _) if has_now && now_ms() - end.time_ms > OLD_MS => errln!(
+            "WARNING: `now` is the vault's newest state, from {}; it has no later change",
+            text::time(end.time_ms)
+        ),
+        (Some(end), Some((selected, revision))) if !has_now && end.revision > *revision => errln!(
+            "Note: `latest` is snapshot {} (revision {revision}), but the log goes on to revision \
+             {}. Use `now` for the newest state.",
+            selected.number,
+            end.revision
+        ),
+        _ => {}
+    }
+}
+
+/// Calls `each` for the changed keys in their order, with a patch if there are `tables`.
+fn for_each(
+    changes: &Changes,
+    tables: Option<&[KeyTable; 2]>,
+    mut each: impl FnMut(&[u8], Change, Option<String>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut rows = tables.map(|tables| join(tables.each_ref())).into_iter().flatten().peekable();
+    for (key, change) in changes {
+        let mut text = None;
+        while let Some(row) = rows.next_if(|row| {
+            !row.as_ref().is_ok_and(|row| row.iter().flatten().any(|entry| entry.key > *key))
+        }) {
+            let [old, new] = row?;
+            if old.iter().chain(&new).any(|entry| entry.key == *key) {
+                text = Some(patch(old.as_ref(), new.as_ref()));
+            }
+        }
+        each(key, *change, text)?;
+    }
+    Ok(())
+}
+
+fn print(changes: &Changes, tables: Option<&[KeyTable; 2]>, raw: bool) -> anyhow::Result<()> {
     let escape = std::io::stdout().is_terminal() && !raw;
     let mut out = output();
-    for (key, change) in changes {
-        out.write_all(match change {
+    for_each(changes, tables, |key, change, patch| {
+        written(out.write_all(match change {
             Change::Added => b"+ ",
             Change::Removed => b"- ",
             Change::Changed => b"~ ",
+        }))?;
+        written(match escape {
+            true => put(&mut out, printable(key).as_bytes(), b'\n'),
+            false => put(&mut out, key, b'\n'),
         })?;
-        if escape {
-            put(&mut out, printable(key).as_bytes(), b'\n')?;
-        } else {
-            put(&mut out, key, b'\n')?;
+        for line in patch.unwrap_or_default().lines() {
+            written(writeln!(out, "    {line}"))?;
         }
-    }
-    out.flush()
+        Ok(())
+    })?;
+    Ok(written(out.flush())?)
 }
 
 fn print_json(
-    changes: &BTreeMap<Vec<u8>, Change>,
-    first: &Value,
-    second: &Value,
-) -> std::io::Result<()> {
-    let keys = |wanted: Change| {
-        let some = changes.iter().filter(|(_, change)| **change == wanted);
-        some.map(|(key, _)| Value::Object(key_json(key))).collect::<Vec<_>>()
-    };
-    let whole = json!({
-        "first": first,
-        "second": second,
-        "added": keys(Change::Added),
-        "removed": keys(Change::Removed),
-        "changed": keys(Change::Changed),
-    });
+    changes: &Changes,
+    tables: Option<&[KeyTable; 2]>,
+    [first, second]: [Value; 2],
+) -> anyhow::Result<()> {
+    let (mut lists, mut bytes) = (BTreeMap::<Change, Vec<Value>>::new(), 0);
+    for_each(changes, tables, |key, change, patch| {
+        bytes += patch.as_ref().map_or(0, String::len);
+        ensure!(
+            bytes <= MAX_JSON_PATCH_BYTES,
+            "the patches have more than {}: give a longer prefix, or leave out `-o json`",
+            text::bytes(MAX_JSON_PATCH_BYTES as u64)
+        );
+        let mut fields = key_json(key);
+        fields.extend(patch.map(|text| ("patch".to_owned(), Value::String(text))));
+        lists.entry(change).or_default().push(Value::Object(fields));
+        Ok(())
+    })?;
+    let mut whole = json!({"first": first, "second": second});
+    let names =
+        [("added", Change::Added), ("removed", Change::Removed), ("changed", Change::Changed)];
+    for (name, change) in names {
+        whole[name] = Value::Array(lists.remove(&change).unwrap_or_default());
+    }
     let mut out = output();
-    writeln!(out, "{whole:#}")?;
-    out.flush()
+    Ok(written(writeln!(out, "{whole:#}").and_then(|()| out.flush()))?)
 }

@@ -6,13 +6,16 @@ use super::grow::EtcdArguments;
 use anyhow::{Context, bail, ensure};
 use clap::builder::Resettable;
 use clap::{Arg, Args};
-use holdfast_agent::config::draft::Section;
+use holdfast_agent::config::EtcdConfig;
+use holdfast_agent::config::draft::{Draft, Section};
 use holdfast_api::client::Credentials;
 use jiff::SignedDuration;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
 const HEADING: &str = "Connection to etcd, with --to (also from ETCDCTL_* variables)";
+const HEADING_WITHOUT_TO: &str =
+    "Connection to etcd (also from ETCDCTL_* variables, or the configuration)";
 /// The longest time limit that a backup takes.
 const MAX_SECONDS: u128 = 4 * 3600;
 /// Where distributions keep the CAs that they trust.
@@ -62,6 +65,21 @@ pub(super) struct EtcdctlArguments {
 fn needing_to(flag: Arg) -> Arg {
     match flag.get_help_heading() {
         Some(HEADING) => flag.env(None).required(false).requires(Resettable::Reset).requires("to"),
+        _ => flag,
+    }
+}
+
+/// Adapts the flags to a command that reaches etcd without `--to`.
+pub(super) fn without_to(flag: Arg) -> Arg {
+    if flag.get_help_heading() != Some(HEADING) {
+        return flag;
+    }
+    let flag = flag.requires(Resettable::Reset).help_heading(HEADING_WITHOUT_TO);
+    match flag.get_id().as_str() {
+        "command_timeout" => flag.help("Time limit for each request [default: 10s]"),
+        "endpoints" => {
+            flag.help("Client URLs of the members [default: those configured, or 127.0.0.1:2379]")
+        }
         _ => flag,
     }
 }
@@ -117,6 +135,68 @@ impl EtcdctlArguments {
         section.set("snapshotTimeout", seconds(self.command_timeout.as_ref(), "command-timeout")?);
         let login = self.login(&mut section)?;
         Ok((section, login))
+    }
+
+    /// The connection that the flags and variables describe. The `configured` one is taken if no
+    /// flag is given and ETCDCTL_ENDPOINTS names no other member.
+    pub(super) fn or_configured(
+        &self,
+        configured: Option<&EtcdConfig>,
+    ) -> anyhow::Result<EtcdConfig> {
+        let variable: Option<String> = or_variable(None, "endpoints");
+        let timeout = seconds(self.command_timeout.as_ref(), "command-timeout")?;
+        if let Some(configured) = configured.filter(|_| self.common.endpoints.is_empty()) {
+            let is_configured =
+                |url: &str| configured.endpoints.iter().any(|own| own == url.trim());
+            let has_flags = !self.flags().is_empty() || self.password.is_some();
+            if !has_flags && variable.iter().flat_map(|urls| urls.split(',')).all(is_configured) {
+                return Ok(configured.clone());
+            }
+            ensure!(
+                variable.is_some(),
+                "flags for etcd replace the whole section `etcd:` of the configuration: give \
+                 --endpoints too"
+            );
+        }
+        let (mut etcd, login) = self.section()?;
+        etcd.set("requestTimeout", timeout);
+        // A configuration is checked as a whole, so it needs some vault.
+        let mut vault = Section::default();
+        vault.set("url", Some("/"));
+        vault.set("sealing", Some("none"));
+        let config = Draft { etcd, vault, ..Draft::default() }.for_one_backup()?;
+        Ok(EtcdConfig { login, ..config.etcd })
+    }
+
+    /// The flags that were given, for another command, without a password.
+    pub(super) fn flags(&self) -> Vec<String> {
+        let (common, text) = (&self.common, |path: &PathBuf| path.display().to_string());
+        let name = |user: &String| user.split(':').next().map(str::to_owned);
+        let mut flags = super::given_flags([
+            ("--endpoints", Some(common.endpoints.join(",")).filter(|urls| !urls.is_empty())),
+            ("--cacert", common.cacert.as_ref().map(text)),
+            ("--cert", common.cert.as_ref().map(text)),
+            ("--key", common.key.as_ref().map(text)),
+            ("--user", common.user.as_ref().and_then(name)),
+            ("--password-file", common.password_file.as_ref().map(text)),
+            ("--dial-timeout", self.dial_timeout.clone()),
+            ("--command-timeout", self.command_timeout.clone()),
+            ("--discovery-srv", self.discovery_srv.clone()),
+        ]);
+        let switches = [
+            ("--insecure-skip-tls-verify", &self.insecure_skip_tls_verify),
+            ("--insecure-transport", &self.insecure_transport),
+        ];
+        let given = |(flag, value): (&str, &Option<String>)| {
+            value.as_ref().map(|value| format!("{flag}={value}"))
+        };
+        flags.extend(switches.into_iter().filter_map(given));
+        flags
+    }
+
+    /// Whether the command line has a password, which [`Self::flags`] leaves out.
+    pub(super) fn has_typed_password(&self) -> bool {
+        self.password.is_some() || self.common.user.as_ref().is_some_and(|user| user.contains(':'))
     }
 
     fn add_tls(&self, section: &mut Section, has_https: bool) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
-//! `holdfast log`: lists the changes of a key, newest first.
+//! `holdfast log`: lists the changes of a key, or of the keys with a prefix, newest first.
 
-use super::browse::{printable, written};
+use super::browse::{key_json, printable, written};
 use super::input::InputArguments;
 use super::runtime;
 use super::store::Output;
@@ -9,18 +9,26 @@ use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
+use holdfast_vault::log::Writes;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::num::NonZeroU64;
 use std::process::ExitCode;
+use std::sync::Arc;
+
+/// The most changes of a prefix that are listed from one snapshot; about 100 MiB of memory.
+const MAX_SNAPSHOT_CHANGES: usize = 250_000;
 
 /// Arguments of `holdfast log`.
 #[derive(Args)]
 pub(crate) struct KeyLogArguments {
-    /// The key
+    /// The key, or with --prefix the beginning of the keys
     key: OsString,
+    /// List the changes of all keys that begin with KEY; reads whole snapshots
+    #[arg(long)]
+    prefix: bool,
     #[command(flatten)]
     backup: InputArguments,
     /// Stop after this many changes; older parts of the vault are then not read
@@ -31,15 +39,31 @@ pub(crate) struct KeyLogArguments {
     output: Output,
 }
 
+impl KeyLogArguments {
+    fn keys(&self) -> Keys {
+        let own = self.key.as_encoded_bytes().to_vec();
+        if !self.prefix {
+            return Keys::Exact(own);
+        }
+        // `Keys::Prefix` would take only deletions from snapshots. The empty key marks a raised
+        // revision.
+        Keys::Chosen(Arc::new(move |key| match !key.is_empty() && key.starts_with(&own) {
+            true => Writes::All,
+            false => Writes::None,
+        }))
+    }
+}
+
 pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let (vault, key) = (arguments.backup.open().await?.vault, arguments.key.as_encoded_bytes());
         let restorable = Points::find(vault.chain()).await?.restorable;
-        let mut history = KeyHistory::new(vault.chain(), &restorable, Keys::Exact(key.to_vec()));
+        let mut history = KeyHistory::new(vault.chain(), &restorable, arguments.keys())
+            .with_limit(MAX_SNAPSHOT_CHANGES);
         let mut previous = None;
         for _ in 0..arguments.limit.map_or(u64::MAX, NonZeroU64::get) {
             let Some(change) = history.next().await? else { break };
-            written(print(&change, previous.as_ref(), arguments.output))?;
+            written(print(&change, previous.as_ref(), arguments))?;
             previous = Some(change);
         }
         if arguments.output == Output::Json {
@@ -49,7 +73,8 @@ pub(crate) fn run(arguments: &KeyLogArguments) -> anyhow::Result<ExitCode> {
         if previous.is_some() {
             return Ok(ExitCode::SUCCESS);
         }
-        errln!("holdfast: the vault holds no change of {}", printable(key));
+        let what = if arguments.prefix { "a key that begins with " } else { "" };
+        errln!("holdfast: the vault holds no change of {what}{}", printable(key));
         Ok(ExitCode::FAILURE)
     })
 }
@@ -67,15 +92,25 @@ pub(super) fn print_gaps(history: &KeyHistory<'_>) {
     }
 }
 
-fn print(change: &KeyChange, previous: Option<&KeyChange>, output: Output) -> std::io::Result<()> {
+fn print(
+    change: &KeyChange,
+    previous: Option<&KeyChange>,
+    arguments: &KeyLogArguments,
+) -> std::io::Result<()> {
     let mut out = stdout().lock();
-    match (output, previous) {
+    let key = arguments.prefix.then(|| format!("  {}", printable(&change.entry.key)));
+    match (arguments.output, previous) {
         (Output::Json, None) => return write!(out, "[\n{}", as_json(change)),
         (Output::Json, Some(_)) => return write!(out, ",\n{}", as_json(change)),
         (Output::Table, None) => writeln!(
             out,
-            "{:>10}  {:<20}  {:<6}  {:>7}  {:>10}",
-            "REVISION", "TIME", "CHANGE", "VERSION", "SIZE"
+            "{:>10}  {:<20}  {:<6}  {:>7}  {:>10}{}",
+            "REVISION",
+            "TIME",
+            "CHANGE",
+            "VERSION",
+            "SIZE",
+            if arguments.prefix { "  KEY" } else { "" }
         )?,
         (Output::Table, Some(later)) if later.lineage != change.lineage => {
             writeln!(out, "before the cluster's history was replaced:")?;
@@ -91,8 +126,10 @@ fn print(change: &KeyChange, previous: Option<&KeyChange>, output: Output) -> st
             change.entry.version,
             text::bytes(change.entry.value_bytes)
         )?;
+    } else if key.is_some() {
+        write!(out, "  {:>7}  {:>10}", "-", "-")?;
     }
-    writeln!(out)
+    writeln!(out, "{}", key.unwrap_or_default())
 }
 
 fn kind(change: &KeyChange) -> &'static str {
@@ -104,7 +141,7 @@ fn kind(change: &KeyChange) -> &'static str {
 }
 
 fn as_json(change: &KeyChange) -> Value {
-    json!({
+    let mut fields = json!({
         "revision": change.entry.mod_revision,
         "time_ms": change.time_ms,
         "change": kind(change),
@@ -114,5 +151,9 @@ fn as_json(change: &KeyChange) -> Value {
         "lease_ttl_seconds": change.lease.map(|lease| lease.ttl_seconds),
         "lease_remaining_seconds": change.lease.map(|lease| lease.remaining_seconds),
         "lineage": hex(&change.lineage),
-    })
+    });
+    for (name, value) in key_json(&change.entry.key) {
+        fields[name] = value;
+    }
+    fields
 }

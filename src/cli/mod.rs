@@ -37,6 +37,7 @@ mod recover;
 mod reference;
 mod replicas;
 mod restore;
+mod revert;
 pub(crate) mod server;
 mod setup;
 mod snapshots;
@@ -84,7 +85,7 @@ pub(crate) enum Command {
     Ls(ls::LsArguments),
     /// List the keys that differ between two points in time
     Diff(diff::DiffArguments),
-    /// List the changes of a key, with revision and time
+    /// List the changes of a key or a prefix, with revision and time
     Log(log::KeyLogArguments),
     /// Read Kubernetes objects in a backup, and bring deleted ones back
     #[command(subcommand)]
@@ -94,6 +95,8 @@ pub(crate) enum Command {
     Files(files::FilesCommand),
     /// Restore a backup as the data directory of a new etcd cluster
     Restore(Box<restore::RestoreArguments>),
+    /// Make a key or a prefix in the running etcd what it was
+    Revert(Box<revert::RevertArguments>),
     /// Undo the last recovery of this node, or the last restore
     Undo(restore::UndoArguments),
     /// Add members to a running cluster, one learner at a time
@@ -145,6 +148,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Diff(arguments) => Ok(diff::run(&arguments)),
         Command::Log(arguments) => log::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),
+        Command::Revert(arguments) => revert::run(&arguments),
         Command::Undo(arguments) => restore::undo(&arguments),
         Command::Grow(arguments) => grow::run(&arguments),
         Command::Join(arguments) => join::run(&arguments),

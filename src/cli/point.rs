@@ -5,13 +5,14 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use holdfast_policies::moment::{Direction, Moment, MomentError};
 use holdfast_restore::Origin;
-use holdfast_restore::browse::Keys;
+use holdfast_restore::browse::{KeyRange, Keys};
 use holdfast_restore::point::{self, Points};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_vault::chain::Chain;
 use holdfast_vault::restorable::RecoveryPoint;
 use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 
 /// The options that choose a snapshot, or a revision after one.
 #[derive(Args, Clone, Default)]
@@ -78,6 +79,33 @@ impl PointArguments {
         let bytes = |text: &OsString| text.as_encoded_bytes().to_vec();
         let exact = self.before_delete.as_ref().map(bytes).map(Keys::Exact);
         exact.or_else(|| self.before_delete_prefix.as_ref().map(bytes).map(Keys::Prefix))
+    }
+
+    /// The same choice, in which `--before-delete` without a key means the keys of `range`.
+    pub(crate) fn for_range(&self, range: &KeyRange) -> PointArguments {
+        let (mut point, own) = (self.clone(), OsString::from_vec(range.key.clone()));
+        if point.before_delete.take_if(|key| key.is_empty() || *key == own).is_some() {
+            match range.is_prefix {
+                true => point.before_delete_prefix = Some(own),
+                false => point.before_delete = Some(own),
+            }
+        }
+        point
+    }
+
+    /// Whether a snapshot or a revision is named, so that nothing has to be searched for.
+    pub(crate) fn is_numbered(&self) -> bool {
+        self.snapshot.is_some() || self.revision.is_some()
+    }
+
+    /// Whether the choice depends on the last deletion that the vault knows.
+    pub(crate) fn is_by_deletion(&self) -> bool {
+        self.deleted_keys().is_some()
+    }
+
+    /// Whether the newest snapshot is chosen, without the log after it.
+    pub(crate) fn is_latest(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|word| word.parse() == Ok(Selector::Latest))
     }
 
     /// Whether nothing is chosen, which means the newest state.

@@ -28,6 +28,7 @@ mod operator;
 mod reading;
 mod released;
 mod restores;
+mod revert;
 mod s3;
 mod snapshot_files;
 mod tutorial;

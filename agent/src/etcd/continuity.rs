@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The end of a history.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct HistoryEnd {
+pub struct HistoryEnd {
     pub(crate) revision: i64,
     /// 0: unknown.
     pub(crate) cluster_id: u64,
@@ -32,9 +32,14 @@ pub(crate) struct HistoryEnd {
 }
 
 /// What a member says about a history.
-pub(crate) enum Continuity {
+pub enum Continuity {
     /// Nothing contradicts it.
-    Continues { header: ResponseHeader, compact_revision: i64 },
+    Continues {
+        /// The header of its answer.
+        header: ResponseHeader,
+        /// Its compaction revision; -1: none.
+        compact_revision: i64,
+    },
     /// It has another one, for this reason.
     Differs(String),
 }
@@ -42,7 +47,7 @@ pub(crate) enum Continuity {
 impl HistoryEnd {
     /// The end of the newest lineage's log with its last object, or else that of the newest
     /// snapshot.
-    pub(crate) async fn of(
+    pub async fn of(
         vault: &Vault,
         log: &Log,
     ) -> Result<(HistoryEnd, Option<Arc<LogSummary>>), SnapshotError> {
@@ -98,7 +103,7 @@ impl HistoryEnd {
     }
 
     /// Asks a member, which needs a quorum for that. An unknown relation does not stop the log.
-    pub(crate) async fn ask(&self, member: &Member) -> Result<Continuity, ClientError> {
+    pub async fn ask(&self, member: &Member) -> Result<Continuity, ClientError> {
         let header = member.linearizable_header().await?;
         let compact_revision = compact_revision(member, -1, header.revision).await?;
         let at = self.revision.min(header.revision).max(compact_revision);

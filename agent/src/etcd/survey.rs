@@ -42,10 +42,10 @@ pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
 }
 
 /// Like [`connect`], for answers of up to `limit` bytes.
-pub(crate) fn connect_with_limit(
-    config: &EtcdConfig,
-    limit: usize,
-) -> Result<Client, ConnectError> {
+///
+/// # Errors
+/// As [`connect`].
+pub fn connect_with_limit(config: &EtcdConfig, limit: usize) -> Result<Client, ConnectError> {
     let mut client = ClientConfig::new(config.endpoints.iter().cloned());
     client.request_timeout = config.request_timeout;
     client.walk_timeout = config.hash_timeout;

@@ -9,13 +9,18 @@ mod hint;
 mod history;
 mod list;
 mod logged;
+mod patch;
 mod sorted;
+mod table;
 
 pub use get::get;
-pub use hint::value_hint;
+pub use hint::{is_kubernetes, value_hint};
 pub use history::{KeyChange, KeyHistory, Keys, Unknown};
 pub use holdfast_kube::Lifecycle;
 pub use list::{Listing, Values, list};
+pub use patch::patch;
+pub(crate) use table::TableWriter;
+pub use table::{KeyRange, KeyTable, join};
 
 use holdfast_core::record::KeyValue;
 use holdfast_vault::chain::ChainError;

@@ -1,9 +1,47 @@
-//! Guesses the type of a value from its first bytes, for lists of keys.
+//! Guesses the type of a value from its first bytes, for lists of keys, and tells the keys of
+//! Kubernetes from others.
+
+use holdfast_kube::layout::Layout;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::sync::LazyLock;
 
 /// Prefix of Kubernetes' protobuf messages.
 const KUBERNETES: &[u8] = b"k8s\0";
 /// Prefix of values that kube-apiserver encrypted.
 const ENCRYPTED: &[u8] = b"k8s:enc:";
+/// The tag with which kube-apiserver begins a value in CBOR.
+const CBOR: &[u8] = b"\xd9\xd9\xf7";
+/// Calico writes JSON in the style of Kubernetes to etcd itself, without an API server.
+const CALICO: &[u8] = b"/calico/";
+
+/// What every stored object has.
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "only the presence of the fields counts")]
+struct Object {
+    #[serde(rename = "apiVersion")]
+    api_version: IgnoredAny,
+    kind: IgnoredAny,
+    metadata: Metadata,
+}
+
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "only the presence of the field counts")]
+struct Metadata {
+    uid: IgnoredAny,
+}
+
+/// Whether kube-apiserver owns a key: by its usual prefixes, or below any other by the value.
+pub fn is_kubernetes(key: &[u8], value: &[u8]) -> bool {
+    static LAYOUT: LazyLock<Layout> = LazyLock::new(Layout::default);
+    let is_object = || {
+        [&b"{\"apiVersion\""[..], b"{\"kind\""].iter().any(|start| value.starts_with(start))
+            && serde_json::from_slice::<Object>(value).is_ok()
+    };
+    LAYOUT.prefixes().iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+        || [KUBERNETES, ENCRYPTED, CBOR].iter().any(|start| value.starts_with(start))
+        || !key.starts_with(CALICO) && is_object()
+}
 
 /// The type, such as `v1 Pod`, `encrypted (aescbc, key1)` or `JSON`; `None` if unknown. `start` is
 /// the beginning of the value, 100 bytes are enough.

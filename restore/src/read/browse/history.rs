@@ -4,6 +4,7 @@
 //! window, and the log's key indexes leave out what changes other keys. Where the log has nothing,
 //! the later snapshot gives the changes that etcd had not compacted yet, without their times.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::future::RemoteHandle;
@@ -94,6 +95,8 @@ enum Part<'a> {
 struct Wanted {
     keys: Keys,
     values: Values,
+    /// The most changes that are taken from one snapshot.
+    limit: usize,
 }
 
 impl Keys {
@@ -164,7 +167,7 @@ impl<'a> KeyHistory<'a> {
         KeyHistory {
             chain,
             restorable,
-            wanted: Wanted { keys, values: Values::Start },
+            wanted: Wanted { keys, values: Values::Start, limit: usize::MAX },
             parts,
             skipped_before_ms: i64::MIN,
             goal: None,
@@ -178,6 +181,14 @@ impl<'a> KeyHistory<'a> {
     #[must_use]
     pub fn with_values(mut self) -> KeyHistory<'a> {
         self.wanted.values = Values::Whole;
+        self
+    }
+
+    /// Takes only the newest `limit` changes of each snapshot, which are held in memory. If that
+    /// leaves some out, an obstacle says so.
+    #[must_use]
+    pub fn with_limit(mut self, limit: usize) -> KeyHistory<'a> {
+        self.wanted.limit = limit;
         self
     }
 
@@ -314,6 +325,11 @@ impl<'a> KeyHistory<'a> {
             return Ok(());
         }
         self.changes = scan.unwrap_or_else(|| self.scan(entry, reached)).await?;
+        if self.changes.len() > self.wanted.limit {
+            let (number, limit) = (entry.number, self.wanted.limit);
+            self.changes.remove(0);
+            self.obstacles.push(format!("snapshot {number} has more than {limit} of them"));
+        }
         Ok(())
     }
 
@@ -329,15 +345,20 @@ impl<'a> KeyHistory<'a> {
             let waiting = Arc::new(());
             let waiter = Arc::downgrade(&waiting);
             blocking(move || {
-                let (is_chosen, mut found) = (matches!(keys.keys, Keys::Chosen(_)), Vec::new());
+                let (is_chosen, mut found) =
+                    (matches!(keys.keys, Keys::Chosen(_)), VecDeque::new());
                 while waiter.strong_count() > 0
                     && let Some(record) = stream.next()?
                 {
                     let change =
                         keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
                     found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));
+                    // One more than the limit shows that it was exceeded.
+                    if found.len().saturating_sub(1) > keys.limit {
+                        found.pop_front();
+                    }
                 }
-                Ok(found)
+                Ok(found.into())
             })
             .await
         };

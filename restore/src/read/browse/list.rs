@@ -53,13 +53,25 @@ impl Values {
 pub async fn list(
     reader: &SnapshotReader,
     listing: Listing,
+    each: impl FnMut(Option<KeyEntry>) -> std::io::Result<()> + Send + 'static,
+) -> Result<u64, BrowseError> {
+    list_within(reader, listing, MEMORY_BYTES, each).await
+}
+
+/// Like [`list`], with another limit for the keys in memory. Half as much is read ahead.
+pub(super) async fn list_within(
+    reader: &SnapshotReader,
+    listing: Listing,
+    memory_bytes: usize,
     mut each: impl FnMut(Option<KeyEntry>) -> std::io::Result<()> + Send + 'static,
 ) -> Result<u64, BrowseError> {
     // Every frame is checked against the index. The digest over all records is only checked in a
     // restore.
-    let mut stream = reader.records(ReadOptions { verify_digest: false, ..ReadOptions::default() });
+    let window_bytes = memory_bytes as u64 / 2;
+    let options = ReadOptions { verify_digest: false, window_bytes, ..ReadOptions::default() };
+    let mut stream = reader.records(options);
     blocking(move || {
-        let mut sorted = SortedKeys::new(MEMORY_BYTES);
+        let mut sorted = SortedKeys::new(memory_bytes);
 
         let up_to = listing.up_to.unwrap_or(i64::MAX);
         while let Some(record) = stream.next()? {

@@ -1,0 +1,160 @@
+//! Carries out a plan in transactions, each of which fails if one of its keys has changed.
+//!
+//! etcd does not tell its limits, nor which comparison has failed. So a batch that is refused is
+//! halved, until the limits are kept and each changed key stands alone. A transaction whose answer
+//! was lost can be sent again: if etcd has applied it, its comparisons fail.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use holdfast_api::client::{Client, ClientError};
+use holdfast_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use holdfast_api::etcdserverpb::request_op::Request;
+use holdfast_api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, TxnRequest};
+use holdfast_api::txn;
+
+use super::{Covered, RevertError, Step, is_refusal};
+
+/// etcd's default for `--max-txn-ops`.
+const MAX_OPERATIONS: usize = 128;
+/// A third of etcd's default for `--max-request-bytes`, so that other clients hardly wait.
+const MAX_BYTES: usize = 512 << 10;
+/// With these pauses the attempts outlast the election of a leader.
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a run has done.
+#[derive(Debug, Clone, Default)]
+pub struct Written {
+    /// The keys that etcd has confirmed as written or deleted.
+    pub keys: u64,
+    /// The keys that had changed since the plan.
+    pub conflicts: u64,
+    /// The keys whose value alone is more than etcd takes in a transaction.
+    pub too_large: u64,
+}
+
+/// etcd's answer to a batch.
+#[derive(Clone, Copy)]
+enum Answer {
+    Applied,
+    Conflict,
+    LeaseEnded,
+    TooManyOperations,
+    TooLarge,
+}
+
+struct Writer<'a> {
+    client: &'a Client,
+    written: &'a mut Written,
+    sent_bytes: &'a AtomicU64,
+    max_operations: usize,
+    max_bytes: usize,
+}
+
+/// Writes the keys of a plan, except those that have changed since. `written` is also right after
+/// an error, and `sent_bytes` grows up to the plan's `write_bytes`.
+///
+/// # Errors
+/// See [`RevertError`].
+pub async fn write(
+    plan: Covered<'_>,
+    client: &Client,
+    written: &mut Written,
+    sent_bytes: &AtomicU64,
+) -> Result<(), RevertError> {
+    let (max_operations, max_bytes) = (MAX_OPERATIONS, MAX_BYTES);
+    let mut writer = Writer { client, written, sent_bytes, max_operations, max_bytes };
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for step in plan.0.steps() {
+        let step = step?;
+        if !step.action.writes() {
+            continue;
+        }
+        if batch.len() >= writer.max_operations || bytes + step.bytes() > writer.max_bytes {
+            writer.write(&std::mem::take(&mut batch)).await?;
+            bytes = 0;
+        }
+        bytes += step.bytes();
+        batch.push(step);
+    }
+    Ok(writer.write(&batch).await?)
+}
+
+impl Writer<'_> {
+    async fn write(&mut self, batch: &[Step]) -> Result<(), ClientError> {
+        let mut parts = Vec::from_iter((!batch.is_empty()).then_some(batch));
+        while let Some(part) = parts.pop() {
+            let bytes: usize = part.iter().map(Step::bytes).sum();
+            match (self.send(part).await?, part.len()) {
+                (Answer::Applied, count) => self.written.keys += count as u64,
+                (Answer::Conflict, 1) => self.written.conflicts += 1,
+                (Answer::TooLarge, 1) => self.written.too_large += 1,
+                // The comparison after the run reports such a key.
+                (_, 1) => {}
+                (answer, count) => {
+                    match answer {
+                        Answer::TooManyOperations => self.max_operations = count / 2,
+                        Answer::TooLarge => self.max_bytes = self.max_bytes.min(bytes / 2),
+                        _ => {}
+                    }
+                    let (first, second) = part.split_at(count / 2);
+                    parts.extend([second, first]);
+                    continue;
+                }
+            }
+            self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    async fn send(&self, steps: &[Step]) -> Result<Answer, ClientError> {
+        let mut attempts = 1;
+        loop {
+            let error = match self.client.check("Txn", self.client.kv().txn(request(steps)).await) {
+                Ok(answer) if answer.succeeded => return Ok(Answer::Applied),
+                Ok(_) => return Ok(Answer::Conflict),
+                Err(error) => error,
+            };
+            let says = |text| is_refusal(&error, text);
+            if says("too many operations") && steps.len() > 1 {
+                return Ok(Answer::TooManyOperations);
+            } else if says("request is too large") || says("message larger than max") {
+                return Ok(Answer::TooLarge);
+            } else if says("requested lease not found") {
+                return Ok(Answer::LeaseEnded);
+            } else if !error.is_temporary() || says("space exceeded") || attempts == MAX_ATTEMPTS {
+                return Err(error);
+            }
+            attempts += 1;
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn request(steps: &[Step]) -> TxnRequest {
+    // A key that does not exist has the revision 0.
+    let is_unchanged = |step: &Step| Compare {
+        key: step.key().to_vec(),
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(
+            step.live.as_ref().map_or(0, |live| live.mod_revision),
+        )),
+        ..Compare::default()
+    };
+    let operation = |step: &Step| {
+        let key = step.key().to_vec();
+        txn::step(match &step.wanted {
+            Some(wanted) => {
+                let (value, lease) = (wanted.value.clone(), wanted.lease);
+                Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
+            }
+            None => Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() }),
+        })
+    };
+    TxnRequest {
+        compare: steps.iter().map(is_unchanged).collect(),
+        success: steps.iter().map(operation).collect(),
+        failure: Vec::new(),
+    }
+}

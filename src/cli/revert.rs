@@ -1,0 +1,289 @@
+//! `holdfast revert`: makes a key or a prefix in the running etcd what it was.
+
+mod commands;
+mod connection;
+mod report;
+
+use super::access::VaultArguments;
+use super::browse::{printable, revision};
+use super::etcdctl::{EtcdctlArguments, without_to};
+use super::point::PointArguments;
+use super::progress::Progress;
+use super::recover::confirm;
+use super::runtime;
+use super::store::Output;
+use anyhow::{anyhow, bail, ensure};
+use clap::{Arg, Args};
+use connection::Connection;
+use holdfast_restore::browse::{KeyRange, is_kubernetes};
+use holdfast_restore::revert::{self, Cover, Plan, RevertError};
+use holdfast_restore::select::Selected;
+use holdfast_restore::text;
+use holdfast_vault::Vault;
+use report::Report;
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Arguments of `holdfast revert`.
+#[derive(Args)]
+#[command(
+    override_usage = "holdfast revert [OPTIONS] <KEY> <--time|--revision|--before-delete>",
+    after_help = "Keys with a lease belong to their clients: such a key returns only while its \
+    lease lives, and is never taken from another lease.\n\
+    Exit code 0: etcd has the wanted state, 1: it has not.",
+    mut_group("PointArguments", |group| group.required(true)),
+    mut_arg("snapshot", |flag| flag.help("The snapshot's number, or `latest`")),
+    mut_arg("before_delete", of_own_key),
+    mut_arg("before_delete_prefix", |flag| flag.hide(true)),
+    mut_args(without_to)
+)]
+pub(crate) struct RevertArguments {
+    /// The key, or with --prefix the beginning of the keys
+    #[arg(value_name = "KEY")]
+    name: OsString,
+    /// Revert all keys that begin with KEY
+    #[arg(long)]
+    prefix: bool,
+    #[command(flatten)]
+    which: PointArguments,
+    /// Also delete the keys that were made since
+    #[arg(long)]
+    prune: bool,
+    /// Show in the plan how the values change; they may hold passwords
+    #[arg(short, long)]
+    patch: bool,
+    /// Print the plan with all of its keys, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// How long to wait until the revision log has etcd's latest changes
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = holdfast_policies::duration::parse)]
+    wait: Duration,
+    /// Go on although the cluster is not known to be the one that the backup comes from
+    #[arg(long)]
+    other_cluster: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    vault: VaultArguments,
+    #[command(flatten)]
+    etcd: EtcdctlArguments,
+}
+
+fn of_own_key(flag: Arg) -> Arg {
+    flag.num_args(0..=1).default_missing_value("").help(
+        "Choose the state just before the last deletion of KEY, or with --prefix of keys that \
+         begin with it; or before that of another key",
+    )
+}
+
+/// A plan, and what it was made of.
+struct Run<'a> {
+    arguments: &'a RevertArguments,
+    connection: Connection,
+    selected: Selected,
+    /// The revision of `selected`.
+    revision: i64,
+    plan: Plan,
+    /// What the vault held at the time of the plan.
+    cover: Cover,
+}
+
+pub(crate) fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
+    let key = arguments.name.as_encoded_bytes().to_vec();
+    ensure!(arguments.prefix || !key.is_empty(), "the key is empty; for all keys add --prefix");
+    if is_kubernetes(&key, &[]) {
+        return Err(RevertError::Kubernetes(key).into());
+    }
+    runtime()?.block_on(async {
+        let place = arguments.vault.resolve()?;
+        let mut vault = place.open().await?;
+        let connection = Connection::open(arguments, &place, &vault).await?;
+        let range = KeyRange { key, is_prefix: arguments.prefix };
+        let run = Run::plan(arguments, connection, &mut vault, range).await?;
+        run.print_plan()?;
+        let mut report = Report::default();
+        let outcome = run.finish(&mut vault, &mut report).await;
+        if arguments.output == Output::Json {
+            run.print_json(&report, outcome.as_ref().err())?;
+        }
+        outcome.map(|()| ExitCode::SUCCESS)
+    })
+}
+
+impl RevertArguments {
+    /// Selects the wanted state. A mistake of a moment ago may not be in the vault yet.
+    async fn select(
+        &self,
+        vault: &mut Vault,
+        connection: &Connection,
+        range: &KeyRange,
+    ) -> anyhow::Result<Selected> {
+        let which = self.which.for_range(range);
+        if let Some(now) = connection.revision
+            && let Some(newest) = revert::newest_point(vault.chain()).await?
+            && newest.revision < now
+            && which.reaches_beyond(newest)
+        {
+            self.wait_for_log(vault, now).await?;
+            let newest = revert::newest_point(vault.chain()).await?.unwrap_or(newest).revision;
+            if newest < now {
+                errln!(
+                    "WARNING: the vault ends at revision {newest}, and etcd is at {now}; \
+                     `holdfast backup` stores the later changes"
+                );
+            }
+        }
+        let selected = which.select(vault.chain()).await?;
+        if let Some(loss) = selected.loss.as_ref().filter(|_| !which.is_numbered()) {
+            let revision = revision(vault, &selected);
+            bail!(
+                "nothing was changed, because revision {revision} may not be the state that you \
+                 mean: {loss}. To use it anyway, give --revision {revision}"
+            );
+        }
+        Ok(selected)
+    }
+
+    /// Returns false if the vault has no log.
+    async fn wait_for_log(&self, vault: &mut Vault, revision: i64) -> anyhow::Result<bool> {
+        let has_log = !vault.head().log_epochs().is_empty();
+        if has_log {
+            errln!("Waiting until the revision log has revision {revision}.");
+            revert::wait_for_log(vault, revision, self.wait).await?;
+        }
+        Ok(has_log)
+    }
+}
+
+impl<'a> Run<'a> {
+    async fn plan(
+        arguments: &'a RevertArguments,
+        connection: Connection,
+        vault: &mut Vault,
+        range: KeyRange,
+    ) -> anyhow::Result<Run<'a>> {
+        let selected = arguments.select(vault, &connection, &range).await?;
+        let revision = revision(vault, &selected);
+        let progress = Progress::reading("Comparing", vault.store(), 0);
+        let source = (vault.chain(), &selected);
+        let plan = Plan::make(source, &connection.client, range, arguments.prune).await?;
+        let cover = Cover::find(vault.chain(), &plan).await?;
+        drop(progress);
+        let run = Run { arguments, connection, selected, revision, plan, cover };
+        run.check_choice()?;
+        Ok(run)
+    }
+
+    /// Refuses keys or a state that the user can hardly mean.
+    fn check_choice(&self) -> anyhow::Result<()> {
+        let (arguments, revision) = (self.arguments, self.revision);
+        if let Some(key) = &self.cover.deleted_since
+            && arguments.which.is_by_deletion()
+            && self.connection.is_backed_up()
+        {
+            bail!(
+                "nothing was changed: the vault does not know yet that {} was deleted. Run \
+                 `holdfast backup` first, or give --revision {}, its newest state",
+                printable(key),
+                self.cover.revision
+            );
+        }
+        let key = printable(&self.plan.range.key);
+        let none = match arguments.prefix {
+            true => format!("no key began with {key} in revision {revision}"),
+            false => format!("{key} did not exist in revision {revision}"),
+        };
+        if self.plan.is_empty() {
+            let hint = if arguments.prefix { "" } else { "; for a prefix, add --prefix" };
+            // That is also the state after a printed command that only deletes.
+            let may_be_done = arguments.prune && arguments.which.is_numbered();
+            ensure!(may_be_done, "{none}, and etcd has no such key now{hint}");
+            errln!("WARNING: {none}, and etcd has no such key now{hint}");
+        }
+        ensure!(
+            arguments.prune || !self.plan.wants_nothing(),
+            "{none}. Add --prune to delete what was made since"
+        );
+        Ok(())
+    }
+
+    /// Everything after the plan. It succeeds if etcd has the wanted state, or after a dry run.
+    async fn finish(&self, vault: &mut Vault, report: &mut Report) -> anyhow::Result<()> {
+        let (arguments, client) = (self.arguments, &self.connection.client);
+        if self.plan.writes() == 0 {
+            return self.judge(&self.plan, report);
+        }
+        let cover = self.cover(vault).await?;
+        if arguments.dry_run {
+            if cover.lacking > 0 {
+                errln!("WARNING: {}", self.lacking(&cover));
+            }
+            self.say("Nothing was changed (--dry-run).");
+            return Ok(());
+        }
+        let covered = cover.admit(&self.plan);
+        let covered =
+            covered.ok_or_else(|| anyhow!("nothing was changed: {}", self.lacking(&cover)))?;
+        self.print_commands(vault, &cover, report);
+        confirm(&format!("Change {}?", text::count(self.plan.writes(), "key")), arguments.yes)?;
+
+        let (sent, total) = (Arc::new(AtomicU64::new(0)), self.plan.write_bytes);
+        let shown = Arc::clone(&sent);
+        let progress = Progress::start("Writing", move || (shown.load(Ordering::Relaxed), total));
+        let compared = async {
+            revert::write(covered, client, &mut report.written, &sent).await?;
+            self.plan.again(client).await
+        };
+        let compared = compared.await;
+        drop(progress);
+        let changed = text::count(report.written.keys, "key");
+        self.say(format_args!("Changed {changed} of {}.", self.plan.writes()));
+        let after = compared.map_err(|error| {
+            anyhow!("{error}. The revert may be incomplete; the command above resumes it")
+        })?;
+        self.judge(&after, report)
+    }
+
+    /// Gives the revision log the time to catch up.
+    async fn cover(&self, vault: &mut Vault) -> anyhow::Result<Cover> {
+        let may_wait = self.connection.is_backed_up() && !self.arguments.dry_run;
+        if may_wait
+            && !self.cover.is_exact
+            && self.arguments.wait_for_log(vault, self.plan.etcd_revision).await?
+        {
+            let _progress = Progress::reading("Comparing", vault.store(), 0);
+            return Ok(Cover::find(vault.chain(), &self.plan).await?);
+        }
+        Ok(self.cover.clone())
+    }
+
+    fn lacking(&self, cover: &Cover) -> String {
+        let advice = match self.connection.is_backed_up() {
+            true => "Run `holdfast backup`, and then this command again",
+            false => {
+                "If the vault belongs to this cluster, run `holdfast backup`; otherwise save and \
+                 delete these keys yourself"
+            }
+        };
+        format!(
+            "the vault lacks {} that the revert would replace, such as that of {}. {advice}",
+            text::count(cover.lacking, "value"),
+            printable(&cover.first_lacking)
+        )
+    }
+
+    /// Standard output belongs to the JSON document, if there is one.
+    fn say(&self, text: impl std::fmt::Display) {
+        match self.arguments.output {
+            Output::Json => errln!("{text}"),
+            Output::Table => outln!("{text}"),
+        }
+    }
+}

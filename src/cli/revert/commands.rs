@@ -1,0 +1,79 @@
+//! The commands that resume and undo a revert. They name revisions, because a time such as "an
+//! hour ago" and the last deletion both move.
+
+use super::Run;
+use super::report::Report;
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::revert::{Action, Cover};
+use holdfast_restore::text;
+use holdfast_vault::Vault;
+use std::fmt::Write as _;
+
+impl Run<'_> {
+    /// Prints both commands with what they need, and adds them to the report.
+    pub(super) fn print_commands(&self, vault: &Vault, cover: &Cover, report: &mut Report) {
+        let is_earlier = self.selected.is_from_earlier_history(vault.chain());
+        let history = is_earlier.then_some(self.selected.number);
+        let resume = self.command(self.revision, history, self.arguments.prune);
+        self.say(format_args!("\nTo resume after an interruption:\n  {resume}"));
+        report.resume = Some(resume);
+        if self.arguments.etcd.has_typed_password() {
+            self.say("Give etcd's password again, with --password-file or ETCDCTL_PASSWORD.");
+        }
+        if !self.connection.is_backed_up() && !cover.is_exact {
+            return self.say("No command undoes this, because the vault lacks this state of etcd.");
+        }
+        let revision = if cover.is_exact { cover.revision } else { self.plan.etcd_revision };
+        let undo = self.command(revision, None, self.plan.count(Action::Create) > 0);
+        self.say(format_args!("To undo, once the log or `holdfast backup` has stored the result:"));
+        self.say(format_args!("  {undo}"));
+        report.undo = Some(undo);
+        if !cover.is_exact {
+            self.say(format_args!(
+                "The vault lacks revision {revision}, so the undo needs `holdfast backup` before \
+                 etcd's next compaction."
+            ));
+            if self.plan.writes() > self.plan.count(Action::Create) {
+                self.say(format_args!("Revision {} has the replaced values.", cover.revision));
+            }
+        }
+        if self.plan.newly_leased > 0 {
+            let keys = text::count(self.plan.newly_leased, "key");
+            self.say(format_args!("The undo skips {keys} that this revert gives a lease."));
+        }
+    }
+
+    fn command(&self, revision: i64, history: Option<u64>, prunes: bool) -> String {
+        let (arguments, key) = (self.arguments, &self.plan.range.key);
+        let mut flags = Vec::from_iter(arguments.prefix.then(|| "--prefix".to_owned()));
+        flags.extend(super::super::given_flags([
+            ("--revision", Some(revision.to_string())),
+            ("--snapshot", history.map(|number| number.to_string())),
+        ]));
+        flags.extend(prunes.then(|| "--prune".to_owned()));
+        flags.extend(arguments.other_cluster.then(|| "--other-cluster".to_owned()));
+        flags.extend(arguments.vault.flags().into_iter().chain(arguments.etcd.flags()));
+        let (flags, word) = (shell_line(&flags), shell_word(key));
+        match key.starts_with(b"-") {
+            true => format!("holdfast revert {flags} -- {word}"),
+            false => format!("holdfast revert {word} {flags}"),
+        }
+    }
+}
+
+/// A key as one word of a shell. What is not printable text is written as `$'\xff'`.
+fn shell_word(key: &[u8]) -> String {
+    if let Some(text) =
+        std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control))
+    {
+        return shell_line(&[text.to_owned()]);
+    }
+    let mut word = "$'".to_owned();
+    for byte in key {
+        match byte.is_ascii_alphanumeric() || b"/-_.".contains(byte) {
+            true => word.push(char::from(*byte)),
+            false => _ = write!(word, "\\x{byte:02x}"),
+        }
+    }
+    word + "'"
+}
