@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! scope     what went with the named objects
-//!  └ plan      looks at the cluster, and decides for each object: rules, volumes, stateful, helm
-//!    └ execute    creates in stages, then gives the objects their owners
+//!  └ plan      looks at the cluster, and decides for each object: rules, exclusions, helm;
+//!    │         retention, volumes, snapshots, stateful; versions, webhooks, operators
+//!    └ execute    retains the disks, creates in stages or overwrites, then sets the owners
 //!      └ verify     reads everything again, then gives back the field managers
 //! ```
 //!
@@ -11,17 +12,24 @@
 //! set last. Until an object is complete, [`MANAGER`] is among its field managers. That is all the
 //! state there is: a retry and a second run both look at the cluster and go on from what they find.
 
-mod cluster;
+pub(crate) mod cluster;
 mod exclusions;
 mod execute;
+mod fields;
 mod helm;
+mod operators;
+pub(crate) mod overwrite;
 mod plan;
 mod report;
+mod retention;
 mod rules;
 mod scope;
+mod snapshots;
 mod stateful;
-mod verify;
+pub(crate) mod verify;
+mod versions;
 mod volumes;
+mod webhooks;
 mod workloads;
 
 use std::time::Duration;
@@ -57,7 +65,7 @@ pub enum LostVolumes {
 pub struct Options {
     /// The roots were named one by one, so none of them may be skipped.
     pub has_names: bool,
-    /// Objects that exist get their old content.
+    /// The named objects get their old content if they exist.
     pub overwrite: bool,
     /// `None`: such a claim is not created.
     pub lost_volumes: Option<LostVolumes>,

@@ -2,6 +2,7 @@
 //! controllers, but without kubelets: `tests/recovery.py` has the scenario with running pods.
 
 mod clients;
+mod harm;
 mod history;
 mod reading;
 mod undelete;

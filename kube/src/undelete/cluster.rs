@@ -14,7 +14,7 @@ use crate::{Object, State};
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
 /// The path of the objects of a resource in a namespace.
-pub(super) fn collection(resource: &Resource, api_version: &str, namespace: &str) -> String {
+pub(crate) fn collection(resource: &Resource, api_version: &str, namespace: &str) -> String {
     let root = if api_version.contains('/') { "apis" } else { "api" };
     let scope = ["namespaces", namespace].into_iter().filter(|_| !namespace.is_empty());
     let parts =
@@ -23,23 +23,51 @@ pub(super) fn collection(resource: &Resource, api_version: &str, namespace: &str
 }
 
 /// The path of an object in a collection.
-pub(super) fn member(collection: &str, name: &str) -> String {
+pub(crate) fn member(collection: &str, name: &str) -> String {
     format!("{collection}/{}", utf8_percent_encode(name, ESCAPED))
 }
 
-pub(super) async fn get(client: &Client, path: &str) -> Result<Option<Object>, ApiError> {
+pub(crate) async fn get(client: &Client, path: &str) -> Result<Option<Object>, ApiError> {
     Ok(client.get(path).await?.map(Object::from))
 }
 
-/// An object of a built-in resource, in the preferred version.
+/// The objects of a folder in a namespace, in the preferred version.
+fn collection_of(state: &State, folder: &str, namespace: &str) -> String {
+    let resource = state.resource(folder);
+    let api_version = resource.api_version(resource.versions.first().map_or("v1", String::as_str));
+    collection(&resource, &api_version, namespace)
+}
+
+pub(super) fn path_of(state: &State, place: &Place) -> String {
+    member(&collection_of(state, &place.folder, &place.namespace), &place.name)
+}
+
+/// An object in the preferred version.
 pub(super) async fn get_at(
     client: &Client,
     state: &State,
     place: &Place,
 ) -> Result<Option<Object>, ApiError> {
-    let resource = state.resource(&place.folder);
-    let api_version = resource.api_version(resource.versions.first().map_or("v1", String::as_str));
-    get(client, &member(&collection(&resource, &api_version, &place.namespace), &place.name)).await
+    get(client, &path_of(state, place)).await
+}
+
+/// The objects of a folder in a namespace; none if the backup does not know their type.
+pub(super) async fn list(
+    client: &Client,
+    state: &State,
+    folder: &str,
+    namespace: &str,
+) -> Result<Vec<Object>, ApiError> {
+    let Some(resource) = state.resources.in_folder(folder) else { return Ok(Vec::new()) };
+    let mut list = client.call(Method::GET, &collection_of(state, folder, namespace), None).await?;
+    let Value::Array(items) = list["items"].take() else { return Ok(Vec::new()) };
+    // The items of a built-in list do not say what they are.
+    let typed = |mut item: Value| {
+        item["apiVersion"] = list["apiVersion"].clone();
+        item["kind"] = resource.kind.clone().into();
+        Object::from(item)
+    };
+    Ok(items.into_iter().filter(Value::is_object).map(typed).collect())
 }
 
 /// Whether the cluster is the one that a state comes from.
@@ -116,9 +144,9 @@ pub(super) async fn missing_verb(
     client: &Client,
     resource: &Resource,
     namespace: &str,
-    verbs: [&'static str; 2],
+    verbs: &[&'static str],
 ) -> Option<&'static str> {
-    for verb in verbs {
+    for &verb in verbs {
         let attributes = json!({"verb": verb, "group": resource.group, "resource": resource.plural, "namespace": namespace});
         let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
             "spec": {"resourceAttributes": attributes}});

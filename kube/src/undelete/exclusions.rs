@@ -97,6 +97,12 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Whether a whole type is excluded.
+    pub(super) fn excludes_type(&self, folder: &str) -> bool {
+        let any = Place::new(folder, "", "");
+        self.options.exclude.iter().any(|exclusion| exclusion.matcher(self.state)(&any))
+    }
+
     fn uses(&self, exclusion: &Exclusion) -> bool {
         let matches = exclusion.matcher(self.state);
         self.steps.iter().any(|step| matches(&step.place))
@@ -142,7 +148,7 @@ impl Plan<'_> {
                     absent.insert(place.clone(), live.is_none_or(|live| live.is_terminating()));
                 }
                 if absent[&place] {
-                    self.record(at, &place, lack);
+                    self.add_lack(at, &place, lack);
                 }
             }
         }
@@ -173,7 +179,7 @@ impl Plan<'_> {
         excluded.iter().filter_map(|other| Some((other.place.clone(), lack(other)?))).collect()
     }
 
-    fn record(&mut self, at: usize, place: &Place, lack: Lack) {
+    fn add_lack(&mut self, at: usize, place: &Place, lack: Lack) {
         let may_be_empty = self.options.lost_volumes == Some(LostVolumes::Empty);
         let (step, other) = (&mut self.steps[at], title(place));
         match lack {

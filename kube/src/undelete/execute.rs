@@ -9,11 +9,12 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster::{collection, get, get_at, member};
+use super::overwrite::{Writer, Written};
 use super::plan::{Action, Plan, Step};
 use super::report::{Outcome, Report};
 use super::rules::{self, Stage};
 use super::volumes::{self, Binding};
-use super::{AT_ONCE, MANAGER, OVERWRITER, has_manager};
+use super::{AT_ONCE, MANAGER, OVERWRITER, fields, has_manager, operators};
 use crate::Object;
 use crate::client::{ApiError, Method};
 use crate::layout::{CLAIMS, Place};
@@ -59,7 +60,7 @@ impl Setback {
 }
 
 /// How far a step has come.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Progress {
     /// The UID of the object in the cluster, once it is there with all it needs except owners.
     pub(super) uid: Option<String>,
@@ -67,7 +68,11 @@ pub(super) struct Progress {
     pub(super) is_ours: bool,
     /// The fields in which an object that is not ours differs.
     pub(super) differences: Vec<String>,
+    /// What an overwrite has changed.
+    pub(super) written: Option<Written>,
     pub(super) setback: Option<Setback>,
+    /// The setback is only that it waits for another step.
+    is_held: bool,
     pub(super) notes: Vec<String>,
 }
 
@@ -77,12 +82,17 @@ struct Missing<'p> {
     places: HashSet<&'p Place>,
     /// For each namespace, the first object without which its workloads would start wrongly.
     needed: HashMap<&'p str, &'p Place>,
+    /// The same for the server of a webhook, which cannot wait for what that webhook must admit.
+    needed_by_servers: HashMap<&'p str, &'p Place>,
     claims: HashMap<&'p str, &'p Place>,
+    /// The first custom resource that may be without its status.
+    custom: Option<&'p Place>,
 }
 
 impl Plan<'_> {
     /// Carries it out, and reads the result again. `tell` gets a line whenever it begins to wait.
     pub async fn execute(&self, tell: &dyn Fn(&str)) -> Report {
+        let mut objects = self.retain(tell).await;
         let start = |step: &Step| Progress {
             notes: step.notes.clone(),
             setback: if let Action::Blocked(why) = &step.action {
@@ -116,7 +126,7 @@ impl Plan<'_> {
         let line = |((step, progress), outcome): ((&Step, Progress), Outcome)| {
             (step.place.clone(), outcome, progress.notes)
         };
-        let objects = self.steps.iter().zip(progress).zip(outcomes).map(line).collect();
+        objects.extend(self.steps.iter().zip(progress).zip(outcomes).map(line));
         Report { objects, is_verbose: self.options.is_verbose }
     }
 
@@ -132,30 +142,44 @@ impl Plan<'_> {
                     progress.uid.is_some() || matches!(progress.setback, Some(Setback::Final(_)));
                 match self.held_back(step, &missing) {
                     _ if is_over || matches!(step.action, Action::Skip(_)) => {}
-                    Some(reason) => progress.setback = Some(Setback::Passing(reason)),
+                    Some(reason) => {
+                        (progress.setback, progress.is_held) =
+                            (Some(Setback::Passing(reason)), true);
+                    }
                     None => due.push((step, progress)),
                 }
             }
             let attempts = due.into_iter().map(async |(step, progress)| {
                 progress.setback = self.attempt(step, progress).await.err();
+                progress.is_held = false;
                 let Some(Setback::Passing(reason)) = &progress.setback else { return None };
                 Some(format!("{}: {reason}", title(&step.place)))
             });
             let lines: Vec<_> = futures::stream::iter(attempts).buffered(AT_ONCE).collect().await;
             waiting = waiting.or(lines.into_iter().flatten().next());
-            for (Step { place, stage, .. }, _) in
-                stage.iter().zip(own).filter(|it| it.1.setback.is_some())
-            {
-                missing.places.insert(place);
-                if *stage <= Stage::ReplicaSet {
-                    missing.needed.entry(&place.namespace).or_insert(place);
-                }
-                if place.folder == CLAIMS {
-                    missing.claims.entry(&place.namespace).or_insert(place);
-                }
+            for (step, progress) in stage.iter().zip(own) {
+                self.record(step, progress, &mut missing);
             }
         }
         waiting
+    }
+
+    /// Notes what a step holds back, if it is not done.
+    fn record<'p>(&self, step: &'p Step, progress: &Progress, missing: &mut Missing<'p>) {
+        let (Some(setback), place) = (&progress.setback, &step.place) else { return };
+        missing.places.insert(place);
+        if step.stage <= Stage::ReplicaSet || step.stage == Stage::OperatorReplicaSet {
+            missing.needed.entry(&place.namespace).or_insert(place);
+            if !progress.is_held && !self.is_own_webhook(setback.reason()) {
+                missing.needed_by_servers.entry(&place.namespace).or_insert(place);
+            }
+        }
+        if place.folder == CLAIMS {
+            missing.claims.entry(&place.namespace).or_insert(place);
+        }
+        if step.stage == Stage::Custom && step.action.writes() {
+            missing.custom.get_or_insert(place);
+        }
     }
 
     /// Why a step must wait for another. Without its Secret an operator makes a new one, without
@@ -164,15 +188,20 @@ impl Plan<'_> {
         let namespace = step.place.namespace.as_str();
         let volume = step.binding.as_ref().filter(|it| **it == Binding::Recreated);
         let volume = volume.and_then(|_| volumes::volume_of(&self.old(step).ok()?));
-        let claim = missing.claims.get(namespace).filter(|_| step.place.folder == "statefulsets");
-        let needed = step.containers().chain(volume).find(|it| missing.places.contains(it));
-        if let Some(place) = needed.as_ref().or(claim.copied()) {
+        let has_claims = step.place.folder == "statefulsets" || step.is_adopted;
+        let claim = missing.claims.get(namespace).filter(|_| has_claims);
+        let mut needs = step.containers().chain(volume).chain(step.needs.iter().cloned());
+        if let Some(place) =
+            needs.find(|it| missing.places.contains(it)).as_ref().or(claim.copied())
+        {
             return Some(format!("it needs {}", title(place)));
         }
-        let starts_something = (Stage::ReplicaSet..=Stage::Custom).contains(&step.stage);
-        let place =
-            missing.needed.get(namespace).filter(|_| starts_something && !self.options.keep_going);
-        let place = place.filter(|_| step.action.writes())?;
+        let starts_something = (Stage::ReplicaSet..=Stage::Operator).contains(&step.stage);
+        let needed = if step.serves_webhook { &missing.needed_by_servers } else { &missing.needed };
+        let custom = missing.custom.filter(|_| step.stage.is_of_operators());
+        let place = needed.get(namespace).copied().or(custom);
+        let place = place
+            .filter(|_| starts_something && !self.options.keep_going && step.action.writes())?;
         Some(format!(
             "it is held back while {} is missing; --keep-going creates it anyway",
             title(place)
@@ -197,21 +226,26 @@ impl Plan<'_> {
                     .to_owned()
                     .into());
             }
-            (Action::CreateAfter(reason), _) => return Err(Setback::Passing(reason)),
+            (Action::CreateAfter(reason), _) => {
+                return Err(Setback::Passing(step.with_advice(&reason)));
+            }
             (Action::Keep(fields), Some(live)) => {
                 (progress.uid, progress.differences) = (Some(live.uid().to_owned()), fields);
                 progress.notes.retain(|_| !step.action.writes());
                 return Ok(());
             }
-            (Action::Overwrite, Some(live)) => self.overwrite(step, &old, &live).await?,
+            (Action::Overwrite, Some(live)) => self.overwrite(step, &old, &live, progress).await?,
             (_, Some(live)) if self.needs_content(step, &old, &live) => {
-                self.overwrite(step, &old, &live).await?
+                self.overwrite(step, &old, &live, progress).await?
             }
             (_, Some(live)) => live,
             (_, None) => self.create(step, &old, &mut progress.notes).await?,
         };
         progress.is_ours = true;
         self.complete(step, &old, &live).await?;
+        if step.is_new() && operators::has_status(&old) && has_manager(&live, MANAGER) {
+            progress.notes.push("its status is a copy from the backup".to_owned());
+        }
         progress.uid = Some(live.uid().to_owned());
         Ok(())
     }
@@ -221,26 +255,29 @@ impl Plan<'_> {
         step: &Step,
         old: &Object,
         live: &Object,
+        progress: &mut Progress,
     ) -> Result<Object, ApiError> {
         let manager = if has_manager(live, MANAGER) { MANAGER } else { OVERWRITER };
-        self.write_as(manager, Method::PUT, &step.path(), &rules::for_replacement(old, live)).await
+        let (result, written) = self.writer(manager).overwrite(&step.path(), old, live).await?;
+        progress.written = Some(written);
+        Ok(result)
     }
 
-    async fn write(&self, method: Method, path: &str, body: &Value) -> Result<Object, ApiError> {
-        self.write_as(MANAGER, method, path, body).await
+    fn writer(&self, manager: &'static str) -> Writer<'_> {
+        Writer {
+            client: self.client,
+            manager,
+            drops_unknown_fields: self.options.drop_unknown_fields,
+        }
     }
 
-    /// A field that the cluster does not know fails the request, unless it may be lost.
-    async fn write_as(
+    pub(super) async fn write(
         &self,
-        manager: &str,
         method: Method,
         path: &str,
         body: &Value,
     ) -> Result<Object, ApiError> {
-        let validation = if self.options.drop_unknown_fields { "Ignore" } else { "Strict" };
-        let path = format!("{path}?fieldManager={manager}&fieldValidation={validation}");
-        Ok(self.client.call(method, &path, Some(body)).await?.into())
+        self.writer(MANAGER).send(method, path, body).await
     }
 
     async fn create(
@@ -255,6 +292,9 @@ impl Plan<'_> {
         }
         if step.is_scaled_down {
             new["spec"]["replicas"] = 0.into();
+        }
+        if let Some(content) = &step.content {
+            self.create_content(content, &mut new).await?;
         }
         let mut changes = Vec::new();
         loop {
@@ -314,7 +354,13 @@ impl Plan<'_> {
             "CustomResourceDefinition" if !live.has_condition("Established") => {
                 return Err(Setback::Passing("it is not established yet".to_owned()));
             }
-            "" if lacks_status && has_manager(live, MANAGER) && old.json["status"].is_object() => {
+            // It limits nothing until then.
+            "ResourceQuota" if is_counted(old) && !is_counted(live) => {
+                return Err(Setback::Passing("its controller has not counted yet".to_owned()));
+            }
+            "StatefulSet" => self.hold_revision(step, old, live).await?,
+            "" if lacks_status && has_manager(live, MANAGER) && operators::has_status(old) => {
+                let status = json!({"status": operators::status_for(old, live)});
                 match self.write(Method::PATCH, &format!("{path}/status"), &status).await {
                     Err(error) if error.code != 404 => return Err(error.into()),
                     _ => {}
@@ -377,13 +423,12 @@ impl Plan<'_> {
     async fn set_owners(&self, progress: &mut [Progress]) {
         let uids = self.new_uids(progress);
         let ours = self.steps.iter().zip(progress).filter(|it| it.1.is_ours && it.1.uid.is_some());
-        let each =
-            ours.filter(|it| it.0.action != Action::Overwrite).map(async |(step, progress)| {
-                match repeated(async || self.link(step, &uids).await).await {
-                    Ok(notes) => progress.notes.extend(notes),
-                    Err(setback) => progress.setback = Some(setback),
-                }
-            });
+        let each = ours.filter(|it| it.0.action != Action::Overwrite && !it.0.is_adopted).map(
+            async |(step, progress)| match repeated(async || self.link(step, &uids).await).await {
+                Ok(notes) => progress.notes.extend(notes),
+                Err(setback) => progress.setback = Some(setback),
+            },
+        );
         futures::stream::iter(each).buffer_unordered(AT_ONCE).collect::<()>().await;
     }
 
@@ -439,6 +484,10 @@ impl Plan<'_> {
         }
         Ok(notes)
     }
+}
+
+fn is_counted(quota: &Object) -> bool {
+    !fields::is_empty(&quota.json["status"]["hard"])
 }
 
 /// Tries again a few times, for a write that may collide with a controller's.

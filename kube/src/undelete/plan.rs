@@ -7,9 +7,11 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt};
 
 use super::cluster::{self, collection, get, get_at, member};
-use super::rules::{self, Stage, Untouched};
+use super::overwrite::{Untouched, reason_not_to_overwrite};
+use super::retention::Risk;
+use super::rules::{self, Stage};
 use super::volumes::{self, Binding};
-use super::{AT_ONCE, LostVolumes, Options, helm, is_unfinished, scope};
+use super::{AT_ONCE, LostVolumes, Options, fields, helm, is_unfinished, scope};
 use crate::client::{ApiError, Client};
 use crate::layout::{ACCOUNTS, CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::print::title;
@@ -60,6 +62,15 @@ pub struct Step {
     pub(super) earlier_volume: Option<String>,
     /// It is a ReplicaSet whose controller exists, and which must not start pods beside that one's.
     pub(super) is_scaled_down: bool,
+    /// It is a pod that returns as it was, and that its controller adopts and may replace.
+    pub(super) is_adopted: bool,
+    pub(super) serves_webhook: bool,
+    /// The pods that must exist before it.
+    pub(super) needs: Vec<Place>,
+    /// What the operator must do so that the old object goes.
+    pub(super) advice: Option<String>,
+    /// For a VolumeSnapshot: the content that is created with it.
+    pub(super) content: Option<serde_json::Value>,
 }
 
 /// What an undelete will do.
@@ -73,6 +84,12 @@ pub struct Plan<'a> {
     pub(super) state: &'a State,
     pub(super) client: &'a Client,
     pub(super) options: Options,
+    /// What is set to Retain before the first step.
+    pub(super) risks: Vec<Risk>,
+    /// The API server's words for a failed call of each webhook whose server is in the plan.
+    pub(super) own_webhooks: BTreeSet<String>,
+    /// What `--overwrite` is meant for.
+    meant: BTreeSet<Place>,
     /// The old UIDs of the objects that are gone or going.
     lost: HashSet<String>,
     /// The namespaces that this run or an earlier one creates.
@@ -90,6 +107,17 @@ impl Step {
     /// Whether the cluster lacks it, although it is needed.
     pub fn is_missing(&self) -> bool {
         matches!(self.action, Action::Create | Action::CreateAfter(_))
+    }
+
+    /// Whether this run or an earlier one creates it.
+    pub(super) fn is_new(&self) -> bool {
+        let is_replaced = self.live.as_ref().is_some_and(|(uid, _)| *uid != self.old_uid);
+        self.is_missing() || self.action == Action::Finish && is_replaced
+    }
+
+    /// Why it waits for the old object, and what to do about that.
+    pub(super) fn with_advice(&self, reason: &str) -> String {
+        self.advice.as_ref().map_or(reason.to_owned(), |advice| format!("{reason}; {advice}"))
     }
 
     pub(super) fn collection(&self) -> String {
@@ -147,6 +175,9 @@ impl<'a> Plan<'a> {
             state,
             client,
             options,
+            risks: Vec::new(),
+            own_webhooks: BTreeSet::new(),
+            meant: scope.meant,
             lost,
             new_namespaces,
         };
@@ -170,15 +201,24 @@ impl<'a> Plan<'a> {
         plan.steps = plan.look_at(steps).await?;
         plan.check_unreadable(scope.unreadable).await;
         plan.follow_deletions();
+        plan.find_risks().await;
+        plan.name_users_of_claims().await;
+        plan.skip_single_runs();
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
         plan.bind_claims().await?;
+        plan.bind_snapshots().await;
         plan.check_earlier_volumes().await;
         plan.weigh_exclusions().await;
         plan.check_rights().await;
         plan.check_releases().await;
         plan.check_scaling().await;
         plan.check_claims().await;
+        if plan.keep_versions().await? {
+            plan.check_rights().await;
+        }
+        plan.find_webhook_servers();
+        plan.order_operators().await;
         plan.steps.sort_by_key(|step| step.stage);
         Ok(plan)
     }
@@ -261,6 +301,11 @@ impl<'a> Plan<'a> {
             unready: None,
             earlier_volume: None,
             is_scaled_down: false,
+            is_adopted: false,
+            serves_webhook: false,
+            needs: Vec::new(),
+            advice: None,
+            content: None,
         };
         let old = match self.old(&step) {
             Ok(old) => old,
@@ -339,7 +384,8 @@ impl<'a> Plan<'a> {
             && self.new_namespaces.contains(&step.place.namespace);
         match self.differences(step, old, live) {
             fields
-                if !fields.is_empty() && (is_default_account || self.may_overwrite(old, live)) =>
+                if !fields.is_empty()
+                    && (is_default_account || self.may_overwrite(step, old, live)) =>
             {
                 Action::Overwrite
             }
@@ -347,13 +393,31 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn may_overwrite(&self, old: &Object, live: &Object) -> bool {
-        self.options.overwrite && rules::reason_not_to_overwrite(old, live).is_none()
+    fn may_overwrite(&self, step: &Step, old: &Object, live: &Object) -> bool {
+        self.options.overwrite && self.reason_not_to_overwrite(step, old, live).is_none()
+    }
+
+    /// A controller changes its objects in its own order. An old ReplicaSet that we scaled up
+    /// would run beside the pods of the new one.
+    fn reason_not_to_overwrite(
+        &self,
+        step: &Step,
+        old: &Object,
+        live: &Object,
+    ) -> Option<Untouched> {
+        let is_named = self.options.has_names && step.is_root;
+        if !is_named && (live.controller().is_some() || old.controller().is_some()) {
+            return Some(Untouched::Exempt("it is left to its controller, unless you name it"));
+        }
+        if !self.meant.contains(&step.place) {
+            return Some(Untouched::Exempt("it is overwritten only if you name it"));
+        }
+        reason_not_to_overwrite(old, live)
     }
 
     /// Whether an object that an earlier run has left unfinished also needs its old content.
     pub(super) fn needs_content(&self, step: &Step, old: &Object, live: &Object) -> bool {
-        self.may_overwrite(old, live) && !self.differences(step, old, live).is_empty()
+        self.may_overwrite(step, old, live) && !self.differences(step, old, live).is_empty()
     }
 
     /// Says what `--overwrite` does with an object that is kept or finished.
@@ -361,7 +425,7 @@ impl<'a> Plan<'a> {
         if !self.options.overwrite || self.differences(step, old, live).is_empty() {
             return;
         }
-        match rules::reason_not_to_overwrite(old, live) {
+        match self.reason_not_to_overwrite(step, old, live) {
             None => step.notes.push("it gets its old content".to_owned()),
             Some(Untouched::Exempt(reason)) => step.notes.push(reason.to_owned()),
             Some(Untouched::Refused(reason)) => step.action = Action::Blocked(reason.to_owned()),
@@ -370,11 +434,11 @@ impl<'a> Plan<'a> {
 
     /// A custom resource is compared with the defaults that an API server adds when it reads one.
     pub(super) fn differences(&self, step: &Step, old: &Object, live: &Object) -> Vec<String> {
-        let fields = rules::differences(old, live);
+        let found = fields::differences(old, live);
         let entry =
-            self.state.get(&step.place).filter(|_| step.resource.is_custom && !fields.is_empty());
+            self.state.get(&step.place).filter(|_| step.resource.is_custom && !found.is_empty());
         let served = entry.and_then(|it| self.state.view(&step.resource, None)(&it).ok());
-        served.map_or(fields, |old| rules::differences(&old, live))
+        served.map_or(found, |old| fields::differences(&old, live))
     }
 
     /// Why an object that has replaced the old one does not do its work.
@@ -416,7 +480,7 @@ impl<'a> Plan<'a> {
         Ok(done)
     }
 
-    async fn look(&self, mut step: Step) -> Result<Step, ApiError> {
+    pub(super) async fn look(&self, mut step: Step) -> Result<Step, ApiError> {
         if matches!(step.action, Action::Skip(_)) || step.api_version.is_empty() {
             return Ok(step);
         }
@@ -602,7 +666,7 @@ impl<'a> Plan<'a> {
                     self.client,
                     &step.resource,
                     &question.1,
-                    [verb, "patch"],
+                    &[verb, "patch"],
                 )
                 .await;
                 known.insert(question.clone(), missing);

@@ -20,6 +20,10 @@ pub enum Outcome {
     Restored(Vec<String>),
     /// It is back, but does not work as it did.
     NotReady(String),
+    /// It was written, but does not have the wanted content.
+    Changed(String),
+    /// It is a volume that was at risk, and has the policy Retain now.
+    Retained(String),
     /// It existed and was not changed. It differs in these fields.
     Kept(Vec<String>),
     /// It is not needed.
@@ -129,9 +133,11 @@ fn as_json(lines: &[Line<'_>]) -> Value {
 
 impl Plan<'_> {
     fn lines(&self) -> Vec<Line<'_>> {
-        let words = |action: &Action| match action {
+        let words = |step: &Step| match &step.action {
             Action::Create => ("create", None),
-            Action::CreateAfter(reason) => ("create", Some(format!("waits first, since {reason}"))),
+            Action::CreateAfter(reason) => {
+                ("create", Some(format!("waits first, since {}", step.with_advice(reason))))
+            }
             Action::Finish => ("finish", Some("an earlier run began with it".to_owned())),
             Action::Overwrite => ("overwrite", None),
             Action::Keep(fields) => ("keep", differing(fields)),
@@ -140,14 +146,18 @@ impl Plan<'_> {
         };
         let words = |step: &Step| match &step.unready {
             Some(reason) if !step.action.writes() => ("NOT READY", Some(reason.clone())),
-            _ => words(&step.action),
+            _ => words(step),
         };
-        self.steps.iter().map(|step| line(&step.place, words(step), &step.notes)).collect()
+        let risks =
+            self.risks.iter().map(|it| line(&it.place, ("RETAIN", Some(it.describe())), &[]));
+        risks
+            .chain(self.steps.iter().map(|step| line(&step.place, words(step), &step.notes)))
+            .collect()
     }
 
     /// Whether it writes to the cluster.
     pub fn writes(&self) -> bool {
-        self.steps.iter().any(|step| step.action.writes())
+        !self.risks.is_empty() || self.steps.iter().any(|step| step.action.writes())
     }
 
     /// Whether the objects that are back already work as they did.
@@ -179,6 +189,9 @@ impl fmt::Display for Plan<'_> {
             )?;
         }
         self.warnings.iter().try_for_each(|warning| write!(f, "\nWARNING: {warning}"))?;
+        if !self.risks.is_empty() {
+            f.write_str("\nWARNING: what is marked RETAIN can be destroyed at any moment until this plan is carried out.")?;
+        }
         if self.writes() {
             write!(f, "\n{VOLUMES}")?;
         }
@@ -191,6 +204,8 @@ impl Report {
         let words = |outcome: &Outcome| match outcome {
             Outcome::Restored(fields) => ("restored", differing(fields)),
             Outcome::NotReady(reason) => ("NOT READY", Some(reason.clone())),
+            Outcome::Changed(reason) => ("CHANGED", Some(reason.clone())),
+            Outcome::Retained(advice) => ("retained", Some(advice.clone())),
             Outcome::Kept(fields) => ("kept", differing(fields)),
             Outcome::Skipped(reason) => ("skipped", Some((*reason).to_owned())),
             Outcome::Failed(reason) => ("FAILED", Some(reason.clone())),
@@ -203,7 +218,12 @@ impl Report {
 
     /// Whether everything is back, and as ready as it was.
     pub fn is_whole(&self) -> bool {
-        !self.objects.iter().any(|it| matches!(it.1, Outcome::Failed(_) | Outcome::NotReady(_)))
+        !self
+            .has(|it| matches!(it, Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Changed(_)))
+    }
+
+    fn has(&self, test: impl Fn(&Outcome) -> bool) -> bool {
+        self.objects.iter().any(|(_, outcome, _)| test(outcome))
     }
 
     /// Each object with what became of it.
@@ -215,9 +235,11 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write(f, &self.lines(), self.is_verbose)?;
-        let has_failed = self.objects.iter().any(|it| matches!(it.1, Outcome::Failed(_)));
+        let has_failed = self.has(|it| matches!(it, Outcome::Failed(_)));
+        let has_changed = self.has(|it| matches!(it, Outcome::Changed(_)));
         f.write_str(match (has_failed, self.is_whole()) {
             (true, _) => "\nNot everything is back. Remove the cause and run the same command again: it goes on from here.",
+            (false, false) if has_changed => "\nNot everything has its old content. Stop what changes it, or correct its source, and run the command again with --overwrite.",
             (false, false) => "\nEverything exists again, but not all of it is ready. `kubectl describe` says why.",
             (false, true) => "",
         })

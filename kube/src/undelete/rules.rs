@@ -1,15 +1,18 @@
 //! What each kind needs so that it comes back and stays: its turn, its form, or to be left to a
 //! controller. Each rule answers something that the API server or a controller does otherwise.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::Options;
+use super::fields::is_empty;
+use super::{Options, operators, snapshots};
 use crate::deletions::{is_finished_pod, is_scaled_down_pod};
 use crate::layout::{Place, SERVICES};
 use crate::{Object, State};
 
 /// Gives [`super::MANAGER`] a field in an object that has none.
 pub(super) const PLACEHOLDER: &str = "holdfast.io/undeleting";
+/// Why most objects are skipped.
+pub(super) const MADE: &str = "a controller makes it";
 /// A finished Job with less time to live is not created.
 const SHORTEST_LIFE_MS: i64 = 300_000;
 
@@ -24,15 +27,29 @@ pub(super) enum Stage {
     Role,
     Volume,
     Data,
+    /// Before the pods that they limit, but after the data, which may be older than a limit.
+    Limit,
     History,
     ReplicaSet,
     Workload,
     /// An operator finds all that it had made.
     Custom,
-    /// A quota refuses everything until its controller has counted.
-    Limit,
+    /// An operator must not see its custom resources without their status.
+    OperatorReplicaSet,
+    Operator,
+    Autoscaler,
     /// These call services, which must be there.
     Extension,
+}
+
+impl Stage {
+    pub(super) fn has_pods(self) -> bool {
+        matches!(self, Stage::ReplicaSet | Stage::Workload) || self.is_of_operators()
+    }
+
+    pub(super) fn is_of_operators(self) -> bool {
+        matches!(self, Stage::OperatorReplicaSet | Stage::Operator)
+    }
 }
 
 pub(super) fn stage(old: &Object) -> Stage {
@@ -46,7 +63,8 @@ pub(super) fn stage(old: &Object) -> Stage {
         "ReplicaSet" | "ReplicationController" => Stage::ReplicaSet,
         "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => Stage::Workload,
         "" => Stage::Custom,
-        "HorizontalPodAutoscaler" | "ResourceQuota" => Stage::Limit,
+        "ResourceQuota" | "LimitRange" => Stage::Limit,
+        "HorizontalPodAutoscaler" => Stage::Autoscaler,
         "APIService" => Stage::Extension,
         kind if kind.ends_with("WebhookConfiguration") || kind.ends_with("PolicyBinding") => {
             Stage::Extension
@@ -80,7 +98,6 @@ pub(super) fn reason_to_skip(
         let service = state.object(&Place::new(SERVICES, old.namespace(), old.name()));
         service.is_some_and(|it| it.json["spec"]["selector"].is_object())
     };
-    const MADE: &str = "a controller makes it";
     Some(match old.built_in_kind() {
         _ if old.is_terminating() => "it was being deleted already",
         "Event"
@@ -186,8 +203,9 @@ pub(super) fn for_creation(old: &Object) -> Value {
     match (old.built_in_kind(), old.json.get("status")) {
         // It must not run before it has its status.
         ("Job", _) if new["spec"].is_object() => new["spec"]["suspend"] = true.into(),
+        ("", _) if snapshots::is_content(old) => new = snapshots::imported(old),
         // Without a status subresource, the status is a field like any other.
-        ("", Some(status)) => new["status"] = status.clone(),
+        ("", Some(status)) if operators::has_status(old) => new["status"] = status.clone(),
         _ => {}
     }
     let has_content = |(name, value): (&String, &Value)| {
@@ -225,92 +243,6 @@ pub(super) fn give_up_address(service: &mut Value, message: &str) -> Option<&'st
     Some("a node port is not free, so it has a new one")
 }
 
-fn is_empty(value: &Value) -> bool {
-    value.is_null()
-        || value.as_object().is_some_and(Map::is_empty)
-        || value.as_array().is_some_and(Vec::is_empty)
-}
-
-/// The paths of the first few fields in which the content of two objects differs.
-pub(super) fn differences(old: &Object, live: &Object) -> Vec<String> {
-    fn compare(old: &Value, live: &Value, path: &str, found: &mut Vec<String>) {
-        match (old, live) {
-            _ if old == live || is_empty(old) && is_empty(live) || found.len() >= 3 => {}
-            (Value::Object(a), Value::Object(b)) => {
-                for name in a.keys().chain(b.keys().filter(|it| !a.contains_key(*it))) {
-                    compare(&old[name], &live[name], &format!("{path}.{name}"), found);
-                }
-            }
-            (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
-                for (at, (a, b)) in a.iter().zip(b).enumerate() {
-                    compare(a, b, &format!("{path}[{at}]"), found);
-                }
-            }
-            _ => found.push(path.trim_start_matches('.').to_owned()),
-        }
-    }
-    let content = |object: &Object| {
-        let mut content = portable(object);
-        remove(&mut content, "", &["apiVersion"]);
-        remove(&mut content, "/metadata", &["finalizers"]);
-        content
-    };
-    let mut found = Vec::new();
-    compare(&content(old), &content(live), "", &mut found);
-    found
-}
-
-/// Why `--overwrite` leaves an object as it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Untouched {
-    /// It is not meant for such objects.
-    Exempt(&'static str),
-    /// It was asked for, and needs the operator's hand.
-    Refused(&'static str),
-}
-
-/// Why an object that exists keeps its content even with `--overwrite`.
-pub(super) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<Untouched> {
-    let policy = old.text("/spec/persistentVolumeClaimRetentionPolicy/whenScaled");
-    let replicas =
-        |it: &Object| (it.json["spec"]["replicas"].as_i64(), it.json["spec"]["ordinals"].clone());
-    let is_headless = |it: &Object| it.text("/spec/clusterIP") == "None";
-    match old.built_in_kind() {
-        "PersistentVolume" | "PersistentVolumeClaim" => {
-            Some(Untouched::Exempt("volumes and PVCs are never overwritten"))
-        }
-        "StatefulSet" if policy == "Delete" && replicas(old) != replicas(live) => {
-            Some(Untouched::Refused("its old number of replicas could have PVCs deleted"))
-        }
-        "Pod" | "Job" => Some(Untouched::Exempt("pods and Jobs cannot be changed")),
-        "ConfigMap" | "Secret" if live.json["immutable"] == true => {
-            Some(Untouched::Refused("it is immutable; delete it, and run the command again"))
-        }
-        "Secret" if is_token(old) => {
-            Some(Untouched::Exempt("its token belongs to the present account"))
-        }
-        "Service" if is_headless(old) != is_headless(live) => Some(Untouched::Refused(
-            "a Service cannot become headless, or stop being so; delete it, and run the command again",
-        )),
-        _ => None,
-    }
-}
-
-/// What is sent to replace the content of `live`. It keeps its identity, owners and addresses.
-pub(super) fn for_replacement(old: &Object, live: &Object) -> Value {
-    let mut new = portable(old);
-    for name in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
-        new["metadata"][name] = live.json["metadata"][name].clone();
-    }
-    if let Some(status) = live.json.get("status") {
-        new["status"] = status.clone();
-    }
-    if old.built_in_kind() == "Service" {
-        remove(&mut new, "/spec", &["clusterIP", "clusterIPs"]);
-    }
-    new
-}
-
 /// What the operator should know of an object that is created.
 pub(super) fn note(old: &Object) -> Option<String> {
     Some(match old.built_in_kind() {
@@ -323,6 +255,9 @@ pub(super) fn note(old: &Object) -> Option<String> {
         "Secret" if is_token(old) => "it gets a new token; the old one is refused".to_owned(),
         "Service" if old.text("/spec/type") == "LoadBalancer" => {
             "its load balancer may get a new address".to_owned()
+        }
+        "" if snapshots::is_content(old) && old.text("/spec/deletionPolicy") != "Retain" => {
+            "its deletion policy becomes Retain".to_owned()
         }
         "PersistentVolume" if old.text("/spec/persistentVolumeReclaimPolicy") != "Retain" => {
             "its reclaim policy becomes Retain".to_owned()
@@ -352,6 +287,10 @@ pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
                 && live.text("/spec/volumeName").is_empty();
             return (!is_bound && !is_new)
                 .then(|| format!("it is {}, not Bound", live.text("/status/phase")));
+        }
+        "" if snapshots::is_snapshot_or_content(old) => return snapshots::unready(old, live),
+        "" if old.has_condition("Ready") && !live.has_condition("Ready") => {
+            return Some("its condition Ready is not true".to_owned());
         }
         "APIService" if old.has_condition("Available") && !live.has_condition("Available") => {
             return Some("it is not available".to_owned());

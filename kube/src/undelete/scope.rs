@@ -9,9 +9,12 @@ use crate::State;
 use crate::deletions::{is_release_record, release_of};
 use crate::layout::{CLAIMS, DEFINITIONS, NAMESPACES, Place, SERVICES};
 use crate::resources::Resource;
+use crate::state::Entry;
 
 pub(super) struct Scope {
     pub(super) places: BTreeSet<Place>,
+    /// The roots, and the contents of those that are namespaces, definitions or Helm releases.
+    pub(super) meant: BTreeSet<Place>,
     /// The claims of its StatefulSets.
     pub(super) claims: BTreeSet<Place>,
     /// The objects outside of it that cannot be read, so that their owners are unknown.
@@ -36,14 +39,16 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
         }
     }
     let (named, mut claims) = (BTreeSet::from_iter(roots), BTreeSet::new());
+    let mut meant = BTreeSet::from_iter(roots.iter().cloned());
     let (mut places, mut open) =
         (BTreeSet::new(), Vec::from_iter(roots.iter().filter_map(|it| state.get(it))));
     while let Some(entry) = open.pop() {
         if !places.insert(entry.place()) {
             continue;
         }
+        let mut contents = Vec::new();
         if entry.folder == NAMESPACES {
-            open.extend(state.all().filter(|it| it.namespace == entry.name));
+            contents.extend(state.all().filter(|it| it.namespace == entry.name));
         }
         if entry.folder == SERVICES {
             open.extend(state.get(&Place::new("services/endpoints", entry.namespace, entry.name)));
@@ -51,7 +56,7 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
         if let Some(definition) =
             (entry.folder == DEFINITIONS).then(|| entry.object().ok()).flatten()
         {
-            open.extend(state.entries(&Resource::of_definition(&definition).folder, None));
+            contents.extend(state.entries(&Resource::of_definition(&definition).folder, None));
         }
         if let Some(set) = (entry.folder == "statefulsets").then(|| entry.object().ok()).flatten() {
             let mounted = stateful::claims(&set).filter_map(|it| state.get(&it.1));
@@ -65,19 +70,20 @@ pub(super) fn scope(state: &State, roots: &[Place]) -> Scope {
                 open.push(claim);
             }
         }
-        let Ok(object) = entry.metadata() else { continue };
-        open.extend(dependents.remove(object.uid()).unwrap_or_default());
-        // A namespace takes Helm's records with it, but not what the release has elsewhere.
-        if is_release_record(&object) && named.contains(&entry.place()) {
-            open.extend(
-                release_of(&object).and_then(|it| released.remove(&it)).unwrap_or_default(),
-            );
+        let is_root = named.contains(&entry.place());
+        if let Ok(object) = entry.metadata() {
+            open.extend(dependents.remove(object.uid()).unwrap_or_default());
+            // A namespace takes Helm's records with it, but not what the release has elsewhere.
+            let release = release_of(&object).filter(|_| is_root && is_release_record(&object));
+            contents.extend(release.and_then(|it| released.remove(&it)).unwrap_or_default());
         }
+        meant.extend(contents.iter().filter(|_| is_root).map(Entry::place));
+        open.extend(contents);
     }
     // Only an owner without a namespace has dependents in other namespaces than its own.
     let owners = places.iter().filter(|it| it.folder != NAMESPACES);
     let namespaces = BTreeSet::from_iter(owners.map(|it| it.namespace.clone()));
     let may_depend = |it: &Place| namespaces.contains("") || namespaces.contains(&it.namespace);
     unreadable.retain(|it| !places.contains(it) && may_depend(it));
-    Scope { places, claims, unreadable }
+    Scope { places, meant, claims, unreadable }
 }

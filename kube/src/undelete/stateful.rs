@@ -4,23 +4,22 @@
 use std::ops::Range;
 
 use super::LostVolumes;
-use super::cluster::get_at;
+use super::cluster::{get_at, list};
 use super::plan::{Action, Plan};
 use crate::Object;
-use crate::client::Method;
 use crate::layout::{CLAIMS, Place};
 use crate::print::title;
 
 /// A cluster has fewer pods.
 const MOST_REPLICAS: usize = 200_000;
 
-fn ordinals(set: &Object) -> Range<i64> {
+pub(super) fn ordinals(set: &Object) -> Range<i64> {
     let spec = &set.json["spec"];
     let start = spec["ordinals"]["start"].as_i64().unwrap_or(0);
     start..start.saturating_add(spec["replicas"].as_i64().unwrap_or(1))
 }
 
-fn ordinal(set: &Object, pod: &str) -> Option<i64> {
+pub(super) fn ordinal(set: &Object, pod: &str) -> Option<i64> {
     pod.strip_prefix(set.name())?.strip_prefix('-')?.parse::<u32>().ok().map(i64::from)
 }
 
@@ -78,21 +77,19 @@ impl Plan<'_> {
             let policy = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
             let old = self.missing(at, "statefulsets").filter(|it| it.text(policy) == "Delete");
             let Some(old) = old else { continue };
-            let path = format!("/api/v1/namespaces/{}/pods", old.namespace());
-            let pods = match self.client.call(Method::GET, &path, None).await {
-                Ok(mut list) => list["items"].take(),
+            let pods = match list(self.client, self.state, "pods", old.namespace()).await {
+                Ok(pods) => pods,
                 Err(error) => {
                     let reason = format!("it could delete the PVCs of pods that exist: {error}");
                     self.steps[at].action = Action::Blocked(reason);
                     continue;
                 }
             };
-            let mut pods = pods.as_array().into_iter().flatten().map(|it| Object::from(it.clone()));
             let is_surplus = |pod: &Object| {
                 !pod.is_terminating()
                     && ordinal(&old, pod.name()).is_some_and(|it| !ordinals(&old).contains(&it))
             };
-            if let Some(pod) = pods.find(is_surplus) {
+            if let Some(pod) = pods.into_iter().find(is_surplus) {
                 self.steps[at].action = Action::Blocked(format!(
                     "with its old number of replicas it would delete the PVCs of pod {}; choose \
                      another moment, or delete that pod",

@@ -8,17 +8,19 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::AT_ONCE;
 use super::cluster::get;
 use super::execute::{Progress, Setback, repeated};
+use super::overwrite::replaced_values;
 use super::plan::{Action, Plan, Step};
 use super::report::Outcome;
 use super::rules::{self, PLACEHOLDER};
+use super::{AT_ONCE, MANAGER, OVERWRITER, versions};
+use crate::Object;
 use crate::client::Method;
 use crate::print::title;
 
 /// The time that controllers get to object.
-const PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const PAUSE: Duration = Duration::from_secs(10);
 
 impl Plan<'_> {
     pub(super) async fn verify(
@@ -61,10 +63,15 @@ impl Plan<'_> {
             let ours = all.filter_map(|(it, progress)| progress.is_ours.then_some(it));
             let due = ours.filter(|(step, outcome)| {
                 step.is_root == of_roots
-                    && matches!(outcome, Outcome::Restored(_) | Outcome::NotReady(_))
+                    && matches!(
+                        outcome,
+                        Outcome::Restored(_) | Outcome::NotReady(_) | Outcome::Changed(_)
+                    )
             });
             let each = due.map(async |(step, outcome)| {
-                if let Err(setback) = repeated(async || self.release(step, &uids).await).await {
+                let is_changed = matches!(outcome, Outcome::Changed(_));
+                let released = repeated(async || self.release(step, &uids, is_changed).await).await;
+                if let Err(setback) = released {
                     *outcome = Outcome::Failed(format!(
                         "it exists, but lacks its field managers: {}",
                         setback.reason()
@@ -97,6 +104,7 @@ impl Plan<'_> {
         let live =
             live.filter(|it| Some(it.uid()) == progress.uid.as_deref() && !it.is_terminating());
         Ok(match live {
+            None if step.is_adopted => Outcome::Skipped("its controller has replaced it"),
             None if progress.is_ours => Outcome::Failed("it was deleted again".to_owned()),
             None => Outcome::Failed("it was deleted meanwhile; run the command again".to_owned()),
             Some(live) if !progress.is_ours => self
@@ -105,26 +113,36 @@ impl Plan<'_> {
                 .and_then(|old| self.shortfall(&old, &live))
                 .or_else(|| step.earlier_volume.clone())
                 .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady),
-            Some(live) => {
-                let old = self.old(step)?;
-                rules::unready(&old, &live).map_or_else(
-                    || Outcome::Restored(self.differences(step, &old, &live)),
-                    Outcome::NotReady,
-                )
-            }
+            Some(live) => self.judge(step, progress, &self.old(step)?, &live),
         })
     }
 
+    /// What became of an object that this run or an earlier one has written.
+    fn judge(&self, step: &Step, progress: &Progress, old: &Object, live: &Object) -> Outcome {
+        let change = match &progress.written {
+            Some(written) => written.reversal(live),
+            None => replaced_values(old, live),
+        };
+        if let Some(change) = change {
+            return Outcome::Changed(change);
+        }
+        rules::unready(old, live)
+            .or_else(|| versions::unfinished_rollout(old, live))
+            .map_or_else(|| Outcome::Restored(self.differences(step, old, live)), Outcome::NotReady)
+    }
+
     /// Gives the fields back to their old managers. Otherwise their next server-side apply would
-    /// conflict with ours.
+    /// conflict with ours. An object that someone has changed since keeps its present managers.
     async fn release(
         &self,
         step: &Step,
         uids: &BTreeMap<String, Option<String>>,
+        is_changed: bool,
     ) -> Result<(), Setback> {
         let old = self.old(step)?;
-        let mut managers = old.list("/metadata/managedFields").to_vec();
-        managers.retain(|it| it["manager"] != super::MANAGER && it["manager"] != super::OVERWRITER);
+        let live = if is_changed { get(self.client, &step.path()).await? } else { None };
+        let mut managers = live.as_ref().unwrap_or(&old).list("/metadata/managedFields").to_vec();
+        managers.retain(|it| it["manager"] != MANAGER && it["manager"] != OVERWRITER);
         let mut text = Value::from(managers).to_string();
         for uid in old.owners().iter().filter_map(|it| it["uid"].as_str()) {
             if let Some(Some(new)) = uids.get(uid) {
@@ -141,7 +159,9 @@ impl Plan<'_> {
 
         // Under another manager, since an empty map of annotations would count as its field.
         let path = step.path() + "?fieldManager=holdfast";
-        self.client.call(Method::PATCH, &path, Some(&patch)).await?;
-        Ok(())
+        match self.client.call(Method::PATCH, &path, Some(&patch)).await {
+            Err(error) if error.code != 404 || !step.is_adopted => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 }

@@ -15,6 +15,7 @@ use crate::Object;
 use crate::layout::{CLAIMS, Place};
 use crate::print::title;
 
+pub(super) const VOLUMES: &str = "persistentvolumes";
 const EMPTY: &str = "--lost-volumes empty asks for another one";
 
 /// What happens to a claim.
@@ -34,7 +35,7 @@ pub(super) enum Binding {
 pub fn volume_of(old: &Object) -> Option<Place> {
     let name = old.text("/spec/volumeName");
     (old.built_in_kind() == "PersistentVolumeClaim" && !name.is_empty())
-        .then(|| Place::new("persistentvolumes", "", name))
+        .then(|| Place::new(VOLUMES, "", name))
 }
 
 fn is_reserved_for(volume: &Object, claim: &Object) -> bool {
@@ -56,9 +57,9 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
         (None, None) => Binding::Undecided(format!(
             "its volume {name} was deleted too. If the disk still exists, give --lost-volumes recreate; {EMPTY}"
         )),
-        (Some(volume), _) if volume.is_terminating() => {
-            Binding::Undecided(format!("its volume {name} is being deleted; {EMPTY}"))
-        }
+        (Some(volume), _) if volume.is_terminating() => Binding::Undecided(format!(
+            "its volume {name} is being deleted. Once that is gone, give --lost-volumes recreate if its disk was retained; {EMPTY}"
+        )),
         (Some(_), _) => {
             Binding::Undecided(format!("its volume {name} has gone to another PVC; {EMPTY}"))
         }
@@ -73,7 +74,7 @@ impl Plan<'_> {
             return;
         }
         let mut reserved = BTreeMap::<_, Vec<_>>::new();
-        for entry in self.state.entries("persistentvolumes", None) {
+        for entry in self.state.entries(VOLUMES, None) {
             let Ok(volume) = entry.object() else { continue };
             let field = |name: &str| volume.text(&format!("/spec/claimRef/{name}"));
             let claim = Place::new(CLAIMS, field("namespace"), field("name"));

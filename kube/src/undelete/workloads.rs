@@ -37,7 +37,7 @@ pub(super) fn pod_spec(object: &Object) -> Option<&Value> {
     template(object)?.get("spec")
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
@@ -61,4 +61,12 @@ pub(super) fn references(object: &Object) -> impl Iterator<Item = Place> {
         .chain(pulled)
         .filter_map(|(folder, name)| Some(Place::new(folder, object.namespace(), name.as_str()?)))
         .chain(account(object).filter(|account| account.name != "default"))
+}
+
+/// Whether a Service selects its pods.
+pub(super) fn serves(object: &Object, service: &Object) -> bool {
+    let selector = service.json["spec"]["selector"].as_object().filter(|it| !it.is_empty());
+    let Some((template, selector)) = template(object).zip(selector) else { return false };
+    object.namespace() == service.namespace()
+        && selector.iter().all(|(name, value)| template["metadata"]["labels"][name] == *value)
 }

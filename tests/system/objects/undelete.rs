@@ -48,12 +48,12 @@ impl Cluster<'_> {
         before.iter().for_each(|(name, object)| assert_eq!(&now[name], object, "{name}"));
     }
 
-    fn undelete_line(&self, line: &str) -> String {
+    pub(super) fn undelete_line(&self, line: &str) -> String {
         let own = format!(" --kubeconfig {}", self.api.kubeconfig().display());
         format!("undelete {line} -v --yes{}", if line.contains("--kubeconfig") { "" } else { &own })
     }
 
-    async fn undelete(&mut self, line: &str) -> CommandOutput {
+    pub(super) async fn undelete(&mut self, line: &str) -> CommandOutput {
         self.stored().await;
         self.kube(&self.undelete_line(line)).await
     }
@@ -79,7 +79,7 @@ impl Cluster<'_> {
     }
 
     /// A user who may only read, and whose token comes from a credential plugin.
-    fn guest(&self) -> String {
+    pub(super) fn guest(&self) -> String {
         let (plugin, version) = (self.site.path("plugin"), "client.authentication.k8s.io/v1");
         let answer = json!({"apiVersion": version, "kind": "ExecCredential", "status": {"token": "guest-token"}});
         std::fs::write(&plugin, format!("echo '{answer}'")).unwrap();
@@ -500,7 +500,7 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
 }
 
 impl Cluster<'_> {
-    fn create(&self, object: &Value) {
+    pub(super) fn create(&self, object: &Value) {
         std::fs::write(self.site.path("object.json"), object.to_string()).unwrap();
         self.kubectl(&format!("create -f {}", self.site.path("object.json").display()));
     }

@@ -1,0 +1,138 @@
+//! The fields in which two versions of an object differ, and the field managers that set them.
+
+use std::fmt;
+
+use serde_json::{Map, Value};
+
+use super::rules::{portable, remove};
+use crate::Object;
+
+/// The most fields that a message names.
+const MAX_NAMED: usize = 3;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Part {
+    Name(String),
+    Index(usize),
+}
+
+/// The way to a field, such as `spec.containers[0].image`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Field(Vec<Part>);
+
+impl Part {
+    fn of<'v>(&self, value: &'v Value) -> &'v Value {
+        match self {
+            Part::Name(name) => &value[name],
+            Part::Index(index) => &value[index],
+        }
+    }
+
+    /// Its node in a tree of `fieldsV1`. The item of a list is known there by its keys.
+    fn node<'t>(&self, tree: &'t Map<String, Value>, value: &Value) -> Option<&'t Value> {
+        let is_item = |name: &str| match name.split_once(':') {
+            Some(("k", keys)) => serde_json::from_str::<Map<String, Value>>(keys)
+                .is_ok_and(|keys| keys.iter().all(|(key, wanted)| value[key] == *wanted)),
+            Some(("v", item)) => serde_json::from_str::<Value>(item).is_ok_and(|it| it == *value),
+            _ => false,
+        };
+        match self {
+            Part::Name(name) => tree.get(&format!("f:{name}")),
+            Part::Index(_) => tree.iter().find(|(name, _)| is_item(name)).map(|(_, node)| node),
+        }
+    }
+}
+
+impl Field {
+    /// Its value; null if there is none.
+    pub(super) fn of<'v>(&self, json: &'v Value) -> &'v Value {
+        self.0.iter().fold(json, |value, part| part.of(value))
+    }
+
+    /// The entries of `managedFields` that have it, or a part of it.
+    pub(super) fn managers<'o>(&self, object: &'o Object) -> Vec<&'o Value> {
+        let has_it = |entry: &&Value| {
+            let (mut node, mut value) = (&entry["fieldsV1"], &object.json);
+            for (depth, part) in self.0.iter().enumerate() {
+                let Some(tree) = node.as_object() else { return false };
+                // A list or map that is managed as a whole.
+                if tree.is_empty() {
+                    return depth > 0;
+                }
+                value = part.of(value);
+                let Some(next) = part.node(tree, value) else { return false };
+                node = next;
+            }
+            true
+        };
+        object.list("/metadata/managedFields").iter().filter(has_it).collect()
+    }
+
+    /// Whether its text begins like this.
+    pub(super) fn starts_with(&self, start: &str) -> bool {
+        self.to_string().starts_with(start)
+    }
+}
+
+impl fmt::Display for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().enumerate().try_for_each(|(depth, part)| match part {
+            Part::Name(name) if depth == 0 => f.write_str(name),
+            Part::Name(name) => write!(f, ".{name}"),
+            Part::Index(index) => write!(f, "[{index}]"),
+        })
+    }
+}
+
+pub(super) fn is_empty(value: &Value) -> bool {
+    value.is_null()
+        || value.as_object().is_some_and(Map::is_empty)
+        || value.as_array().is_some_and(Vec::is_empty)
+}
+
+/// What is compared of an object.
+pub(super) fn content(object: &Object) -> Value {
+    let mut content = portable(object);
+    remove(&mut content, "", &["apiVersion"]);
+    remove(&mut content, "/metadata", &["finalizers"]);
+    content
+}
+
+fn compare(old: &Value, new: &Value, field: &mut Field, found: &mut Vec<Field>) {
+    let keys =
+        |value: &Value| Vec::from_iter(value.as_object().into_iter().flat_map(Map::keys).cloned());
+    let parts = match (old, new) {
+        _ if old == new || is_empty(old) && is_empty(new) => return,
+        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
+            let added = keys(new).into_iter().filter(|name| old.get(name).is_none());
+            Vec::from_iter(keys(old).into_iter().chain(added).map(Part::Name))
+        }
+        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
+            (0..a.len()).map(Part::Index).collect()
+        }
+        _ => return found.push(field.clone()),
+    };
+    for part in parts {
+        let (old, new) = (part.of(old), part.of(new));
+        field.0.push(part);
+        compare(old, new, field, found);
+        field.0.pop();
+    }
+}
+
+/// The fields in which two results of [`content`] differ.
+pub(super) fn differing(old: &Value, new: &Value) -> Vec<Field> {
+    let mut found = Vec::new();
+    compare(old, new, &mut Field::default(), &mut found);
+    found
+}
+
+/// The first few, as text.
+pub(super) fn named<'f>(fields: impl IntoIterator<Item = &'f Field>) -> Vec<String> {
+    fields.into_iter().take(MAX_NAMED).map(Field::to_string).collect()
+}
+
+/// The first few fields in which the content of two objects differs.
+pub(super) fn differences(old: &Object, live: &Object) -> Vec<String> {
+    named(&differing(&content(old), &content(live)))
+}

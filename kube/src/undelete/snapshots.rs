@@ -1,0 +1,171 @@
+//! How a VolumeSnapshot gets its data back.
+//!
+//! Created as it was, it would take a new snapshot of its claim under the old name. Its old content
+//! cannot serve it either: the source of a content is immutable, and the snapshot controller binds
+//! only one that names a handle. So it gets a new content with the old handle and the policy
+//! Retain. Neither gets a status from us: only the storage driver knows whether the data exists.
+
+use std::collections::HashSet;
+
+use serde_json::{Value, json};
+
+use super::LostVolumes;
+use super::cluster::{collection, get_at};
+use super::plan::{Action, Plan, Step};
+use super::rules::{portable, remove};
+use crate::Object;
+use crate::client::{ApiError, Method};
+use crate::layout::Place;
+
+const GROUP: &str = "snapshot.storage.k8s.io";
+pub(super) const SNAPSHOTS: &str = "snapshot.storage.k8s.io/volumesnapshots";
+pub(super) const CONTENTS: &str = "snapshot.storage.k8s.io/volumesnapshotcontents";
+const DESTROYED: &str = "the deletion policy Delete has probably destroyed the snapshot. If the \
+    storage system still has it, give --lost-volumes recreate; otherwise exclude it";
+
+fn is_kind(object: &Object, kind: &str) -> bool {
+    object.group() == GROUP && object.kind() == kind
+}
+
+pub(super) fn is_snapshot_or_content(object: &Object) -> bool {
+    is_kind(object, "VolumeSnapshot") || is_content(object)
+}
+
+pub(super) fn is_content(object: &Object) -> bool {
+    is_kind(object, "VolumeSnapshotContent")
+}
+
+fn first_text<'o>(object: &'o Object, pointers: [&str; 2]) -> Option<&'o str> {
+    pointers.into_iter().map(|pointer| object.text(pointer)).find(|text| !text.is_empty())
+}
+
+/// The content of a VolumeSnapshot; `None` if it is none, or has none.
+pub(super) fn content_of(snapshot: &Object) -> Option<Place> {
+    let names =
+        ["/status/boundVolumeSnapshotContentName", "/spec/source/volumeSnapshotContentName"];
+    let name = first_text(snapshot, names).filter(|_| is_kind(snapshot, "VolumeSnapshot"))?;
+    Some(Place::new(CONTENTS, "", name))
+}
+
+/// The storage system's name for the snapshot.
+fn handle(content: &Object) -> Option<&str> {
+    first_text(content, ["/status/snapshotHandle", "/spec/source/snapshotHandle"])
+}
+
+/// A content that stands for the same snapshot, and can neither take nor destroy one.
+pub(super) fn imported(content: &Object) -> Value {
+    let mut new = portable(content);
+    let marks = ["deleted", "created"]
+        .map(|verb| format!("snapshot.storage.kubernetes.io/volumesnapshot-being-{verb}"));
+    remove(&mut new, "/metadata/annotations", &[&marks[0], &marks[1]]);
+    if new["spec"].is_object() {
+        new["spec"]["source"] = json!({"snapshotHandle": handle(content)});
+        new["spec"]["deletionPolicy"] = "Retain".into();
+    }
+    new
+}
+
+/// What `live` lacks of the readiness that `old` had.
+pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
+    let is_ready = |object: &Object| object.json["status"]["readyToUse"] == true;
+    let is_new = !live.text("/spec/source/persistentVolumeClaimName").is_empty();
+    Some(match live.text("/status/error/message") {
+        _ if !is_ready(old) => return None,
+        _ if is_new => "it is a new snapshot; delete it, and undelete the old one".to_owned(),
+        _ if is_ready(live) => return None,
+        "" => "the snapshot controller has not reported it ready".to_owned(),
+        message => format!("it is not ready: {message}"),
+    })
+}
+
+impl Plan<'_> {
+    /// Finds the data of each VolumeSnapshot that is created, or blocks it.
+    pub(super) async fn bind_snapshots(&mut self) {
+        let is_replaced = |step: &&Step| {
+            step.place.folder == SNAPSHOTS
+                && (step.is_missing() || step.live.as_ref().is_some_and(|it| it.0 != step.old_uid))
+        };
+        let replaced = self.steps.iter().filter(is_replaced);
+        let replaced: HashSet<_> =
+            replaced.filter_map(|it| content_of(&self.old(it).ok()?)).collect();
+        for at in 0..self.steps.len() {
+            if let Some(old) = self.missing(at, SNAPSHOTS) {
+                let found = self.content_for(&old).await;
+                let step = &mut self.steps[at];
+                match found {
+                    Ok(Some(content)) => {
+                        let name = content["metadata"]["name"].as_str().unwrap_or_default();
+                        step.notes.push(format!(
+                            "it gets its data through a new content {name}, with the policy Retain"
+                        ));
+                        step.content = Some(content);
+                    }
+                    Ok(None) => step.notes.push("it had no data, and is taken now".to_owned()),
+                    Err(reason) => step.action = Action::Blocked(reason),
+                }
+            } else if let Some(old) = self.missing(at, CONTENTS) {
+                let step = &self.steps[at];
+                self.steps[at].action = match () {
+                    () if replaced.contains(&step.place) => {
+                        Action::Skip("its VolumeSnapshot gets a new one")
+                    }
+                    () if handle(&old).is_none() => Action::Skip("it had no data"),
+                    () if step.live.is_none() && self.is_destroyed(&old) => {
+                        Action::Blocked(DESTROYED.to_owned())
+                    }
+                    () => continue,
+                };
+            }
+        }
+    }
+
+    /// For a content that is gone.
+    fn is_destroyed(&self, content: &Object) -> bool {
+        content.text("/spec/deletionPolicy") == "Delete"
+            && self.options.lost_volumes != Some(LostVolumes::Recreate)
+    }
+
+    /// The content to create for a VolumeSnapshot; `None` if it had not been taken.
+    async fn content_for(&self, snapshot: &Object) -> Result<Option<Value>, String> {
+        let Some(place) = content_of(snapshot) else { return Ok(None) };
+        let live = get_at(self.client, self.state, &place).await;
+        let live = live.map_err(|error| format!("its content cannot be read: {error}"))?;
+        let (is_gone, name) = (live.is_none(), &place.name);
+        let content = live.or_else(|| self.state.object(&place));
+        let content =
+            content.ok_or(format!("its content {name} is gone, and not in the backup"))?;
+        let user = |field: &str| content.text(&format!("/spec/volumeSnapshotRef/{field}"));
+        if (user("namespace"), user("name")) != (snapshot.namespace(), snapshot.name()) {
+            return Err(format!("its content {name} has gone to another VolumeSnapshot"));
+        }
+        if is_gone && self.is_destroyed(&content) {
+            return Err(format!("its content {name} was deleted too, and {DESTROYED}"));
+        }
+        if handle(&content).is_none() {
+            return Err(format!("its content {name} names no snapshot in the storage system"));
+        }
+        let mut new = imported(&content);
+        new["metadata"]["name"] = format!("snapcontent-{}-undeleted", snapshot.uid()).into();
+        remove(&mut new, "/spec/volumeSnapshotRef", &["uid", "resourceVersion"]);
+        Ok(Some(new))
+    }
+
+    /// Creates the content of a VolumeSnapshot, and makes the snapshot ask for it.
+    pub(super) async fn create_content(
+        &self,
+        content: &Value,
+        snapshot: &mut Value,
+    ) -> Result<(), ApiError> {
+        let version = content["apiVersion"].as_str().unwrap_or_default();
+        let path =
+            collection(&self.state.resource(CONTENTS), version, "") + "?fieldManager=holdfast";
+        match self.client.call(Method::POST, &path, Some(content)).await {
+            // Otherwise an earlier attempt has created it.
+            Err(error) if error.code != 409 => return Err(error),
+            _ => {}
+        }
+        snapshot["spec"]["source"] =
+            json!({"volumeSnapshotContentName": content["metadata"]["name"]});
+        Ok(())
+    }
+}

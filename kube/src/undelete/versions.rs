@@ -1,0 +1,170 @@
+//! Brings a StatefulSet or DaemonSet back with the versions that its pods ran.
+//!
+//! A new one starts every pod from its template, even behind a partition or with the strategy
+//! OnDelete. So if some pods ran an older version, the pods are created first, as they were, and it
+//! adopts them. A Deployment needs none of this, since its ReplicaSets hold the versions.
+
+use std::collections::HashMap;
+
+use serde_json::json;
+
+use super::execute::Setback;
+use super::plan::{Action, Plan, Step};
+use super::rules::{MADE, Stage};
+use super::stateful::{ordinal, ordinals};
+use crate::Object;
+use crate::client::{ApiError, Method};
+use crate::layout::Place;
+
+const REVISION: &str = "controller-revision-hash";
+
+fn number(object: &Object, pointer: &str) -> i64 {
+    object.json.pointer(pointer).and_then(serde_json::Value::as_i64).unwrap_or(0)
+}
+
+fn is_observed(workload: &Object) -> bool {
+    number(workload, "/status/observedGeneration") >= number(workload, "/metadata/generation")
+}
+
+/// The number of its pods that do not have its template.
+fn outdated(workload: &Object) -> i64 {
+    let (all, updated) = match workload.built_in_kind() {
+        "Deployment" | "StatefulSet" => ("/status/replicas", "/status/updatedReplicas"),
+        "DaemonSet" => ("/status/currentNumberScheduled", "/status/updatedNumberScheduled"),
+        _ => return 0,
+    };
+    number(workload, all) - number(workload, updated)
+}
+
+/// Pods that are ready may still be those of the version that an overwrite has replaced.
+pub(super) fn unfinished_rollout(old: &Object, live: &Object) -> Option<String> {
+    let was_ready = number(old, "/status/readyReplicas") + number(old, "/status/numberReady") > 0;
+    let is_due =
+        was_ready && ["Deployment", "StatefulSet", "DaemonSet"].contains(&old.built_in_kind());
+    match outdated(live) {
+        _ if !is_due => None,
+        _ if !is_observed(live) => Some("its controller has not seen it yet".to_owned()),
+        count if count > outdated(old).max(0) => {
+            Some(format!("pods with another version: {count}"))
+        }
+        _ => None,
+    }
+}
+
+/// The revision of the pods that a StatefulSet had not updated.
+fn held_revision(set: &Object) -> Option<&str> {
+    let current = set.text("/status/currentRevision");
+    (![set.text("/status/updateRevision"), ""].contains(&current)).then_some(current)
+}
+
+/// The first pod behind the partition that is not among these.
+fn first_unknown(set: &Object, pods: &[(usize, Object)]) -> Option<String> {
+    let partition = number(set, "/spec/updateStrategy/rollingUpdate/partition");
+    let behind = ordinals(set).take(usize::try_from(partition).unwrap_or(0));
+    let mut names = behind.map(|ordinal| format!("{}-{ordinal}", set.name()));
+    held_revision(set)?;
+    names.find(|name| pods.iter().all(|(_, pod)| pod.name() != name))
+}
+
+impl Plan<'_> {
+    /// Adds the pods that must be there before their controller. Returns whether there are any.
+    pub(super) async fn keep_versions(&mut self) -> Result<bool, ApiError> {
+        let mut dependents = HashMap::<_, Vec<_>>::new();
+        for (at, step) in self.steps.iter().enumerate() {
+            if step.place.folder == "pods"
+                && (step.action == Action::Skip(MADE) || step.is_excluded())
+            {
+                step.old_owners
+                    .iter()
+                    .for_each(|uid| dependents.entry(uid.clone()).or_default().push(at));
+            }
+        }
+        let mut has_added = false;
+        for at in 0..self.steps.len() {
+            let step = &self.steps[at];
+            let is_set = ["statefulsets", "daemonsets"].contains(&&*step.place.folder);
+            let Some(set) = (is_set && step.is_new()).then(|| self.old(step).ok()).flatten() else {
+                continue;
+            };
+            let pods = dependents.remove(set.uid()).unwrap_or_default().into_iter();
+            let pods = pods.filter_map(|at| Some((at, self.old(&self.steps[at]).ok()?)));
+            let is_wanted = |pod: &Object| {
+                set.kind() == "DaemonSet"
+                    || ordinal(&set, pod.name()).is_some_and(|it| ordinals(&set).contains(&it))
+            };
+            let pods = Vec::from_iter(pods.filter(|(_, pod)| is_wanted(pod)));
+            has_added |= self.keep_versions_of(at, &set, &pods).await?;
+        }
+        Ok(has_added)
+    }
+
+    async fn keep_versions_of(
+        &mut self,
+        at: usize,
+        set: &Object,
+        pods: &[(usize, Object)],
+    ) -> Result<bool, ApiError> {
+        let is_older = |(_, pod): &(usize, Object)| match set.kind() {
+            "StatefulSet" => pod.label(REVISION) != set.text("/status/updateRevision"),
+            _ => outdated(set) > 0,
+        };
+        let unknown = first_unknown(set, pods).filter(|_| self.steps[at].is_missing());
+        if unknown.is_none() && !pods.iter().any(|pod| is_older(pod) || !is_observed(set)) {
+            return Ok(false);
+        }
+        let is_excluded = |pod: &(usize, Object)| self.steps[pod.0].is_excluded();
+        if pods.iter().any(is_excluded) || self.excludes_type("pods") {
+            let note = "its pods are excluded, so all of them start with its NEWEST version";
+            self.steps[at].notes.push(note.to_owned());
+            return Ok(false);
+        }
+        if let Some(pod) = unknown {
+            self.steps[at].action = Action::Blocked(format!(
+                "its partition held pod {pod} at an older version, but that pod did not exist at \
+                 this moment; choose another moment, or give --exclude pods to update all pods"
+            ));
+            return Ok(false);
+        }
+        for (position, pod) in pods {
+            let action = match pod.unknown.first().filter(|_| !self.options.drop_unknown_fields) {
+                Some(field) => Action::Blocked(field.to_string()),
+                None => Action::Create,
+            };
+            let (stage, step) = (Stage::ReplicaSet, self.steps[*position].clone());
+            self.steps[*position] =
+                self.look(Step { action, stage, is_adopted: true, ..step }).await?;
+            let place = self.steps[*position].place.clone();
+            self.steps[at].needs.push(place);
+        }
+        let note =
+            "some pods ran an older version than its template, so its pods return as they were";
+        self.steps[at].notes.push(note.to_owned());
+        Ok(true)
+    }
+
+    /// A StatefulSet replaces a pod behind its partition from `status.currentRevision`. The
+    /// controller may overwrite our write with what it had computed before. So we also clear
+    /// `observedGeneration`, and wait until the controller has set that and kept the revision.
+    pub(super) async fn hold_revision(
+        &self,
+        step: &Step,
+        old: &Object,
+        live: &Object,
+    ) -> Result<(), Setback> {
+        let Some(revision) = held_revision(old).filter(|_| !step.needs.is_empty()) else {
+            return Ok(());
+        };
+        let history = Place::new("controllerrevisions", old.namespace(), revision);
+        let is_back = self.steps.iter().any(|it| it.place == history && !it.is_excluded());
+        let is_held = live.text("/status/currentRevision") == revision;
+        let is_updated = number(live, "/status/updatedReplicas") >= number(live, "/spec/replicas");
+        if !is_back || is_observed(live) && (is_held || is_updated) {
+            return Ok(());
+        }
+        if !is_held {
+            let status = json!({"status": {"currentRevision": revision, "observedGeneration": 0}});
+            self.write(Method::PATCH, &format!("{}/status", step.path()), &status).await?;
+        }
+        Err(Setback::Passing(format!("its controller has not taken over revision {revision} yet")))
+    }
+}
