@@ -20,6 +20,7 @@ mod object;
 pub mod print;
 pub mod providers;
 pub mod resources;
+pub mod revert;
 mod schema;
 pub mod selection;
 pub mod selector;

@@ -163,7 +163,11 @@ impl Object {
             Vec::from_iter(all.clone().filter(|it| !earlier.iter().any(|old| same(it, old))));
         if changed.is_empty() {
             // Times are in seconds, so a second write within one shows only in the fields.
-            changed.extend(all.filter(|it| !earlier.contains(it)));
+            let is_known = |entry: &Value| {
+                let covers = |old: &Value| has_fields(&old["fieldsV1"], &entry["fieldsV1"]);
+                earlier.iter().any(|old| same(entry, old) && covers(old))
+            };
+            changed.extend(all.filter(|entry| !is_known(entry)));
         }
         let newest = changed.iter().map(|it| it["time"].as_str()).max().flatten();
         let name = |it: &&Value| match (
@@ -175,4 +179,10 @@ impl Object {
         };
         changed.iter().filter(|it| it["time"].as_str() == newest).map(name).collect()
     }
+}
+
+/// Whether a tree of `fieldsV1` has all fields of another.
+fn has_fields(tree: &Value, other: &Value) -> bool {
+    let mut fields = other.as_object().into_iter().flatten();
+    fields.all(|(name, below)| tree.get(name).is_some_and(|own| has_fields(own, below)))
 }

@@ -206,12 +206,21 @@ impl State {
         resource: &Resource,
         version: Option<&str>,
     ) -> impl Fn(&Entry<'_>) -> Result<Object, ReadError> + use<> {
+        let served = self.served(resource, version);
+        move |entry| entry.object().map(&served)
+    }
+
+    /// Like [`State::view`], for objects that are read already.
+    pub fn served(
+        &self,
+        resource: &Resource,
+        version: Option<&str>,
+    ) -> impl Fn(Object) -> Object + use<> {
         let place = Place::new(DEFINITIONS, "", &resource.qualified(&resource.plural));
         let definition = resource.is_custom.then(|| self.object(&place)).flatten();
         let version = version.or(resource.versions.first().map(String::as_str));
         let shown = version.map(|version| Value::from(resource.api_version(version)));
-        move |entry| {
-            let mut object = entry.object()?;
+        move |mut object| {
             if let Some(definition) = &definition {
                 served::apply_defaults(&mut object, definition);
                 if let Some(shown) = &shown
@@ -220,7 +229,7 @@ impl State {
                     object.json["apiVersion"] = shown.clone();
                 }
             }
-            Ok(object)
+            object
         }
     }
 }

@@ -8,6 +8,7 @@
 
 mod breaks;
 pub mod deletions;
+pub mod edits;
 pub mod emptied;
 pub mod keys;
 pub mod later;

@@ -5,6 +5,7 @@ mod deleted;
 mod diff;
 mod get;
 mod log;
+mod revert;
 mod serve;
 mod undelete;
 
@@ -49,6 +50,8 @@ pub(crate) enum KubeCommand {
     Deleted(deleted::DeletedArguments),
     /// Create deleted objects again in the running cluster, with all that went with them
     Undelete(undelete::UndeleteArguments),
+    /// Undo the last edit of an object in the running cluster, or all since some moment
+    Revert(revert::RevertArguments),
     /// Let kubectl and helm read some moment, through a read-only API server on this machine
     Serve(serve::ServeArguments),
 }
@@ -65,6 +68,7 @@ pub(crate) fn run(command: &KubeCommand) -> anyhow::Result<ExitCode> {
             }),
             KubeCommand::Deleted(arguments) => Box::pin(deleted::run(arguments)).await,
             KubeCommand::Undelete(arguments) => Box::pin(undelete::run(arguments)).await,
+            KubeCommand::Revert(arguments) => Box::pin(revert::run(arguments)).await,
             KubeCommand::Serve(arguments) => Box::pin(serve::run(arguments)).await,
         }
     });

@@ -1,10 +1,12 @@
 //! `holdfast kube`. `history` needs only an etcd. The others run beside a real kube-apiserver with
 //! controllers, but without kubelets: `tests/recovery.py` has the scenario with running pods.
 
+mod changes;
 mod clients;
 mod harm;
 mod history;
 mod reading;
+mod revert;
 mod undelete;
 
 use crate::daemon::logged::{active, prepare, put, write};

@@ -19,7 +19,7 @@ const COUNTERS: [&str; 2] = [
     "metadata.annotations.deprecated.daemonset.template.generation",
 ];
 /// The field managers of Kubernetes itself. In k3s all of its programs have one name.
-const CONTROL_PLANE: [&str; 5] = [
+pub(crate) const CONTROL_PLANE: [&str; 5] = [
     "kube-controller-manager",
     "clusterrole-aggregation-controller",
     "kube-scheduler",

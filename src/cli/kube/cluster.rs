@@ -1,5 +1,6 @@
 //! The options that name the running cluster, for the commands that write to it.
 
+use super::super::given_flags;
 use anyhow::bail;
 use clap::Args;
 use holdfast_kube::State;
@@ -35,6 +36,14 @@ impl ClusterArguments {
             (None, None) => vec![if !own.exists() && admin.exists() { admin } else { own }],
         };
         Ok(Client::new(Kubeconfig::load(&files, self.context.as_deref())?)?)
+    }
+
+    /// The flags that name the same cluster in another command.
+    pub(super) fn flags(&self) -> Vec<String> {
+        let file = self.kubeconfig.as_ref().map(|file| file.display().to_string());
+        let mut flags = given_flags([("--kubeconfig", file), ("--context", self.context.clone())]);
+        flags.extend(self.other_cluster.then(|| "--other-cluster".to_owned()));
+        flags
     }
 
     /// Describes the cluster, or refuses it if it may not be that of the backup.

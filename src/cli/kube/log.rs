@@ -8,6 +8,7 @@ use clap::Args;
 use holdfast_kube::Object;
 use holdfast_kube::deletions::is_going;
 use holdfast_kube::print::{diff, plain, title};
+use holdfast_kube::revert::is_status_change;
 use holdfast_kube::selection::Selection;
 use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::objects::object;
@@ -33,6 +34,9 @@ pub(crate) struct LogArguments {
     /// Show the values of a Secret in diffs
     #[arg(long, requires = "patch")]
     show_secrets: bool,
+    /// Leave out changes of the status
+    #[arg(long)]
+    no_status: bool,
     /// Only changes in this time, such as 2h, or after this time
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<i64>,
@@ -91,6 +95,9 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
             && count < arguments.limit.map_or(usize::MAX, NonZeroUsize::get)
         {
             current = next().await?;
+            if arguments.no_status && changes_only_status(&version, current.as_ref()) {
+                continue;
+            }
             let lineage = &version.0.lineage;
             let at = Position {
                 count,
@@ -109,6 +116,15 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
     }
     let damage = damage.map(|it| format!(", but changes may be missing: {it}"));
     bail!("the vault holds no change of {}{}", title(&place), damage.unwrap_or_default())
+}
+
+/// A change after a gap is kept, since the line about the gap belongs to it.
+fn changes_only_status((change, after): &Version, earlier: Option<&Version>) -> bool {
+    let follows = |(earlier, _): &&Version| {
+        earlier.lineage == change.lineage && earlier.entry.version + 1 == change.entry.version
+    };
+    let before = earlier.filter(follows).and_then(|(_, before)| before.as_ref());
+    before.zip(after.as_ref()).is_some_and(|(before, after)| is_status_change(before, after))
 }
 
 fn print(
@@ -132,8 +148,17 @@ fn print(
     let writers =
         after.as_ref().map(|it| it.writers(before.filter(|_| follows))).unwrap_or_default();
     let is_comparable = (is_new || before.is_some()) && (change.deleted || after.is_some());
-    let diff = (arguments.patch && is_comparable)
-        .then(|| diff::unified(before, after.as_ref(), arguments.show_secrets));
+    let shown = |object: &Object| {
+        let mut object = object.clone();
+        if let Some(fields) = object.json.as_object_mut().filter(|_| arguments.no_status) {
+            fields.remove("status");
+        }
+        object
+    };
+    let diff = (arguments.patch && is_comparable).then(|| {
+        let [before, after] = [before, after.as_ref()].map(|object| object.map(shown));
+        diff::unified(before.as_ref(), after.as_ref(), arguments.show_secrets)
+    });
     let (mut out, revision) = (stdout().lock(), change.entry.mod_revision);
     if arguments.output == Output::Json {
         let entry = json!({"revision": revision, "time_ms": change.time_ms, "change": kind,

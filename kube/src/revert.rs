@@ -1,0 +1,292 @@
+//! Gives one object an earlier content, through an API server.
+//!
+//! What must hold: only that object is written, and only if its content is still the one that the
+//! plan has shown. Its status, owners and finalizers stay, and so do the fields that controllers
+//! have set (see `fields`). The plan is the API server's own dry run.
+
+mod fields;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+pub use fields::{Controllers, is_status_change};
+
+use crate::client::{ApiError, Client, Method};
+use crate::layout::Place;
+use crate::print::{diff, plain};
+use crate::resources::Resource;
+use crate::undelete::cluster::{collection, member};
+use crate::undelete::overwrite::{
+    Untouched, Writer, Written, for_replacement, reason_not_to_overwrite,
+};
+use crate::{Object, Unknown};
+use fields::Path;
+
+/// The field manager of a revert.
+pub const MANAGER: &str = "holdfast-revert";
+/// How often a write may collide with one of the status.
+const MAX_ATTEMPTS: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why an object is not reverted.
+#[derive(Debug, thiserror::Error)]
+pub enum RevertError {
+    /// The API server refuses, or does not answer.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// The object is gone or going.
+    #[error("it does not exist, or is terminating; `holdfast kube undelete` undoes a deletion")]
+    Deleted,
+    /// Someone else has written it.
+    #[error("it has changed meanwhile, so nothing was written; run the command again")]
+    Changed,
+    /// The old version has more than can be read.
+    #[error("{0}; use a newer Holdfast")]
+    Unknown(Unknown),
+    /// Such an object keeps its content.
+    #[error("{0}")]
+    Refused(&'static str),
+}
+
+/// An object in the cluster, as it was when it was read.
+pub struct Live<'a> {
+    /// Its content.
+    pub object: Object,
+    /// Which of its changes are no edits.
+    pub controllers: Controllers,
+    client: &'a Client,
+    path: String,
+}
+
+/// What a revert will do.
+pub struct Revert<'a> {
+    live: Live<'a>,
+    old: Object,
+    /// What the API server makes of the write.
+    result: Object,
+}
+
+/// A revert that is written.
+pub struct Applied<'a> {
+    revert: Revert<'a>,
+    written: Written,
+}
+
+/// What became of a write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// The object has kept its old content.
+    Reverted,
+    /// It has not, for this reason.
+    Lost(String),
+}
+
+fn names(paths: impl IntoIterator<Item = Path>) -> Vec<String> {
+    paths.into_iter().map(|path| plain(&path.join(".")).into_owned()).collect()
+}
+
+async fn read(client: &Client, path: &str) -> Result<Object, RevertError> {
+    let object = client.get(path).await?.map(Object::from);
+    object.filter(|object| !object.is_terminating()).ok_or(RevertError::Deleted)
+}
+
+/// For a user who may not list autoscalers, each change of the replicas is an edit.
+async fn has_autoscaler(client: &Client, object: &Object) -> Result<bool, ApiError> {
+    if !object.json["spec"]["replicas"].is_number() || object.namespace().is_empty() {
+        return Ok(false);
+    }
+    let namespace = member("/apis/autoscaling/v2/namespaces", object.namespace());
+    let list = match client.get(&format!("{namespace}/horizontalpodautoscalers")).await {
+        Err(error) if error.code == 403 => None,
+        answer => answer?,
+    };
+    let scales_it = |autoscaler: &Value| {
+        let target = &autoscaler["spec"]["scaleTargetRef"];
+        target["kind"] == object.kind() && target["name"] == object.name()
+    };
+    Ok(list.is_some_and(|list| Object::from(list).list("/items").iter().any(scales_it)))
+}
+
+impl<'a> Live<'a> {
+    /// Reads an object in an API version, or else in the preferred one.
+    ///
+    /// # Errors
+    /// See [`RevertError`].
+    pub async fn read(
+        client: &'a Client,
+        resource: &Resource,
+        place: &Place,
+        api_version: Option<&str>,
+    ) -> Result<Live<'a>, RevertError> {
+        let preferred =
+            resource.api_version(resource.versions.first().map_or("v1", String::as_str));
+        let api_version = api_version.unwrap_or(&preferred);
+        let path = member(&collection(resource, api_version, &place.namespace), &place.name);
+        let object = read(client, &path).await?;
+        let controllers = Controllers { has_autoscaler: has_autoscaler(client, &object).await? };
+        Ok(Live { object, controllers, client, path })
+    }
+
+    /// Plans the return to `old`. Nothing is changed.
+    ///
+    /// # Errors
+    /// See [`RevertError`].
+    pub async fn plan(self, old: Object) -> Result<Revert<'a>, RevertError> {
+        if let Some(unknown) = old.unknown.first() {
+            return Err(RevertError::Unknown(unknown.clone()));
+        }
+        if fields::changes(&self.controllers.with_controlled(&old, &self.object), &self.object)
+            .is_empty()
+        {
+            return Ok(Revert { result: self.object.clone(), live: self, old });
+        }
+        let untouched = reason_not_to_overwrite(&old, &self.object);
+        if let Some(Untouched::Exempt(reason)) = untouched {
+            return Err(RevertError::Refused(reason));
+        }
+        // The API server knows best which fields cannot be changed, so its refusal comes first.
+        let path =
+            format!("{}?fieldManager={MANAGER}&fieldValidation=Strict&dryRun=All", self.path);
+        let dry_run = async |wanted: &Object, now: &Object| {
+            self.client.call(Method::PUT, &path, Some(&for_replacement(wanted, now))).await
+        };
+        let result = self.replace(&old, dry_run).await?.into();
+        match untouched {
+            Some(Untouched::Refused(reason)) => Err(RevertError::Refused(reason)),
+            _ => Ok(Revert { live: self, old, result }),
+        }
+    }
+
+    /// Calls `put` with the wanted content and the present object, unless its content has changed.
+    async fn replace<T>(
+        &self,
+        old: &Object,
+        put: impl AsyncFn(&Object, &Object) -> Result<T, ApiError>,
+    ) -> Result<T, RevertError> {
+        for _ in 0..MAX_ATTEMPTS {
+            let now = read(self.client, &self.path).await?;
+            if now.uid() != self.object.uid() || !fields::changes(&self.object, &now).is_empty() {
+                break;
+            }
+            match put(&self.controllers.with_controlled(old, &now), &now).await {
+                Err(error) if error.code == 409 => {}
+                answer => return Ok(answer?),
+            }
+        }
+        Err(RevertError::Changed)
+    }
+}
+
+impl<'a> Revert<'a> {
+    /// Whether it changes the object.
+    pub fn writes(&self) -> bool {
+        !fields::changes(&self.live.object, &self.result).is_empty()
+    }
+
+    /// Whether it changes only labels and annotations.
+    pub fn is_of_metadata(&self) -> bool {
+        fields::changes(&self.live.object, &self.result).iter().all(|path| path[0] == "metadata")
+    }
+
+    /// Whether a Service gets a cluster IP. The dry run shows another one than the write gives.
+    pub fn allocates_address(&self) -> bool {
+        let address = |service: &Object| service.text("/spec/clusterIP").parse::<IpAddr>().ok();
+        self.result.built_in_kind() == "Service"
+            && address(&self.result).is_some()
+            && address(&self.live.object).is_none()
+    }
+
+    /// The hunks from the present content to the one that it writes.
+    pub fn diff(&self, shows_secrets: bool) -> String {
+        let [before, after] = [&self.live.object, &self.result].map(fields::editable);
+        diff::unified(Some(&before), Some(&after), shows_secrets)
+    }
+
+    /// The fields that keep their present values, each with the controller that has set it.
+    pub fn left_to_controllers(&self) -> Vec<(String, String)> {
+        let live = &self.live.object;
+        let with_controller = |path: Path| {
+            let controller = plain(self.live.controllers.of(live, &path)?).into_owned();
+            Some((names([path]).concat(), controller))
+        };
+        fields::changes(&self.old, live).into_iter().filter_map(with_controller).collect()
+    }
+
+    /// The fields to which a default or an admission webhook gives another value than the old one.
+    pub fn overridden(&self) -> Vec<String> {
+        let wanted = self.live.controllers.with_controlled(&self.old, &self.live.object);
+        names(fields::changes(&wanted, &self.result))
+    }
+
+    /// Writes the object.
+    ///
+    /// # Errors
+    /// See [`RevertError`].
+    pub async fn write(self) -> Result<Applied<'a>, RevertError> {
+        let Live { client, path, .. } = &self.live;
+        let writer = Writer { client, manager: MANAGER, drops_unknown_fields: false };
+        let put = async |wanted: &Object, now: &Object| writer.overwrite(path, wanted, now).await;
+        let (result, written) = self.live.replace(&self.old, put).await?;
+        Ok(Applied { revert: Revert { result, ..self }, written })
+    }
+}
+
+impl Applied<'_> {
+    /// Reads the written object again and again for this long, since a controller may object.
+    ///
+    /// # Errors
+    /// The last reading has failed.
+    pub async fn watch(&self, wait: Duration) -> Result<Outcome, ApiError> {
+        let (began, Revert { live, result, .. }) = (Instant::now(), &self.revert);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let is_last = began.elapsed() >= wait;
+            let now = match live.client.get(&live.path).await {
+                Err(_) if !is_last => continue,
+                answer => answer?.map(Object::from),
+            };
+            let Some(now) = now.filter(|now| now.uid() == result.uid() && !now.is_terminating())
+            else {
+                return Ok(Outcome::Lost("it was deleted".to_owned()));
+            };
+            if let Some(reason) = self.written.reversal(&now) {
+                return Ok(Outcome::Lost(plain(&reason).into_owned()));
+            }
+            if is_last {
+                return Ok(Outcome::Reverted);
+            }
+        }
+    }
+
+    /// Gives the fields back to their old managers. Otherwise their next server-side apply would
+    /// conflict with the revert.
+    ///
+    /// # Errors
+    /// See [`RevertError`].
+    pub async fn release(&self) -> Result<(), RevertError> {
+        let Revert { live: Live { client, path, controllers, .. }, old, result } = &self.revert;
+        for _ in 0..MAX_ATTEMPTS {
+            let now = read(client, path).await?;
+            if now.uid() != result.uid() || controllers.is_edit(result, &now) {
+                break;
+            }
+            let managers = fields::managers_after(old, &now);
+            // An empty list would change nothing; one empty entry clears it.
+            let managers = if managers.is_empty() { json!([{}]) } else { Value::from(managers) };
+            let version = now.text("/metadata/resourceVersion");
+            let patch =
+                json!({"metadata": {"resourceVersion": version, "managedFields": managers}});
+            match client
+                .call(Method::PATCH, &format!("{path}?fieldManager=holdfast"), Some(&patch))
+                .await
+            {
+                Err(error) if error.code == 409 => {}
+                answer => return Ok(answer.map(drop)?),
+            }
+        }
+        Err(RevertError::Refused("others keep writing it"))
+    }
+}

@@ -1,0 +1,296 @@
+//! `holdfast kube revert`: undoes an edit of one object in the running cluster.
+
+use super::super::point::{PointArguments, print_warnings};
+use super::super::recover::confirm;
+use super::super::store::Output;
+use super::cluster::ClusterArguments;
+use super::{Source, SourceArguments};
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use holdfast_kube::layout::Place;
+use holdfast_kube::print::{plain, title, type_name};
+use holdfast_kube::resources::Resource;
+use holdfast_kube::revert::{Live, MANAGER, Outcome, Revert};
+use holdfast_kube::selection::Selection;
+use holdfast_kube::{Object, State};
+use holdfast_restore::objects::edits::{self, Edit};
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::point;
+use holdfast_restore::select::Selected;
+use holdfast_restore::text;
+use serde_json::{Value, json};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Arguments of `holdfast kube revert`.
+#[derive(Args)]
+#[command(
+    after_help = "Without a moment, the object returns to the version before its last edit. \
+    Changes of the status, and what controllers write on their own, are no edits.\n\
+    Exit code 0: the object has that version, 1: it has not."
+)]
+pub(crate) struct RevertArguments {
+    /// TYPE NAME or TYPE/NAME
+    #[arg(required = true, num_args = 1..=2, value_name = "OBJECT")]
+    object: Vec<String>,
+    /// Its namespace
+    #[arg(short, long, value_name = "NAME", default_value = "default")]
+    namespace: String,
+    /// Show the values of a Secret in the diff
+    #[arg(long)]
+    show_secrets: bool,
+    /// How long to wait for the revision log to get the last edit, and how long to watch whether a
+    /// controller changes the object back
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = holdfast_policies::duration::parse)]
+    wait: Duration,
+    /// Print the diff and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    which: PointArguments,
+    #[command(flatten)]
+    cluster: ClusterArguments,
+    #[command(flatten)]
+    source: SourceArguments,
+}
+
+/// One object in a backup.
+struct Subject<'a> {
+    source: Source,
+    resource: &'a Resource,
+    place: Place,
+}
+
+/// What the operator is shown.
+struct Proposal<'a> {
+    revert: Revert<'a>,
+    /// The revision of the version that returns.
+    revision: i64,
+    /// The edit that is undone, unless a moment was chosen.
+    edit: Option<Edit>,
+    /// The command that takes the revert back, if the backup has the present version.
+    undo: Option<String>,
+}
+
+impl Subject<'_> {
+    /// A state, and the object in it as an API server would return it.
+    async fn at(&self, selected: &Selected) -> anyhow::Result<(State, Option<Object>)> {
+        let Source { vault, reader } = &self.source;
+        let subject = (self.resource, &self.place);
+        let state = edits::surroundings(vault.chain(), selected, reader, subject).await?;
+        let view = state.view(&state.resource(&self.place.folder), None);
+        let object = state.get(&self.place).map(|entry| view(&entry)).transpose()?;
+        Ok((state, object))
+    }
+
+    async fn newest(&self) -> anyhow::Result<(State, Option<Object>)> {
+        let _progress = self.source.progress();
+        let selected = point::select(self.source.vault.chain(), None).await?;
+        print_warnings(&selected);
+        self.at(&selected).await
+    }
+
+    /// The newest state, and whether it has the cluster's version. Waits for a log that is written.
+    async fn catch_up(&mut self, live: &Object, wait: Duration) -> anyhow::Result<(State, bool)> {
+        let began = Instant::now();
+        loop {
+            let (state, stored) = self.newest().await?;
+            let is_current = stored.is_some_and(|stored| edits::is_current(&stored, live));
+            let is_logged = !self.source.vault.head().log_epochs().is_empty()
+                && self.source.age_warning(state.time_ms).is_none();
+            if is_current || !is_logged || began.elapsed() >= wait {
+                return Ok((state, is_current));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.source.vault.refresh().await?;
+        }
+    }
+}
+
+impl RevertArguments {
+    /// Standard output belongs to the JSON document, if there is one.
+    fn say(&self, text: impl std::fmt::Display) {
+        match self.output {
+            Output::Json => errln!("{text}"),
+            Output::Table => outln!("{text}"),
+        }
+    }
+
+    /// This command, for the version at a revision.
+    fn command(&self, place: &Place, revision: i64) -> String {
+        let object = format!("{}/{}", type_name(&place.folder), place.name);
+        let mut words = Vec::from(["holdfast", "kube", "revert", &object].map(str::to_owned));
+        if !place.namespace.is_empty() {
+            words.extend(["-n".to_owned(), place.namespace.clone()]);
+        }
+        words.extend(["--revision".to_owned(), revision.to_string()]);
+        shell_line(&[words, self.cluster.flags(), self.source.flags()].concat())
+    }
+}
+
+pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
+    let selection = Selection::parse(&arguments.object, Some(arguments.namespace.clone()))?;
+    let (client, source) = (arguments.cluster.client()?, arguments.source.open().await?);
+    let targets = source.targets(&selection).await?;
+    let target = targets.first().filter(|_| targets.len() == 1);
+    let named = target.and_then(|target| Some((&*target.resource, target.place()?)));
+    let (resource, place) = named.context("name one object, as TYPE/NAME")?;
+    let (name, mut subject) = (title(&place), Subject { source, resource, place });
+
+    let is_chosen = !arguments.which.is_default();
+    let (state, stored) = match is_chosen {
+        true => subject.at(&arguments.which.select(subject.source.vault.chain()).await?).await?,
+        false => subject.newest().await?,
+    };
+    let roots = std::slice::from_ref(&subject.place);
+    let destination = arguments.cluster.destination(&client, &state, roots).await?;
+    ensure!(
+        stored.is_some() || !is_chosen,
+        "the backup has no {name} at revision {}; `holdfast kube log` tells when it existed",
+        state.revision
+    );
+    let (failed, version) =
+        (|| format!("cannot revert {name}"), stored.as_ref().map(Object::api_version));
+    let live = Live::read(&client, resource, &subject.place, version).await.with_context(failed)?;
+    let (newest, is_current) = subject.catch_up(&live.object, arguments.wait).await?;
+    let undo = is_current.then(|| arguments.command(&subject.place, newest.revision));
+    let (old, revision, edit) = match stored.filter(|_| is_chosen) {
+        Some(stored) => (stored, state.revision, None),
+        None if is_current => {
+            let (chain, _progress) = (subject.source.vault.chain(), subject.source.progress());
+            let (backup, place) = ((chain, &subject.source.reader), &subject.place);
+            let edit = edits::last_edit(backup, &newest, place, live.controllers).await;
+            let edit = edit.with_context(failed)?;
+            (edit.before.clone(), edit.revision - 1, Some(edit))
+        }
+        None if newest.get(&subject.place).is_none() => {
+            bail!("the backup has no version of {name}")
+        }
+        None => bail!(
+            "the backup lacks the present version of {name}, so its last edit is not known. Run \
+             `holdfast backup` and try again, or return to the backup's newest state ({}) with: {}",
+            text::time(newest.time_ms),
+            arguments.command(&subject.place, newest.revision)
+        ),
+    };
+    ensure!(
+        old.api_version() == live.object.api_version(),
+        "{}: it was stored in another API version; choose the moment with --revision {revision}",
+        failed()
+    );
+    let reason = edit.as_ref().map_or_else(|| text::time(state.time_ms), describe);
+    arguments.say(format_args!("From revision {revision} ({reason}).\nInto {destination}."));
+    let revert = live.plan(old).await.with_context(failed)?;
+    let mut result = carry_out(arguments, &name, Proposal { revert, revision, edit, undo }).await?;
+    result["server"] = client.config().server().into();
+    if arguments.output == Output::Json {
+        println!("{result:#}");
+    }
+    Ok(if result["ok"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn describe(Edit { time_ms, managers, .. }: &Edit) -> String {
+    let time = time_ms.map(|time_ms| format!(" at {}", text::time(time_ms))).unwrap_or_default();
+    let by = if managers.is_empty() { "" } else { " by " };
+    format!("before the edit{by}{}{time}", plain(&managers.join(", ")))
+}
+
+impl Proposal<'_> {
+    fn warnings(&self) -> Vec<String> {
+        let left = self.revert.left_to_controllers().into_iter();
+        let mut warnings = Vec::from_iter(left.map(|(field, controller)| {
+            format!("{field} keeps its present value, since {controller} sets it")
+        }));
+        let overridden = self.revert.overridden();
+        if !overridden.is_empty() {
+            let fields = overridden.join(", ");
+            warnings.push(format!("a default or an admission webhook overrides {fields}"));
+        }
+        if self.revert.allocates_address() {
+            warnings.push("it gets a new cluster IP, which is not the one shown".to_owned());
+        }
+        match self.edit.as_ref().filter(|_| self.revert.writes()) {
+            Some(edit) if edit.managers.iter().any(|manager| manager == MANAGER) => {
+                warnings.push("the last edit was a revert, and this takes it back".to_owned());
+            }
+            Some(_) if self.revert.is_of_metadata() => warnings.push(
+                "the last edit changed only labels or annotations; `holdfast kube log --no-status` \
+                 lists earlier ones"
+                    .to_owned(),
+            ),
+            _ => {}
+        }
+        if self.undo.is_none() && self.revert.writes() {
+            warnings.push(
+                "the backup lacks the present version; to be able to return to it, run `holdfast \
+                 backup` first"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
+}
+
+/// Shows the plan, asks, writes and watches. Gives the JSON document.
+async fn carry_out(
+    arguments: &RevertArguments,
+    name: &str,
+    proposal: Proposal<'_>,
+) -> anyhow::Result<Value> {
+    let (warnings, revert) = (proposal.warnings(), proposal.revert);
+    let diff = if revert.writes() { revert.diff(arguments.show_secrets) } else { String::new() };
+    if !diff.is_empty() {
+        let revision = proposal.revision;
+        arguments.say(format_args!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end()));
+    }
+    warnings.iter().for_each(|warning| arguments.say(format_args!("WARNING: {warning}")));
+    let mut result = json!({"revision": proposal.revision, "diff": diff, "warnings": warnings,
+        "undo": proposal.undo});
+    let (status, is_ok) = if !revert.writes() {
+        arguments.say(match warnings.is_empty() {
+            true => "It has that content already, so nothing was changed.",
+            false => "Nothing was changed.",
+        });
+        ("unchanged", warnings.is_empty())
+    } else if arguments.dry_run {
+        ("planned", revert.overridden().is_empty())
+    } else {
+        confirm("Go on?", arguments.yes)?;
+        proposal
+            .undo
+            .iter()
+            .for_each(|undo| arguments.say(format_args!("To take it back: {undo}")));
+        let is_whole = revert.overridden().is_empty();
+        let applied = revert.write().await.with_context(|| format!("cannot revert {name}"))?;
+        errln!("Written. Watching whether it stays.");
+        let outcome = applied.watch(arguments.wait).await;
+        match outcome.with_context(|| format!("{name} was written, but cannot be read again"))? {
+            Outcome::Reverted => {
+                if let Err(error) = applied.release().await {
+                    errln!("WARNING: its old field managers are not back: {error}");
+                }
+                let except = if is_whole { "" } else { ", except for what the cluster overrides" };
+                arguments.say(format_args!("Reverted {name}{except}."));
+                ("reverted", is_whole)
+            }
+            Outcome::Lost(reason) => {
+                arguments.say(format_args!(
+                    "FAILED: {name} was written, but {reason}.\nCorrect the value at its source, \
+                     or stop that controller first."
+                ));
+                result["reason"] = reason.into();
+                ("changed", false)
+            }
+        }
+    };
+    (result["status"], result["ok"]) = (status.into(), is_ok.into());
+    Ok(result)
+}
