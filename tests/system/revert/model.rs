@@ -103,6 +103,7 @@ impl Round<'_> {
             }
         }
         let first = asking.ended().await;
+        println!("revision {planned_at}: exit code {:?}", first.code);
         let (was_reached, touched) = self.check_history(planned_at).await;
         let live = scene.keys("/m/").await;
         assert!(first.code != Some(0) || was_reached, "{first:?}");
