@@ -11,7 +11,8 @@ async fn log_and_diff_show_the_changes_of_a_prefix() {
     let old = [put("/d/json", r#"{"b":1,"a":2}"#, 0), put("/d/same", "1", 0), put("/e", "1", 0)];
     let snapshot = write(&log.client, old).await;
     log.site.back_up().await;
-    let secrets = [put("/registry/secrets/a/b", "hidden", 0), put_bytes(b"/k/s", b"k8s\0hidden")];
+    let object = r#"{"kind":"Secret","apiVersion":"v1","metadata":{"uid":"1"},"data":"hidden"}"#;
+    let secrets = [put("/registry/secrets/a/b", "hidden", 0), put("/own/secrets/a/b", object, 0)];
     let (middle, _) = log.write(secrets.into_iter().chain([put("/d/gone", "bye", 0)])).await;
     let time = moment(between_ms().await);
     let (_, lost) = log.write([put("/d/json", r#"{"b":1,"a":3}"#, 0), delete("/d/gone")]).await;
