@@ -7,12 +7,15 @@ import pathlib
 import re
 import shutil
 import time
+from collections.abc import Callable
 
 import pages
-from machines import FOLDER, HELM, SETUP, Failed, eventually, expect, expect_in, on, rig
+from machines import FOLDER, HELM, SETUP, eventually, expect, expect_in, on, rig
 
 TESTS = pathlib.Path(__file__).parent.parent
 PAGE = TESTS.parent / "docs/runbooks/deleted.md"
+# claim_in_use.py follows these.
+CLAIM_SECTIONS = ("A PVC is still in use", "The pod belongs to a StatefulSet")
 TYPES = ("deploy,rs,sts,controllerrevisions,jobs,cj,hpa,pdb,svc,ing,netpol,cm,secrets,sa,quota,pvc,pv,roles,rolebindings,"
          "crd,databases.example.com")
 OTHERS = "namespace/shop clusterrole/blog endpoints/outside pod/bare"
@@ -49,8 +52,8 @@ def expect_same(before: object, now: object) -> None:
 class Runbook:
     """The page's blocks, and which of them have not been run."""
 
-    def __init__(self) -> None:
-        self.blocks = pages.read(PAGE.name, PAGE.read_text())
+    def __init__(self, has_section: Callable[[str], bool]) -> None:
+        self.blocks = [it for it in pages.read(PAGE.name, PAGE.read_text()) if has_section(it.section)]
         self.unused = set(self.blocks)
 
     def script(self, section: str, number: int = 0) -> str:
@@ -63,6 +66,9 @@ class Runbook:
         if os.environ.get("VERBOSE"):
             print(f"--- {section}\n{said}", flush=True)
         return said
+
+    def expect_followed(self) -> None:
+        expect(not self.unused, f"{PAGE.name}: not run: {[it.script for it in self.unused]}")
 
 
 def create() -> None:
@@ -192,6 +198,7 @@ def namespace_at_once(runbook: Runbook, before: dict) -> None:
     run("kubectl delete namespace shop --wait=false")
     others = change_elsewhere()
     expect_in(runbook.follow(""), "namespace shop", "holdfast kube undelete namespace/shop")
+    expect_in(runbook.follow("A namespace", 2), "secret (", "excluded")
     expect_in(runbook.follow("A namespace"), "[y/N]", "The contents of volumes are not in etcd")
     # Its exit code promises that.
     run("kubectl wait -n shop --for condition=Ready --timeout 0 pods -l 'app in (blog,db,web)'")
@@ -256,7 +263,7 @@ def namespace_past_obstacles(runbook: Runbook, before: dict) -> None:
 
 
 def deleted() -> None:
-    runbook = Runbook()
+    runbook = Runbook(lambda section: section not in CLAIM_SECTIONS)
     create()
     open_shop()
     before = eventually(shop)
@@ -272,5 +279,4 @@ def deleted() -> None:
           kubectl apply --server-side --field-manager installer -n shop -f -
         kubectl rollout undo -n shop deploy/web; kubectl rollout status -n shop deploy/web --timeout 180s""")
     expect_in(said, "version 3")
-    if runbook.unused:
-        raise Failed(f"{PAGE.name}: not run: {[it.script for it in runbook.unused]}")
+    runbook.expect_followed()

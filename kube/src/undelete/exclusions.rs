@@ -140,7 +140,10 @@ impl Plan<'_> {
         let unused = Vec::from_iter(unused.map(|it| format!("--exclude {it} leaves out nothing")));
         self.warnings.extend(unused);
         let excluded = Vec::from_iter(self.steps.iter().filter(|it| it.is_excluded()).cloned());
-        let mut absent = HashMap::new();
+        let doomed = self.doomed();
+        let going =
+            excluded.iter().filter(|it| it.containers().any(|place| doomed.contains(&place)));
+        let mut absent = HashMap::<_, _>::from_iter(going.map(|step| (step.place.clone(), true)));
         for at in (0..self.steps.len()).filter(|_| !excluded.is_empty()) {
             for (place, lack) in self.lacks(&self.steps[at], &excluded) {
                 if !absent.contains_key(&place) {

@@ -235,7 +235,7 @@ fn warning(folder: &str, exposed: &Exposed, running: &[String]) -> String {
     }
     let colon = if clues.is_empty() { "" } else { ": " };
     let text = format!(
-        "{} ({}) are without their status for a moment, so their operator may run finished work \
+        "each new {} ({}) lacks its status for a moment, so its operator may run finished work \
          again. Stop the operator first{colon}{}",
         type_name(folder),
         exposed.count,

@@ -77,7 +77,10 @@ impl Writer<'_> {
     ) -> Result<(Object, Written), ApiError> {
         let sent = Object::from(for_replacement(old, live));
         let result = self.send(Method::PUT, path, &sent.json).await?;
-        let written = Written::new(self.manager, live, &sent, &result);
+        let mut written = Written::new(self.manager, live, &sent, &result);
+        written
+            .refused
+            .retain(|field| !self.drops_unknown_fields || !field.of(&live.json).is_null());
         Ok((result, written))
     }
 }

@@ -11,7 +11,9 @@ use super::overwrite::{Untouched, reason_not_to_overwrite};
 use super::retention::Risk;
 use super::rules::{self, Stage};
 use super::volumes::{self, Binding};
-use super::{AT_ONCE, LostVolumes, Options, fields, helm, is_unfinished, scope};
+use super::{
+    AT_ONCE, LostVolumes, MANAGER, Options, fields, has_manager, helm, is_unfinished, scope,
+};
 use crate::client::{ApiError, Client};
 use crate::layout::{ACCOUNTS, CLAIMS, DEFINITIONS, NAMESPACES, Place};
 use crate::print::title;
@@ -55,6 +57,8 @@ pub struct Step {
     pub(super) old_owners: Vec<String>,
     /// The UID and the owners' UIDs of the object that has its name now.
     pub(super) live: Option<(String, Vec<String>)>,
+    /// An earlier run has created that object, and not finished.
+    is_begun: bool,
     pub(super) binding: Option<Binding>,
     /// Why the object that has replaced it does not work as it did.
     pub(super) unready: Option<String>,
@@ -111,8 +115,7 @@ impl Step {
 
     /// Whether this run or an earlier one creates it.
     pub(super) fn is_new(&self) -> bool {
-        let is_replaced = self.live.as_ref().is_some_and(|(uid, _)| *uid != self.old_uid);
-        self.is_missing() || self.action == Action::Finish && is_replaced
+        self.is_missing() || self.action == Action::Finish && self.is_begun
     }
 
     /// Why it waits for the old object, and what to do about that.
@@ -297,6 +300,7 @@ impl<'a> Plan<'a> {
             old_uid: String::new(),
             old_owners: Vec::new(),
             live: None,
+            is_begun: false,
             binding: None,
             unready: None,
             earlier_volume: None,
@@ -493,6 +497,7 @@ impl<'a> Plan<'a> {
             other => other.unwrap_or_default(),
         };
         step.live = live.as_ref().map(|it| (it.uid().to_owned(), owner_uids(it)));
+        step.is_begun = live.as_ref().is_some_and(|it| has_manager(it, MANAGER));
         match (&step.action, self.old(&step), &live) {
             (Action::Blocked(_), Ok(old), Some(live))
                 if old.unknown.is_empty() && !live.is_terminating() =>
@@ -564,6 +569,12 @@ impl<'a> Plan<'a> {
                 (self.steps[at].action, self.steps[at].notes) = (action, fresh.notes);
             }
         }
+    }
+
+    /// The objects of the plan that exist, but are about to go.
+    pub(super) fn doomed(&self) -> BTreeSet<Place> {
+        let going = self.steps.iter().filter(|it| matches!(it.action, Action::CreateAfter(_)));
+        going.map(|step| step.place.clone()).collect()
     }
 
     /// The old object of a step, if it is missing and belongs in this folder.
@@ -681,4 +692,4 @@ impl<'a> Plan<'a> {
     }
 }
 
-const ORPHANED: &str = "the garbage collector is about to delete the old one";
+pub(super) const ORPHANED: &str = "the garbage collector is about to delete the old one";

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::plan::{Action, Plan, Step};
+use super::plan::{Action, ORPHANED, Plan, Step};
 use crate::layout::Place;
 use crate::print::{plain, title, type_name};
 
@@ -132,8 +132,15 @@ fn as_json(lines: &[Line<'_>]) -> Value {
 }
 
 impl Plan<'_> {
-    fn lines(&self) -> Vec<Line<'_>> {
+    /// A summary does not repeat for each object that it waits for its namespace or owner.
+    fn lines(&self, is_summary: bool) -> Vec<Line<'_>> {
+        let doomed = self.doomed();
+        let follows = |step: &Step, reason: &str| {
+            step.advice.is_none()
+                && (reason == ORPHANED || step.containers().any(|place| doomed.contains(&place)))
+        };
         let words = |step: &Step| match &step.action {
+            Action::CreateAfter(reason) if is_summary && follows(step, reason) => ("create", None),
             Action::Create => ("create", None),
             Action::CreateAfter(reason) => {
                 ("create", Some(format!("waits first, since {}", step.with_advice(reason))))
@@ -172,13 +179,13 @@ impl Plan<'_> {
 
     /// Each object with what happens to it.
     pub fn to_json(&self) -> Value {
-        as_json(&self.lines())
+        as_json(&self.lines(false))
     }
 }
 
 impl fmt::Display for Plan<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, &self.lines(), self.options.is_verbose)?;
+        write(f, &self.lines(!self.options.is_verbose), self.options.is_verbose)?;
         if !self.options.is_verbose && self.steps.len() > 1 {
             f.write_str(" -v lists every object.")?;
         }

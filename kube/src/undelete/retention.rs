@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::cluster::{self, get_at, path_of};
 use super::execute::{Setback, repeated};
-use super::plan::{Action, Plan};
+use super::plan::Plan;
 use super::report::Outcome;
 use super::snapshots::{self, CONTENTS, SNAPSHOTS};
 use super::volumes::{VOLUMES, volume_of};
@@ -121,12 +121,6 @@ impl Plan<'_> {
                 command(&risk.place, "Retain")
             ));
         }
-    }
-
-    /// The objects of the plan that exist, but are about to go.
-    fn doomed(&self) -> BTreeSet<Place> {
-        let going = self.steps.iter().filter(|it| matches!(it.action, Action::CreateAfter(_)));
-        going.map(|step| step.place.clone()).collect()
     }
 
     /// The volumes and contents of the plan, of the claims that its pods mount, and of all that is
@@ -248,11 +242,15 @@ fn advice(pods: &[&Object]) -> Option<String> {
     let set = first.controller().filter(|owner| owner["kind"] == "StatefulSet");
     let steps = match set.and_then(|owner| owner["name"].as_str()) {
         // Scaling it down could delete its other claims.
-        Some(set) => format!(
-            "kubectl delete sts {set} -n {namespace} --cascade=orphan (or it makes an empty PVC; \
-             undelete it last), and {delete}"
-        ),
+        Some(set) => {
+            format!("kubectl delete sts {set} -n {namespace} --cascade=orphan && {delete}")
+        }
         None => delete,
     };
-    Some(format!("it stays while a pod uses it. Once its volume has the policy Retain: {steps}"))
+    let why = set.map_or("", |_| {
+        ", and a StatefulSet would replace it with an empty one, so delete that too and undelete it last"
+    });
+    Some(format!(
+        "it stays while a pod uses it{why}. Once its volume has the policy Retain: {steps}"
+    ))
 }

@@ -130,11 +130,15 @@ impl Plan<'_> {
                 Some(field) => Action::Blocked(field.to_string()),
                 None => Action::Create,
             };
-            let (stage, step) = (Stage::ReplicaSet, self.steps[*position].clone());
-            self.steps[*position] =
-                self.look(Step { action, stage, is_adopted: true, ..step }).await?;
-            let place = self.steps[*position].place.clone();
-            self.steps[at].needs.push(place);
+            let mut step = self.steps[*position].clone();
+            step.is_adopted = true;
+            (step.action, step.stage) = (action, Stage::ReplicaSet);
+            let step = self.look(step).await?;
+            self.steps[at].needs.push(step.place.clone());
+            // A controller that is back has replaced the pods that are missing.
+            if self.steps[at].is_missing() || !step.is_missing() {
+                self.steps[*position] = step;
+            }
         }
         let note =
             "some pods ran an older version than its template, so its pods return as they were";
@@ -166,5 +170,24 @@ impl Plan<'_> {
             self.write(Method::PATCH, &format!("{}/status", step.path()), &status).await?;
         }
         Err(Setback::Passing(format!("its controller has not taken over revision {revision} yet")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deployment(observed: i64, replicas: i64) -> Object {
+        let status = json!({"observedGeneration": observed, "replicas": replicas, "updatedReplicas": 2, "readyReplicas": 2});
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"generation": 3}, "status": status}).into()
+    }
+
+    #[test]
+    fn ready_pods_of_another_version_are_no_success() {
+        let (settled, rolling) = (deployment(3, 2), deployment(3, 3));
+        assert_eq!(unfinished_rollout(&settled, &settled), None);
+        assert_eq!(unfinished_rollout(&rolling, &rolling), None);
+        assert!(unfinished_rollout(&settled, &rolling).is_some());
+        assert!(unfinished_rollout(&settled, &deployment(2, 2)).is_some());
     }
 }

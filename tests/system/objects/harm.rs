@@ -202,6 +202,8 @@ async fn exclusions(cluster: &mut Cluster<'_>) {
         "set env deploy/api --from secret/login -n some",
     ]);
     cluster.until("get rs -l app=web -n some", "web-").await;
+    cluster.until("get rs -l app=api -n some", "api-").await;
+    cluster.merge("deploy/api -n some", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
     cluster.each(&[
         "delete ns/some --wait=false",
         "wait -n some deploy/web pvc/data-db-0 --for delete --timeout 180s",
@@ -272,7 +274,7 @@ async fn versions(cluster: &mut Cluster<'_>) {
         &out(cluster.undelete(&format!("{line} --exclude pods --dry-run")).await),
         &["NEWEST"],
     );
-    out(cluster.undelete(&format!("{line} --wait 3s")).await);
+    out(cluster.undelete(&line).await);
     cluster.becomes("pods", "..ownerReferences[0].name", "agent canary canary manual manual").await;
     assert_eq!(cluster.field("pods", IMAGES), before);
     cluster.kubectl("delete pod/canary-0");
