@@ -13,7 +13,7 @@ import pages
 from machines import FOLDER, HELM, SETUP, eventually, expect, expect_in, on, rig
 
 TESTS = pathlib.Path(__file__).parent.parent
-PAGE = TESTS.parent / "docs/runbooks/deleted.md"
+PAGES = [TESTS.parent / "docs" / name for name in ("runbooks/deleted.md", "reference/undelete.md")]
 # claim_in_use.py follows these.
 CLAIM_SECTIONS = ("A PVC is still in use", "The pod belongs to a StatefulSet")
 TYPES = ("deploy,rs,sts,controllerrevisions,jobs,cj,hpa,pdb,svc,ing,netpol,cm,secrets,sa,quota,pvc,pv,roles,rolebindings,"
@@ -50,10 +50,10 @@ def expect_same(before: object, now: object) -> None:
 
 
 class Runbook:
-    """The page's blocks, and which of them have not been run."""
+    """The pages' blocks, and which of them have not been run."""
 
     def __init__(self, has_section: Callable[[str], bool]) -> None:
-        self.blocks = [it for it in pages.read(PAGE.name, PAGE.read_text()) if has_section(it.section)]
+        self.blocks = [it for page in PAGES for it in pages.read(page.name, page.read_text()) if has_section(it.section)]
         self.unused = set(self.blocks)
 
     def script(self, section: str, number: int = 0) -> str:
@@ -68,7 +68,7 @@ class Runbook:
         return said
 
     def expect_followed(self) -> None:
-        expect(not self.unused, f"{PAGE.name}: not run: {[it.script for it in self.unused]}")
+        expect(not self.unused, f"not run: {[(it.page, it.script) for it in self.unused]}")
 
 
 def create() -> None:
@@ -198,7 +198,7 @@ def namespace_at_once(runbook: Runbook, before: dict) -> None:
     run("kubectl delete namespace shop --wait=false")
     others = change_elsewhere()
     expect_in(runbook.follow(""), "namespace shop", "holdfast kube undelete namespace/shop")
-    expect_in(runbook.follow("A namespace", 2), "secret (", "excluded")
+    expect_in(runbook.follow("--exclude"), "secret (", "excluded")
     expect_in(runbook.follow("A namespace"), "[y/N]", "The contents of volumes are not in etcd")
     # Its exit code promises that.
     run("kubectl wait -n shop --for condition=Ready --timeout 0 pods -l 'app in (blog,db,web)'")
@@ -218,7 +218,7 @@ def parts(runbook: Runbook, before: dict) -> None:
     for section in ("A CRD", "A Deployment or another object", "A Helm release"):
         runbook.follow(section)
     expect_same(settings, run("kubectl get configmap settings -n shop -o yaml"))
-    expect_in(run(runbook.script("An object was changed, not deleted").replace("90210", revision)), revision, "a: changed")
+    expect_in(run(runbook.script("--overwrite").replace("90210", revision)), revision, "a: changed")
     expect_back(before, others, 60)
 
 

@@ -208,7 +208,10 @@ mod tests {
     fn deployment(image: &str, revision: &str, manager: &str) -> Object {
         let container = json!({"k:{\"name\":\"c\"}": {"f:image": {}}});
         let other = json!({"k:{\"name\":\"other\"}": {"f:image": {}}});
-        let entry = |manager: &str, time: &str, containers: Value| json!({"manager": manager, "time": time, "fieldsV1": {"f:spec": {"f:containers": containers}}});
+        let entry = |manager: &str, time: &str, containers: Value| {
+            let fields = json!({"f:spec": {"f:containers": containers}});
+            json!({"manager": manager, "time": time, "fieldsV1": fields})
+        };
         Object::from(json!({"apiVersion": "apps/v1", "kind": "Deployment",
             "metadata": {"annotations": {"deployment.kubernetes.io/revision": revision},
                 "managedFields": [entry(manager, "1", container), entry("bystander", "2", other)]},

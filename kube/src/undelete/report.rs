@@ -246,7 +246,7 @@ impl fmt::Display for Report {
         let has_changed = self.has(|it| matches!(it, Outcome::Changed(_)));
         f.write_str(match (has_failed, self.is_whole()) {
             (true, _) => "\nNot everything is back. Remove the cause and run the same command again: it goes on from here.",
-            (false, false) if has_changed => "\nNot everything has its old content. Stop what changes it, or correct its source, and run the command again with --overwrite.",
+            (false, false) if has_changed => "\nNot everything has its old content. Stop what changes it, and run the command again with --overwrite.",
             (false, false) => "\nEverything exists again, but not all of it is ready. `kubectl describe` says why.",
             (false, true) => "",
         })
