@@ -142,6 +142,7 @@ async fn respond(
             .into_owned()
             .collect(),
         accept: header("accept"),
+        impersonates: head.headers.contains_key("impersonate-user"),
         authorization: header("authorization").into(),
         body: body.ok().and_then(Result::ok).map(|it| it.to_bytes().into()).unwrap_or_default(),
     };

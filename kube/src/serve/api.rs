@@ -29,6 +29,8 @@ pub(super) struct Request {
     pub(super) query: BTreeMap<String, String>,
     pub(super) accept: String,
     pub(super) authorization: Zeroizing<String>,
+    /// It speaks for another user, as with `kubectl --as`.
+    pub(super) impersonates: bool,
     pub(super) body: Vec<u8>,
 }
 
@@ -141,6 +143,11 @@ impl Api {
         let path = Vec::from_iter(request.path.split('/').filter(|it| !it.is_empty()));
         if !request.is_read {
             return match review::answer(&path, &request.body) {
+                Some(_) if request.impersonates => Answer::failure(
+                    403,
+                    "Forbidden",
+                    "a backup does not know what other users may do",
+                ),
                 Some(Ok(review)) => Answer::of(201, review),
                 Some(Err(message)) => Answer::failure(400, "BadRequest", &message),
                 None => Answer::failure(

@@ -178,6 +178,7 @@ fn check_guards(cluster: &Cluster<'_>, served: &Served) {
     for (line, reason) in [
         ("get --raw /api/v1/secrets --token wrong", "You must be logged in"),
         ("get --raw /version --token wrong", "You must be logged in"),
+        ("auth can-i get secrets --as jane", "what other users may do"),
         ("delete -n shop cm/settings", "read-only"),
         ("get -n shop cm/none", "configmaps \"none\" not found"),
     ] {
