@@ -346,7 +346,6 @@ async fn open_ops(cluster: &Cluster<'_>) {
     cluster.each(&[
         "run once --image example --restart OnFailure -n ops",
         "create deploy many --image example --replicas 6 -n ops",
-        "create cm settings -n ops",
         // The API server has no address to call for a headless Service.
         "create service clusterip gate --clusterip None --tcp 443 -n ops",
         "create deploy gate --image example --replicas 0 -n ops",
@@ -358,7 +357,7 @@ async fn open_ops(cluster: &Cluster<'_>) {
         "create rolebinding migrator --clusterrole migrator --serviceaccount ops:inside --serviceaccount default:default -n ops",
     ]);
     cluster.until("get pods -l app=many -n ops", "many-").await;
-    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]});
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["resourcequotas"]});
     let webhook = json!({"name": "gate.example.com", "rules": [rule], "sideEffects": "None",
         "admissionReviewVersions": ["v1"], "clientConfig": {"service": {"namespace": "ops", "name": "gate"}}});
     cluster.create(&json!({"apiVersion": "admissionregistration.k8s.io/v1",
@@ -385,7 +384,7 @@ async fn nothing_starts_before_its_limits_or_runs_a_second_time() {
 
     let move_webhook = async |cluster: &Cluster<'_>| {
         cluster.until("get deploy/gate -n ops", "gate").await;
-        assert_eq!(cluster.field("deploy -n ops", NAMES), "gate");
+        assert_eq!(cluster.field("deploy,rs -l app!=gate -n ops", NAMES), "", "no quota yet");
         let rule = json!({"apiGroups": ["example.com"], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["migrations"]});
         let patch = json!([{"op": "replace", "path": "/webhooks/0/rules", "value": [rule]}]);
         cluster
