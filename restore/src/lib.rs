@@ -29,7 +29,7 @@ pub use database::sample::Sampled;
 pub use database::{export, rebuild};
 pub use member::{check, plan, restore, swap};
 pub use node::{control_plane, server, start};
-pub use read::{browse, fetch, point, select, state};
+pub use read::{browse, fetch, past, point, select, state};
 pub use support::origin::Origin;
 pub use support::{note, spool, text};
 pub use verify::{drill, evidence, readiness};

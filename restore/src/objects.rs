@@ -1,19 +1,14 @@
 //! Gives the Kubernetes objects in a vault to `holdfast_kube`, which knows no vault.
 //!
-//! [`keys`] finds what opens them, [`state`] reads those of one moment, [`deletions`] finds those
-//! that were deleted, with `breaks` where there is no log, and [`moment`] chooses the state from
-//! which they come back. [`emptied`] adds to it what went just before, and [`later`] what was
-//! written just after. [`losses`] tells what an object that exists has lost. [`search`] uses all of
-//! these to find what an undelete means.
+//! [`keys`] finds what opens them, and [`state`] reads those of one moment. [`search`] finds the
+//! deletions that an undelete means, and [`choice`] reads the objects as they were before.
+//! `checks` looks for what a plan leaves missing. [`edits`] finds the last change of an object.
 
-mod breaks;
-pub mod deletions;
+mod checks;
+pub mod choice;
 pub mod edits;
-pub mod emptied;
 pub mod keys;
-pub mod later;
-pub mod losses;
-pub mod moment;
+mod revisions;
 pub mod search;
 pub mod state;
 

@@ -1,10 +1,11 @@
 //! Chooses a state of the vault and reads it.
 //!
 //! [`select`] chooses a snapshot, [`point`] adds the revision log, [`state`] and [`fetch`] read all
-//! records, and [`browse`] reads single keys.
+//! records, [`browse`] reads single keys, and [`past`] finds deletions.
 
 pub mod browse;
 pub mod fetch;
+pub mod past;
 pub mod point;
 pub mod select;
 pub mod state;

@@ -9,7 +9,7 @@ use std::io::Write as _;
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Back up", &["backup", "setup", "agent", "config"]),
     ("Check the backups", &["status", "snapshots", "drill"]),
-    ("Read a backup", &["get", "ls", "diff", "log", "kube", "files"]),
+    ("Read a backup", &["get", "ls", "diff", "log", "deleted", "kube", "files"]),
     ("Restore", &["revert", "recover", "restore", "grow", "join", "undo"]),
     ("Maintain", &["vault", "store", "generate"]),
     ("Run etcd and its tools", &["server", "ctl", "utl"]),

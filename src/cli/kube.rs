@@ -235,7 +235,7 @@ impl Problems {
 }
 
 /// A duration such as 1d, or a time; as milliseconds since 1970.
-fn parse_since(text: &str) -> Result<i64, MomentError> {
+pub(super) fn parse_since(text: &str) -> Result<i64, MomentError> {
     match holdfast_policies::duration::parse(text) {
         Ok(span) => Ok(super::now_ms() - holdfast_policies::duration::millis(span)),
         Err(_) => Ok(super::point::parse_past_time(text)?.timestamp().as_millisecond()),

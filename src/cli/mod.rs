@@ -13,6 +13,7 @@ mod backup;
 mod browse;
 mod config;
 mod creation;
+mod deleted;
 mod diff;
 #[cfg(test)]
 mod documents;
@@ -85,6 +86,8 @@ pub(crate) enum Command {
     Ls(ls::LsArguments),
     /// List the keys that differ between two points in time
     Diff(diff::DiffArguments),
+    /// List the keys that were deleted, with the commands that bring them back
+    Deleted(deleted::DeletedArguments),
     /// List the changes of a key or a prefix, with revision and time
     Log(log::KeyLogArguments),
     /// Read Kubernetes objects in a backup, and bring deleted ones back
@@ -145,6 +148,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Status(arguments) => status::run(&arguments),
         Command::Get(arguments) => get::run(&arguments),
         Command::Ls(arguments) => ls::run(&arguments),
+        Command::Deleted(arguments) => deleted::run(&arguments),
         Command::Diff(arguments) => Ok(diff::run(&arguments)),
         Command::Log(arguments) => log::run(&arguments),
         Command::Restore(arguments) => restore::run(&arguments),

@@ -1,6 +1,6 @@
 //! `holdfast revert`: makes a key or a prefix in the running etcd what it was.
 
-mod commands;
+pub(super) mod commands;
 mod connection;
 mod report;
 

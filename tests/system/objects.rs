@@ -7,6 +7,7 @@ mod harm;
 mod history;
 mod reading;
 mod revert;
+mod timeline;
 mod undelete;
 
 use crate::daemon::logged::{active, prepare, put, write};

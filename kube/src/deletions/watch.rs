@@ -8,7 +8,7 @@ use crate::layout::{DEFINITIONS, Layout, NAMESPACES, Place};
 use crate::print::{plain, title, type_name};
 
 const WINDOW_MS: i64 = 60_000;
-const MOST_TERMINATING: usize = 10_000;
+const MAX_TERMINATING: usize = 10_000;
 
 /// Follows one history.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Watch {
             let place = Place::new(folder, namespace, name);
             let is_news = match value.map(Lifecycle::of) {
                 None => !self.terminating.remove(&place),
-                Some(Lifecycle::Terminating) if self.terminating.len() < MOST_TERMINATING => {
+                Some(Lifecycle::Terminating) if self.terminating.len() < MAX_TERMINATING => {
                     self.terminating.insert(place.clone())
                 }
                 Some(_) => false,

@@ -1,29 +1,35 @@
-//! Finds the state and the objects that the arguments of `holdfast kube undelete` mean.
+//! Finds the deletions, or the state, that the arguments of `holdfast kube undelete` mean.
 
-use std::any::Any;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::error::Error;
 
-use futures::future::LocalBoxFuture;
 use holdfast_kube::State;
-use holdfast_kube::client::{ApiError, Client};
-use holdfast_kube::deletions::{Trace, is_short_lived, recorded_release};
+use holdfast_kube::client::ApiError;
+use holdfast_kube::deletions::{
+    Mark, Pause, Period, REPLACED, Timeline, Trace, choice, group, is_container, is_short_lived,
+    recorded_release,
+};
 use holdfast_kube::layout::{DEFINITIONS, NAMESPACES, Place};
 use holdfast_kube::print::title;
 use holdfast_kube::resources::Resources;
 use holdfast_kube::selection::{Selection, SelectionError, Target};
-use holdfast_kube::state::Reader;
-use holdfast_kube::undelete::{Action, Loss, Options, Plan, Step, first_loss};
+use holdfast_kube::state::{Entry, Reader};
 use holdfast_vault::chain::Chain;
 
-use super::deletions::Past;
-use super::losses::Losses;
-use super::moment::{Moment, MomentError, Series};
+use super::choice::{Choice, GUESSED};
 use super::state::Draft;
 use crate::read::browse::BrowseError;
+use crate::read::past::{Past, Wanted, Window};
 use crate::read::point::{self, PointError};
 use crate::read::select::Selected;
 use crate::support::text;
+
+const LISTED: &str = "`holdfast kube deleted` lists what was deleted";
+const APART: &str = "were deleted at different times; undelete them one after the other, or give \
+    the time of both with --since";
+const CREATED_AGAIN: &str = "had been deleted and created again before; this plan has only what it \
+    had since then. `holdfast kube deleted` lists both deletions";
+const NEWEST: &str = "the newest state: the backup has no deletion of it since its creation";
 
 /// Why a search has no result.
 #[derive(Debug, thiserror::Error)]
@@ -31,12 +37,9 @@ pub enum SearchError {
     /// Nothing matches, or the operator must say more exactly what is meant.
     #[error("{0}")]
     Refused(String),
-    /// The state that the operator has given cannot be selected.
-    #[error(transparent)]
-    Given(Box<dyn Error + Send + Sync>),
-    /// No moment fits the deletion.
-    #[error(transparent)]
-    Moment(#[from] MomentError),
+    /// No state has this object, other than terminating.
+    #[error("the vault has no state with {0} before its deletion; {LISTED}")]
+    Unknown(String),
     /// A state cannot be reached.
     #[error(transparent)]
     Point(#[from] PointError),
@@ -51,309 +54,254 @@ pub enum SearchError {
     Cluster(#[from] ApiError),
 }
 
-/// The command that searches: it has the operator's options, and the terminal.
-pub trait Caller {
-    /// The state that the options give, or else the newest.
-    fn select<'a>(&'a self, chain: &'a Chain) -> LocalBoxFuture<'a, Result<Selected, SearchError>>;
-    /// The options for a plan that is made now.
-    fn options(&self, selection: &Selection) -> Options;
-    /// Shows that the vault is being read, until the result is dropped.
-    fn progress(&self, chain: &Chain) -> Box<dyn Any>;
-    /// Shows the warnings of a state that the search has chosen.
-    fn announce(&self, chain: &Chain, selected: &Selected);
-    /// Shows a warning.
-    fn warn(&self, text: &str);
+/// How the operator has said when the objects were deleted.
+pub enum When {
+    /// Not at all: their last deletion is meant.
+    Last,
+    /// The deletion began in this revision.
+    Deletion(i64),
+    /// They were deleted in this time.
+    Between(Period),
+    /// They are wanted as this state has them.
+    Moment(Box<Selected>),
 }
 
 /// What is searched for, and where.
 pub struct Search<'a> {
-    /// Who searches.
-    pub caller: &'a dyn Caller,
     /// The objects.
     pub selection: &'a Selection,
     /// Only the records of this Helm release.
     pub helm_release: Option<String>,
-    /// The deletion that began in this revision.
-    pub deletion: Option<i64>,
-    /// Whether the operator has chosen a moment.
-    pub has_moment: bool,
+    /// Which deletion.
+    pub when: When,
     /// The vault.
     pub past: Past<'a>,
+    /// What reads its values.
+    pub reader: &'a Reader,
+    /// What the operator must be told, with a plan or with an error.
+    pub warnings: RefCell<Vec<String>>,
+    /// Whether the backup may lack the deletion that is meant. An empty plan then proves nothing.
+    pub is_blind: Cell<bool>,
 }
 
-/// Where an undelete begins.
-pub struct Choice {
-    /// The state from which the objects return.
-    pub state: State,
-    /// The objects that are meant.
-    pub roots: Vec<Place>,
-    /// When it was.
-    pub time: String,
-    /// The options that choose it.
-    pub options: String,
-    /// Why it is this state.
-    pub reason: String,
-    /// Whether it was chosen for a deletion that the backup has.
-    pub is_before_deletion: bool,
-    /// Whether it has more than the state of its revision.
-    pub has_additions: bool,
-    /// The warnings for the plan.
-    pub warnings: Vec<String>,
-    /// The warnings that were printed when it was chosen.
-    pub printed: Vec<String>,
-    /// If it is the newest state: the last deletion of these objects, which were created again.
-    pub undone: Option<Moment>,
-    /// Whether the backup may lack the deletion that is meant.
-    pub is_blind: bool,
-    /// The roots that a later state has.
-    roots_seen_later: BTreeSet<Place>,
-    /// If it is before the last deletions of a selection: the objects that these have taken.
-    gone: BTreeSet<Place>,
+pub(super) fn owned(traces: Vec<&Trace>) -> Vec<Trace> {
+    traces.into_iter().cloned().collect()
 }
 
-impl Choice {
-    fn new(past: &Past<'_>, state: State, roots: Vec<Place>, moment: Moment) -> Choice {
-        let notes = moment.selected.warnings();
-        // A snapshot does not tell when its earlier revisions were written.
-        let limit = if moment.selected.trim_to.is_some() { "before " } else { "" };
-        Choice {
-            time: format!("{limit}{}", text::time(state.time_ms)),
-            options: past.options_for(past.mark_of(&moment.selected)).join(" "),
-            state,
-            roots,
-            printed: notes.map(str::to_owned).collect(),
-            has_additions: !moment.additions.is_empty(),
-            reason: moment.reason,
-            is_before_deletion: moment.is_before_deletion,
-            warnings: Vec::new(),
-            undone: None,
-            is_blind: moment.selected.is_ambiguous,
-            roots_seen_later: moment.roots_seen_later,
-            gone: BTreeSet::new(),
-        }
-    }
+fn refuse<T>(reason: String) -> Result<T, SearchError> {
+    Err(SearchError::Refused(reason))
+}
 
-    /// The warning of the first of these deletions that is not undone.
-    pub async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
-        let (trace, fate) = match first_loss(client, &self.state, traces).await? {
-            Loss::Gone(trace) => (trace, "is not in this plan".to_owned()),
-            Loss::Replaced(trace) => (trace, "the new PVC does not have its volume".to_owned()),
-            Loss::Unknown(trace, error) => {
-                (trace, format!("the cluster does not tell if it is back ({error})"))
-            }
-        };
-        let time = trace.began.time_ms.map(|it| format!(" ({})", text::time(it)));
-        let whole = match self.undone {
-            Some(_) => ". Some of them were also deleted as a whole",
-            None => "",
-        };
-        Some(format!(
-            "{}, a part of the chosen objects, was deleted{}, and {fate}{whole}; `holdfast kube \
-             deleted` lists each deletion with its command",
-            title(&trace.place),
-            time.unwrap_or_default()
-        ))
-    }
+/// Only the operator knows whether such an object was in use, or was a remnant.
+fn check_finished(traces: &[Trace]) -> Result<(), SearchError> {
+    let found = traces.iter().find(|trace| trace.relations().is_unfinished && !trace.is_back());
+    let Some(object) = found.map(|trace| title(&trace.place)) else { return Ok(()) };
+    refuse(format!(
+        "{object} was deleted again after an undelete that had not finished. `holdfast kube \
+         deleted` lists both deletions; choose one with --deletion"
+    ))
+}
 
-    /// For a plan that creates objects from the newest state.
-    pub fn unseen_warning(&self, plan: &Plan<'_>) -> Option<String> {
-        (!self.is_before_deletion && plan.steps.iter().any(Step::is_missing)).then(|| {
-            format!(
-                "the backup does not have this deletion, so it may lack what was changed or \
-                 created after {}",
-                self.time
-            )
-        })
-    }
-
-    fn unless_empty(self) -> Result<Choice, SearchError> {
-        if self.roots.is_empty() {
-            return Err(SearchError::Refused(format!(
-                "nothing matches at revision {}, {}; `holdfast kube deleted` lists what was deleted",
-                self.state.revision, self.reason
-            )));
-        }
-        Ok(self)
-    }
+/// The objects that a list of deletions is made from.
+pub fn listed(reader: &Reader) -> Wanted {
+    Wanted::objects(&reader.layout, |[folder, ..]| !is_short_lived(folder))
 }
 
 impl Search<'_> {
     /// Chooses the state and the objects.
     pub async fn choose(&self) -> Result<Choice, SearchError> {
-        if self.has_moment {
-            return self.at_chosen_state("the moment that was given").await?.unless_empty();
+        let targets = || targets(self.past.chain, self.reader, self.selection);
+        match self.when {
+            When::Moment(ref state) => self.matching(state, "the moment that was given").await,
+            When::Deletion(revision) => self.numbered(revision).await,
+            When::Between(period) => self.between(period, targets().await?).await,
+            When::Last if self.selection.has_names() => self.named(&targets().await?).await,
+            When::Last => self.last_series(targets().await?).await,
         }
-        let progress = self.caller.progress(self.past.chain);
-        if let Some(revision) = self.deletion {
-            let moment = self.past.before_deletion(revision).await?;
-            drop(progress);
-            return self.before(moment).await;
-        }
-        let (targets, mut newest) =
-            (targets(self.past.chain, self.past.reader, self.selection).await?, None);
-        if self.selection.has_names() {
-            let places = Vec::from_iter(targets.iter().filter_map(Target::place));
-            let moment = self.past.before_deletion_of(&places).await?;
-            if moment.is_before_deletion {
-                drop(progress);
-                return self.before(moment).await;
-            }
-            newest = Some(moment);
-        }
-        let Series { moment, gone, is_certain, unseen, warnings } =
-            self.past.last_series(self.covers(targets), |it| self.matches(it)).await?;
-        drop(progress);
-        let (choice, undone) = match (newest, moment) {
-            (Some(newest), undone) => (self.before(newest).await?, undone),
-            (None, Some(moment)) if !gone.is_empty() => {
-                let choice = Choice { gone, ..self.before(moment).await? };
-                if unseen.is_some() {
-                    return Err(SearchError::Refused(format!(
-                        "the backup has no deletion of {}, only {}. Add {} for all that \
-                         matches there, or name the objects; `holdfast kube deleted` lists them",
-                        choice.gone.first().map(title).unwrap_or_default(),
-                        choice.reason,
-                        choice.options
-                    )));
-                }
-                if !is_certain {
-                    return Err(SearchError::Refused(format!(
-                        "the last matching deletion that the backup has may not be the last one: {}. Add \
-                         {} to take it, or choose a later moment",
-                        [warnings, self.past.damage()].concat().join("; "),
-                        choice.options
-                    )));
-                }
-                (choice, None)
-            }
-            (None, undone) => {
-                let reason = match self.helm_release {
-                    Some(_) => "the newest state: the backup has no uninstall of it",
-                    None => {
-                        "the newest state: the backup has no deletion of them since their creation"
-                    }
-                };
-                let choice = self.at_chosen_state(reason).await?.unless_empty();
-                let tell = |_: &_| warnings.iter().for_each(|text| self.caller.warn(text));
-                (choice.inspect_err(tell)?, undone)
-            }
+    }
+
+    /// Keeps a warning, once, if it applies.
+    pub fn warn_if(&self, applies: bool, text: &str) {
+        let is_new = applies && !self.warnings.borrow().iter().any(|known| known == text);
+        self.warnings.borrow_mut().extend(is_new.then(|| text.to_owned()));
+    }
+
+    /// Keeps reasons why the backup may lack the deletion that is meant.
+    pub fn doubt(&self, reasons: &[String]) {
+        reasons.iter().for_each(|text| self.warn_if(true, text));
+        self.is_blind.set(self.is_blind.get() || !reasons.is_empty());
+    }
+
+    /// The deletion that `holdfast kube deleted` lists with this revision.
+    async fn numbered(&self, revision: i64) -> Result<Choice, SearchError> {
+        let roots = |all: &Timeline| owned(choice::numbered(&group(all.traces()), revision));
+        let window = Window::since(self.past.time_before(revision).unwrap_or(0));
+        let all =
+            self.past.search(&listed(self.reader), window, |all| !roots(all).is_empty()).await?;
+        let (roots, began) = (roots(&all), format!("began in revision {revision}"));
+        let Some(first) = roots.first().map(|root| root.began) else {
+            return refuse(format!("the vault has no deletion that {began}; {LISTED}"));
         };
-        Ok(Choice { warnings, undone, is_blind: !is_certain, ..choice })
+        let twin =
+            format!("a deletion before the last restore also {began}; choose it with --since");
+        let is_twin = |began: Mark| began.revision == revision && began != first;
+        self.warn_if(all.traces().any(|trace| is_twin(trace.began)), &twin);
+        self.warn_if(Pause::SERIES.is_guessed(&roots), GUESSED);
+        self.before(roots, None, Some(all)).await
     }
 
-    /// The choice of a moment before a deletion.
-    pub async fn before(&self, moment: Moment) -> Result<Choice, SearchError> {
-        self.caller.announce(self.past.chain, &moment.selected);
-        let state = self.past.state(&moment).await?;
-        if let Some(absent) = moment.roots.iter().find(|it| state.get(it).is_none()) {
-            return Err(SearchError::Refused(format!(
-                "{} and the other objects were deleted at different times; undelete them one after \
-                 the other",
-                title(absent)
-            )));
+    /// All that matches and was deleted in a period.
+    async fn between(&self, period: Period, targets: Vec<Target>) -> Result<Choice, SearchError> {
+        let named = Vec::from_iter(targets.iter().filter_map(Target::place));
+        let (covers, past) = (self.covers(targets), &self.past);
+        let all = past.search(&listed(self.reader), Window::around(period), |_| true).await?;
+        // Such a volume has most likely lost its disk, so `--lost-volumes` must ask for it.
+        let is_meant = |trace: &Trace| {
+            let is_asked = self.selection.has_types() || trace.relations().destroyed_with.is_none();
+            is_asked && covers(trace.place.parts()) && self.matches(trace)
+        };
+        let roots = choice::between(&group(all.traces()), period, !named.is_empty(), is_meant);
+        let (roots, unknown): (Vec<_>, Vec<_>) =
+            roots.into_iter().partition(|root| root.has_whole_version());
+        let unknown =
+            unknown.iter().map(|root| SearchError::Unknown(title(&root.place)).to_string());
+        self.doubt(&Vec::from_iter(unknown.take(5).chain(past.gaps(period))));
+        let end = past.end().served.until_ms;
+        let later =
+            format!("the backup reaches only {}, and lacks later deletions", text::time(end));
+        self.warn_if(period.until_ms > end + 1000, &later);
+        let is_inexact = roots.iter().any(|root| !period.contains(root.began.served));
+        self.warn_if(is_inexact, "some deletions in this plan may have begun outside of that time");
+        let absent = named.iter().find(|place| roots.iter().all(|root| root.place != **place));
+        if roots.is_empty() || absent.is_some() {
+            let what = absent.map_or("a matching object".to_owned(), title);
+            return refuse(format!("the backup has no deletion of {what} in that time; {LISTED}"));
         }
-        Ok(Choice::new(&self.past, state, moment.roots.iter().cloned().collect(), moment))
+        self.before(owned(roots), None, Some(all)).await
     }
 
-    /// All that matches in the state that the options give, or else in the newest.
-    async fn at_chosen_state(&self, reason: &str) -> Result<Choice, SearchError> {
-        let moment = Moment::at(self.caller.select(self.past.chain).await?, reason.to_owned());
-        let state = self.past.state(&moment).await?;
+    /// The last deletion of each named object. One that exists is taken from the newest state,
+    /// unless it was deleted along with the others.
+    async fn named(&self, targets: &[Target]) -> Result<Choice, SearchError> {
+        let (past, layout) = (&self.past, &self.reader.layout);
+        let places = BTreeSet::from_iter(targets.iter().filter_map(Target::place));
+        // A namespace or definition may be a nearly empty successor of the one that is wanted.
+        let is_settled = |all: &Timeline, trace: &Trace| {
+            let created = trace.version.as_ref().filter(|_| is_container(&trace.place.folder));
+            let time_ms = created.and_then(|version| past.time_before(version.created));
+            all.covers(trace.began, 0) && time_ms.is_none_or(|time_ms| all.since_ms < time_ms)
+        };
+        let is_enough = |all: &Timeline| {
+            choice::last_of_each(all).iter().filter(|trace| is_settled(all, trace)).count()
+                == places.len()
+        };
+        let wanted = Wanted::among(places.iter().flat_map(|place| layout.keys(place)));
+        let all = past.search(&wanted, past.newest_window(), is_enough).await?;
+        let last = owned(choice::last_of_each(&all));
+        let has = |traces: &[Trace], place: &Place| traces.iter().any(|own| own.place == *place);
+        let exists = |place: &Place| layout.keys(place).any(|key| all.has(&key));
+        if let Some(place) = places.iter().find(|place| !has(&last, place) && !exists(place)) {
+            return Err(SearchError::Unknown(title(place)));
+        }
+        check_finished(&last)?;
+        let mut series = Pause::SERIES.split(&last, |trace| (trace.began, trace.began));
+        series.retain(|traces| !traces.iter().all(Trace::is_back));
+        let Some(gone) = series.pop() else {
+            self.doubt(&past.gaps_after(last.first()));
+            return self.newest(last).await;
+        };
+        if let Some(earlier) = series.last() {
+            let names = format!("{} and {}", title(&earlier[0].place), title(&gone[0].place));
+            return refuse(format!("{names} {APART}"));
+        }
+        for own in gone.iter().filter(|trace| is_container(&trace.place.folder)) {
+            let is_again = all.traces().any(|one| one.key == own.key && one.began < own.began);
+            self.warn_if(is_again, &format!("{} {CREATED_AGAIN}", title(&own.place)));
+        }
+        past.gaps_after(gone.first()).iter().for_each(|text| self.warn_if(true, text));
+        let present = Vec::from_iter(places.iter().filter(|place| !has(gone, place)).cloned());
+        let base = if present.is_empty() { None } else { Some(past.points.newest().await?) };
+        let mut choice = self.before(gone.to_vec(), base, None).await?;
+        choice.roots.extend(present);
+        Ok(choice)
+    }
+
+    /// The last series of deletions among the objects that match.
+    async fn last_series(&self, targets: Vec<Target>) -> Result<Choice, SearchError> {
+        let (covers, past) = (self.covers(targets), &self.past);
+        let wanted = Wanted::objects(&self.reader.layout, move |parts| {
+            !is_short_lived(parts[0]) && covers(parts)
+        });
+        let series = |all: &Timeline| {
+            let deletions = group(all.traces().filter(|trace| self.matches(trace)));
+            owned(choice::last_series(&deletions, &past.breaks))
+        };
+        let is_enough = |all: &Timeline| {
+            let roots = series(all);
+            !roots.iter().all(Trace::is_routine) && all.covers(roots[0].began, Pause::SERIES.ms)
+        };
+        let roots = series(&past.search(&wanted, past.newest_window(), is_enough).await?);
+        check_finished(&roots)?;
+        self.doubt(&[past.gaps_after(roots.first()), past.damage()].concat());
+        self.warn_if(Pause::SERIES.is_guessed(&roots), GUESSED);
+        let Some(gone) = roots.iter().find(|root| !root.is_back()) else {
+            return self.newest(roots).await;
+        };
+        let reason = match (gone.unseen, title(&gone.place)) {
+            (None, _) if !self.is_blind.get() => return self.before(roots, None, None).await,
+            (None, _) => {
+                "the last matching deletion in the backup may not be the last one".to_owned()
+            }
+            (_, name) => format!("the backup has no deletion of {name}, only a state with it"),
+        };
+        let options = past.options_before(roots[0].began).join(" ");
+        refuse(format!(
+            "{reason}. Add {options} for all that matches before it, or name the objects; {LISTED}"
+        ))
+    }
+
+    /// All that matches in the newest state, after these deletions were undone.
+    async fn newest(&self, undone: Vec<Trace>) -> Result<Choice, SearchError> {
+        let newest = point::select(self.past.chain, None).await?;
+        Ok(Choice { undone, ..self.matching(&newest, NEWEST).await? })
+    }
+
+    /// All that matches in a state.
+    async fn matching(&self, selected: &Selected, reason: &str) -> Result<Choice, SearchError> {
+        let choice = self.before(Vec::new(), Some(selected.clone()), None).await?;
+        let (state, revision) = (&choice.state, choice.state.revision);
         let targets = self.selection.targets(&state.resources)?;
         let mut named = targets.iter().filter_map(Target::place);
-        if let Some(missing) = named.find(|it| state.get(it).is_none()) {
-            return Err(SearchError::Refused(format!(
-                "{} did not exist at revision {}",
-                title(&missing),
-                state.revision
-            )));
+        if let Some(missing) = named.find(|place| state.get(place).is_none()) {
+            return refuse(format!("{} did not exist at revision {revision}", title(&missing)));
         }
-        let covers = self.covers(targets);
-        let roots = state.all().filter(|it| {
-            covers([it.folder, it.namespace, it.name]) && self.selection.may_match(it)
-        });
-        let roots = Vec::from_iter(roots.map(|it| it.place()));
-        let warnings = Vec::from_iter(self.past.gap_after(&moment.selected));
-        Ok(Choice { warnings, ..Choice::new(&self.past, state, roots, moment) })
+        let roots = self.roots_in(state)?;
+        if roots.is_empty() {
+            return refuse(format!("nothing matches at revision {revision}, {reason}; {LISTED}"));
+        }
+        Ok(Choice { roots, reason: choice.reason + reason, ..choice })
     }
 
-    /// What the named objects that the plan keeps, and those that it creates, may lack.
-    pub async fn losses(&self, choice: &Choice, plan: &Plan<'_>) -> Result<Losses, SearchError> {
-        // A broad selection means the objects that match, not what is in them.
-        let is_named = self.selection.has_names() || self.helm_release.is_some();
-        if self.has_moment {
-            return Ok(Losses::default());
-        }
-        let _progress = self.caller.progress(self.past.chain);
-        let roots = BTreeSet::from_iter(&choice.roots);
-        let kept = plan.steps.iter().filter(|it| matches!(it.action, Action::Keep(_)));
-        let kept = kept.map(|it| &it.place).filter(|it| is_named && roots.contains(it));
-        let missing = plan.steps.iter().filter(|it| it.is_missing()).map(|it| &it.place);
-        let namespaces = missing.clone().filter(|it| it.folder == NAMESPACES).map(|it| &it.name);
-        let namespaces = BTreeSet::from_iter(namespaces);
-        let missing = Vec::from_iter(missing.filter(|it| !namespaces.contains(&it.namespace)));
-        let mut losses = self.past.losses(&Vec::from_iter(kept), &missing, &choice.state).await?;
-        let planned = plan.steps.iter().filter(|it| it.action.writes());
-        let planned = BTreeSet::from_iter(planned.map(|it| &it.place));
-        losses.since.retain(|it| !planned.contains(&it.place));
-        Ok(losses)
+    pub(super) fn roots_in(&self, state: &State) -> Result<Vec<Place>, SearchError> {
+        let covers = self.covers(self.selection.targets(&state.resources)?);
+        let is_covered = |entry: &Entry<'_>| covers([entry.folder, entry.namespace, entry.name]);
+        let entries = state.all().filter(|own| is_covered(own) && self.selection.may_match(own));
+        Ok(entries.map(|entry| entry.place()).collect())
     }
 
-    /// Refuses to take an object or its contents from the moment of another one, if the backup has
-    /// a later state with it.
-    pub async fn check_no_later_state(
-        &self,
-        choice: &Choice,
-        client: &Client,
-    ) -> Result<(), SearchError> {
-        let roots = Vec::from_iter(choice.roots_seen_later.iter().cloned());
-        let Some(first) = roots.first() else { return Ok(()) };
-        let options = self.caller.options(self.selection);
-        let plan = Plan::make(&choice.state, &roots, client, options).await?;
-        let is_own =
-            |it: &Place| choice.roots.contains(it) && !choice.roots_seen_later.contains(it);
-        let is_changed =
-            |it: &&Step| it.action.writes() && it.action != Action::Finish && !is_own(&it.place);
-        match plan.steps.iter().find(is_changed) {
-            None => Ok(()),
-            Some(step) => Err(SearchError::Refused(format!(
-                "{} must not come from the moment before another deletion, since the backup has a \
-                 later state with {}{}; undelete them one after the other",
-                title(&step.place),
-                if *first == step.place { "it".to_owned() } else { title(first) },
-                if roots.len() > 1 { " and more of what you named" } else { "" }
-            ))),
-        }
-    }
-
-    /// Refuses a series if the cluster has lost matching objects since the backup's last state.
-    pub async fn check_is_newest(
-        &self,
-        series: &Choice,
-        client: &Client,
-    ) -> Result<(), SearchError> {
-        if series.gone.is_empty() {
-            return Ok(());
-        }
-        let Choice { state, mut roots, options, .. } = self.at_chosen_state("").await?;
-
-        let is_routine = |it: &Place| {
-            is_short_lived(&it.folder)
-                || state.object(it).is_some_and(|it| it.controller().is_some())
+    /// All objects that may have gone with these, and of the others all that are not replaced all
+    /// day. What a custom resource owns or a release installs can be in any namespace.
+    pub(super) fn related<'p>(&self, places: impl Iterator<Item = &'p Place>) -> Wanted {
+        let reach = |place: &Place| match place.parts() {
+            [NAMESPACES, _, name] => name.to_owned(),
+            parts if recorded_release(parts).is_some() => String::new(),
+            [_, namespace, _] => namespace.to_owned(),
         };
-        roots.retain(|it| !series.gone.contains(it) && !is_routine(it));
-        let plan = Plan::make(&state, &roots, client, self.caller.options(self.selection)).await?;
-        let roots = BTreeSet::from_iter(&roots);
-        match plan.steps.iter().find(|it| it.is_missing() && roots.contains(&it.place)) {
-            None => Ok(()),
-            Some(step) => Err(SearchError::Refused(format!(
-                "{} is missing too, and the backup does not have its deletion yet. Add {options} \
-                 for what is missing since the backup's last state, or {} to include the deletion \
-                 before that",
-                title(&step.place),
-                series.options
-            ))),
-        }
+        let namespaces = BTreeSet::from_iter(places.map(reach));
+        Wanted::objects(&self.reader.layout, move |[folder, namespace, _]| {
+            let is_near = namespaces.contains("") || namespaces.contains(namespace);
+            !is_short_lived(folder) && (is_near || !REPLACED.contains(&folder))
+        })
     }
 
     /// Whether the options mean the key with this folder, namespace and name, whatever its labels.
@@ -361,16 +309,15 @@ impl Search<'_> {
         let (selection, release) = (self.selection.clone(), self.helm_release.clone());
         move |parts| {
             selection.covers(&targets, parts)
-                && release.as_deref().is_none_or(|it| recorded_release(parts) == Some(it))
+                && release.as_deref().is_none_or(|name| recorded_release(parts) == Some(name))
         }
     }
 
+    /// An unreadable object may match. The plan then says which key is missing.
     fn matches(&self, trace: &Trace) -> bool {
-        let (labels, relations) = (&self.selection.labels, trace.relations.as_ref());
-        // The plan then says which key is missing.
         trace.is_unreadable()
-            || (labels.is_empty() || relations.is_some_and(|it| labels.matches_labels(&it.labels)))
-                && (self.helm_release.is_none() || trace.is_uninstall())
+            || self.selection.labels.matches_labels(&trace.relations().labels)
+                && (self.helm_release.is_none() || trace.is_uninstall)
     }
 }
 

@@ -10,23 +10,20 @@ use holdfast_kube::resources::Resources;
 use holdfast_kube::selection::{Selection, Target};
 use holdfast_kube::state::{Index, Reader, Slot, Values};
 use holdfast_vault::chain::Chain;
-use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
 use zeroize::Zeroizing;
 
-use crate::read::browse::{BrowseError, KeyEntry, decode, get};
-use crate::read::fetch::blocking;
+use crate::read::browse::{BrowseError, KeyEntry, get, scan};
+use crate::read::past::Wanted;
 use crate::read::select::Selected;
 use crate::support::spool::{Spool, SpoolWriter};
 
 const MEMORY_BYTES: usize = 16 << 20;
-/// There is no delay to bridge, and new pages of memory cost more than the decryption.
-const LOCAL_WINDOW_BYTES: u64 = 8 << 20;
 const MOST_KEYS: usize = 4_000_000;
 /// Up to so many named objects are looked up by the indexes.
 const MOST_LOOKED_UP: usize = 4;
 
 /// A test of folder, namespace and name.
-pub type KeyTest = Box<dyn Fn([&str; 3]) -> bool + Send>;
+pub type KeyTest = Box<dyn Fn([&str; 3]) -> bool + Send + Sync>;
 
 /// A state that can still be changed.
 #[derive(Default)]
@@ -55,33 +52,36 @@ impl Draft {
     ///
     /// # Errors
     /// See [`BrowseError`].
-    #[holdfast_vault::boxed]
     pub async fn read(
         chain: &Chain,
         selected: &Selected,
         reader: &Reader,
         is_wanted: KeyTest,
     ) -> Result<Draft, BrowseError> {
-        let snapshot = SnapshotReader::open(&mut chain.clone(), selected.number).await?;
-        let mut options = ReadOptions { verify_digest: false, ..ReadOptions::default() };
-        if chain.access().store().local_file("").is_some() {
-            options.window_bytes = LOCAL_WINDOW_BYTES;
-        }
-        let mut stream = snapshot.with_tail(selected.log.clone()).records(options);
-        let (layout, up_to) = (reader.layout.clone(), selected.trim_to.unwrap_or(i64::MAX));
-        blocking(move || {
-            let mut draft = Draft::default();
-            while let Some(record) = stream.next()?.filter(|record| record.main <= up_to) {
-                let content = decode(record.main, record.value)?;
-                if record.tombstone {
-                    draft.index.remove(content.key);
-                } else if layout.parts(content.key).is_some_and(&is_wanted) {
-                    draft.put(content.key, record.main, content.value)?;
+        Draft::default().add(chain, selected, Wanted::objects(&reader.layout, is_wanted)).await
+    }
+
+    /// Adds keys from a state.
+    pub(super) async fn add(
+        self,
+        chain: &Chain,
+        selected: &Selected,
+        wanted: Wanted,
+    ) -> Result<Draft, BrowseError> {
+        scan(chain, selected, self, move |draft, record, is_tombstone| {
+            if wanted.has(record.key) {
+                match is_tombstone {
+                    true => draft.remove(record.key),
+                    false => draft.put(record.key, record.mod_revision, record.value)?,
                 }
             }
-            Ok(draft)
+            Ok(())
         })
         .await
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        self.index.remove(key);
     }
 
     /// Adds a key, or replaces its value.
@@ -179,7 +179,7 @@ pub async fn read(
 }
 
 /// A state with only these objects.
-pub(super) async fn read_places(
+async fn read_places(
     chain: &Chain,
     selected: &Selected,
     reader: &Reader,
@@ -199,7 +199,7 @@ pub(super) async fn read_places(
 }
 
 /// Tests the parts of a key.
-pub(super) fn among(places: BTreeSet<Place>) -> impl Fn([&str; 3]) -> bool + Send + Sync {
+fn among(places: BTreeSet<Place>) -> impl Fn([&str; 3]) -> bool + Send + Sync {
     let names = HashSet::<String>::from_iter(places.iter().map(|it| it.name.clone()));
     move |[folder, namespace, name]| {
         names.contains(name) && places.contains(&Place::new(folder, namespace, name))

@@ -10,6 +10,7 @@ mod history;
 mod list;
 mod logged;
 mod patch;
+mod scan;
 mod sorted;
 mod table;
 
@@ -19,6 +20,7 @@ pub use history::{KeyChange, KeyHistory, Keys, Unknown};
 pub use holdfast_kube::Lifecycle;
 pub use list::{Listing, Values, list};
 pub use patch::patch;
+pub(crate) use scan::scan;
 pub(crate) use table::TableWriter;
 pub use table::{KeyRange, KeyTable, join};
 
@@ -50,7 +52,7 @@ pub struct KeyEntry {
 }
 
 impl KeyEntry {
-    fn of(content: &KeyValue<'_>) -> KeyEntry {
+    pub(crate) fn of(content: &KeyValue<'_>) -> KeyEntry {
         KeyEntry {
             key: content.key.to_vec(),
             create_revision: content.create_revision,

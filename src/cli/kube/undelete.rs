@@ -1,29 +1,33 @@
 //! `holdfast kube undelete`: creates deleted objects again in the running cluster.
 
 use super::super::now_ms;
-use super::super::point::{PointArguments, print_warnings, warn_of_earlier_history};
+use super::super::point::PointArguments;
 use super::super::progress::Progress;
 use super::super::recover::confirm;
 use super::super::store::Output;
 use super::cluster::ClusterArguments;
-use super::{ScopeArguments, SourceArguments};
+use super::deleted::undelete_command;
+use super::{ScopeArguments, SourceArguments, parse_since};
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
-use futures::future::LocalBoxFuture;
+use holdfast_kube::client::Client;
+use holdfast_kube::deletions::{Pause, Period};
 use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Exclusion, Options, Plan};
-use holdfast_restore::objects::deletions::Past;
-use holdfast_restore::objects::losses::Losses;
-use holdfast_restore::objects::search::{Caller, Choice, Search, SearchError};
+use holdfast_restore::objects::choice::Choice;
+use holdfast_restore::objects::search::{Search, When};
+use holdfast_restore::past::Past;
 use holdfast_restore::point::Points;
-use holdfast_restore::select::Selected;
+use holdfast_restore::text;
 use holdfast_vault::chain::Chain;
 use serde_json::json;
-use std::any::Any;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
 use std::process::ExitCode;
 use std::time::Duration;
+
+const UNRECORDED: &str = "the backup does not have this deletion, so it may lack what was changed \
+    or created after its newest state";
 
 /// Arguments of `holdfast kube undelete`.
 #[derive(Args)]
@@ -32,8 +36,8 @@ use std::time::Duration;
     Exit code 0: everything is back and as ready as it was, 1: something is not."
 )]
 pub(crate) struct UndeleteArguments {
-    /// TYPE NAME... or TYPE/NAME...; with --selector or --all, only TYPE[,TYPE] or nothing. The
-    /// namespace is "default" unless -n or -A is given
+    /// TYPE NAME... or TYPE/NAME...; with --selector, --all or --since, also TYPE[,TYPE] or
+    /// nothing. The namespace is "default" unless -n or -A is given
     #[arg(value_name = "OBJECTS")]
     objects: Vec<String>,
     #[command(flatten)]
@@ -48,6 +52,13 @@ pub(crate) struct UndeleteArguments {
     #[arg(long, value_name = "REVISION", conflicts_with_all =
         ["objects", "ScopeArguments", "all", "helm_release", "PointArguments"])]
     deletion: Option<i64>,
+    /// What was deleted from this time on, such as 09:00 or 30m; in all namespaces, unless objects
+    /// are named or -n is given
+    #[arg(long, value_name = "TIME", value_parser = parse_since, conflicts_with_all = ["deletion", "PointArguments"])]
+    since: Option<i64>,
+    /// The end of that time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_since, requires = "since")]
+    until: Option<i64>,
     /// Leave out types or objects, with their dependents: jobs,secrets or deploy/web; repeatable
     #[arg(long, value_name = "TYPE[/NAME]", value_delimiter = ',')]
     exclude: Vec<Exclusion>,
@@ -95,9 +106,34 @@ enum LostVolumes {
 }
 
 impl UndeleteArguments {
-    fn search<'a>(&'a self, selection: &'a Selection, past: Past<'a>) -> Search<'a> {
-        let (helm_release, has_moment) = (self.helm_release.clone(), !self.which.is_default());
-        Search { caller: self, selection, helm_release, deletion: self.deletion, has_moment, past }
+    async fn when(&self, chain: &Chain) -> anyhow::Result<When> {
+        Ok(match (self.since, self.deletion) {
+            (Some(since_ms), _) => {
+                let until_ms = self.until.unwrap_or_else(now_ms);
+                let [since, until] = [since_ms, until_ms].map(text::time);
+                ensure!(since_ms <= until_ms, "--since is {since}, which is after {until}");
+                errln!("Looking for deletions from {since} to {until}.");
+                When::Between(Period { since_ms, until_ms })
+            }
+            (None, Some(revision)) => When::Deletion(revision),
+            (None, None) if self.which.is_default() => When::Last,
+            (None, None) => When::Moment(self.which.select(chain).await?.into()),
+        })
+    }
+
+    fn selection(&self) -> anyhow::Result<Selection> {
+        let selection = self.scope.selection(&self.objects, Some("default"))?;
+        let is_broad = self.all || self.scope.selector.is_some();
+        let has_other = is_broad || self.helm_release.is_some() || self.deletion.is_some();
+        ensure!(
+            selection.has_names() != has_other || self.since.is_some() && !has_other,
+            "name the objects, as in namespace/shop, or else give --since, --selector, --all, \
+             --helm-release or --deletion; `holdfast kube deleted` prints such commands"
+        );
+        match self.since.is_some() && !selection.has_names() && self.helm_release.is_none() {
+            true => self.scope.selection(&self.objects, None),
+            false => Ok(selection),
+        }
     }
 
     /// Standard output belongs to the JSON document, if there is one.
@@ -106,14 +142,6 @@ impl UndeleteArguments {
             Output::Json => errln!("{text}"),
             Output::Table => outln!("{text}"),
         }
-    }
-}
-
-impl Caller for UndeleteArguments {
-    fn select<'a>(&'a self, chain: &'a Chain) -> LocalBoxFuture<'a, Result<Selected, SearchError>> {
-        Box::pin(async {
-            self.which.select(chain).await.map_err(|error| SearchError::Given(error.into()))
-        })
     }
 
     fn options(&self, selection: &Selection) -> Options {
@@ -132,94 +160,85 @@ impl Caller for UndeleteArguments {
             now_ms: now_ms(),
         }
     }
-
-    fn progress(&self, chain: &Chain) -> Box<dyn Any> {
-        Box::new(Progress::reading("Reading", chain.access().store(), 0))
-    }
-
-    fn announce(&self, chain: &Chain, selected: &Selected) {
-        print_warnings(selected);
-        warn_of_earlier_history(chain, selected);
-    }
-
-    fn warn(&self, text: &str) {
-        errln!("WARNING: {text}");
-    }
 }
 
 pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCode> {
-    let selection = arguments.scope.selection(&arguments.objects, Some("default"))?;
-    let is_broad = arguments.all || arguments.scope.selector.is_some();
-    ensure!(
-        selection.has_names()
-            != (is_broad || arguments.helm_release.is_some() || arguments.deletion.is_some()),
-        "name the objects, as in namespace/shop, or else give --selector, --all, --helm-release or \
-         --deletion; `holdfast kube deleted` prints such commands"
-    );
+    let selection = arguments.selection()?;
     let (client, source) = (arguments.cluster.client()?, arguments.source.open().await?);
-    let chain = source.vault.chain();
+    let (chain, reader) = (source.vault.chain(), &source.reader);
     let points = Points::find(chain).await?;
-    let past = Past::new(chain, &points, &source.reader);
-    let search = arguments.search(&selection, past);
-    let tell = |_: &_| search.past.damage().iter().for_each(|it| errln!("WARNING: {it}"));
-    let mut choice = search.choose().await.inspect_err(tell)?;
-    let destination = arguments.cluster.destination(&client, &choice.state, &choice.roots).await?;
-    search.check_is_newest(&choice, &client).await?;
-    search.check_no_later_state(&choice, &client).await.inspect_err(tell)?;
-    let end = points.restorable.spans.last().filter(|_| arguments.which.is_default());
-    choice.warnings.extend(end.and_then(|it| source.age_warning(it.end().time_ms)));
+    let search = Search {
+        selection: &selection,
+        helm_release: arguments.helm_release.clone(),
+        when: arguments.when(chain).await?,
+        past: Past::new(chain, &points, Some(reader)),
+        reader,
+        warnings: RefCell::default(),
+        is_blind: Cell::default(),
+    };
+    let age = source.age_warning(search.past.end().served.until_ms);
+    if let (When::Last | When::Deletion(_), Some(text)) = (&search.when, age) {
+        search.warn_if(true, &text);
+    }
+    let result = undelete(arguments, &search, &client).await;
+    // A plan takes the warnings that it shows.
+    search.warnings.take().iter().for_each(|text| errln!("WARNING: {text}"));
+    result
+}
 
-    let mut plan =
-        Plan::make(&choice.state, &choice.roots, &client, arguments.options(&selection)).await?;
+async fn undelete(
+    arguments: &UndeleteArguments,
+    search: &Search<'_>,
+    client: &Client,
+) -> anyhow::Result<ExitCode> {
+    let progress = Progress::reading("Reading", search.past.chain.access().store(), 0);
+    let choice = search.choose().await;
+    search.doubt(&search.past.damage());
+    let choice = choice?;
+    let destination = arguments.cluster.destination(client, &choice.state, &choice.roots).await?;
+    let options = || arguments.options(search.selection);
+    search.check_is_newest(&choice, client, options()).await?;
+    let mut plan = Plan::make(&choice.state, &choice.roots, client, options()).await?;
+    let loss = search.loss(&choice, &plan, client).await?;
 
-    let Losses { since, mut along, mut doubts } = search.losses(&choice, &plan).await?;
-    doubts.retain(|it| !choice.warnings.contains(it));
-    choice.is_blind |= !doubts.is_empty();
-    choice.warnings.extend(doubts);
-    let mut taken = choice.loss(since, &client).await;
     // Objects of these names exist, but they may be empty shells of the deleted ones.
-    let may_be_shell = !plan.writes() && !plan.is_blocked() && taken.is_none();
-    let earlier = match choice.undone.take().filter(|_| may_be_shell) {
-        Some(moment) => Some(search.before(moment).await?),
-        None => None,
+    let may_be_shell = !plan.writes() && !plan.is_blocked() && loss.is_none();
+    let earlier = match may_be_shell && !choice.undone.is_empty() {
+        true => Some(search.before(choice.undone.clone(), None, None).await?),
+        false => None,
     };
-    let mut earlier = earlier.as_ref();
-    if let Some(Choice { state, roots, .. }) = earlier {
-        let other = Plan::make(state, roots, &client, arguments.options(&selection)).await?;
+    let mut chosen = &choice;
+    if let Some(earlier) = &earlier {
+        let other = Plan::make(&earlier.state, &earlier.roots, client, options()).await?;
         if plan.is_ready() || other.writes() || other.is_blocked() || !other.is_ready() {
-            plan = other;
-        } else {
-            earlier = None;
+            (plan, chosen) = (other, earlier);
         }
     }
+    drop(progress);
     plan.check_exclusions()?;
-    let chosen @ Choice { state, time, reason, .. } = earlier.unwrap_or(&choice);
-    plan.warnings.extend(choice.warnings.iter().cloned());
-    if arguments.which.is_default() && earlier.is_none() {
-        plan.warnings.extend(choice.unseen_warning(&plan));
-    }
 
-    if taken.is_none() {
-        // One plan covers one deletion, and another of the names may have had its own.
-        let planned = BTreeSet::from_iter(plan.steps.iter().map(|it| &it.place));
-        along.retain(|it| !planned.contains(&it.place));
-        taken = choice.loss(along, &client).await;
-    }
-    plan.warnings.extend(taken.clone());
-    let damage = search.past.damage();
-    let is_blind = choice.is_blind || !damage.is_empty();
-    plan.warnings.extend(damage);
-    arguments.say(format_args!(
-        "From revision {} ({time}), {reason}.\nInto {destination}.\n{plan}",
-        state.revision
-    ));
-    let caveat = match earlier {
-        Some(&Choice { has_additions, .. }) if plan.writes() => {
-            Some(Caveat::Undone { has_additions })
-        }
-        _ if taken.is_some() => Some(Caveat::Emptied),
-        _ => is_blind.then_some(Caveat::Blind),
+    search.doubt(&search.past.damage());
+    let caveat = match loss {
+        _ if earlier.is_some() && plan.writes() => Some(Caveat::Undone),
+        Some(_) => Some(Caveat::Emptied),
+        None => search.is_blind.get().then_some(Caveat::Blind),
     };
+    plan.warnings.extend(search.warnings.take().into_iter().chain(loss));
+    if matches!(search.when, When::Last) && chosen.has_unrecorded(&plan) {
+        plan.warnings.push(UNRECORDED.to_owned());
+    }
+    arguments.say(format_args!("From revision {} {}.", chosen.state.revision, chosen.reason));
+    match chosen.nearby(&plan) {
+        Some((text, period)) => {
+            let command = undelete_command(&[period, arguments.source.flags()].concat());
+            plan.warnings.push(format!("{text}. To get all of them back: {command}"));
+        }
+        None => arguments.say(format_args!(
+            "The backup shows nothing else that is missing since a deletion within {} minutes.",
+            Pause::NEARBY.ms / 60_000
+        )),
+    }
+    arguments.say(format_args!("Into {destination}.\n{plan}"));
     carry_out(arguments, &plan, &plain(client.config().server()), chosen, caveat).await
 }
 
@@ -227,7 +246,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Caveat {
     /// The objects were created again after their deletion, so it is only shown.
-    Undone { has_additions: bool },
+    Undone,
     /// The backup may lack the deletion, so an empty plan proves nothing.
     Blind,
     /// What was named exists, but has lost objects that the plan does not have.
@@ -241,8 +260,7 @@ async fn carry_out(
     choice: &Choice,
     caveat: Option<Caveat>,
 ) -> anyhow::Result<ExitCode> {
-    let (revision, warnings) =
-        (choice.state.revision, [&choice.printed[..], &plan.warnings].concat());
+    let (revision, warnings) = (choice.state.revision, &plan.warnings);
     let mut result = json!({"revision": revision, "server": server, "warnings": warnings, "plan": plan.to_json()});
     let mut is_whole = !plan.is_blocked();
     if !plan.writes() && is_whole && caveat == Some(Caveat::Blind) {
@@ -265,12 +283,9 @@ async fn carry_out(
         is_whole &= plan.is_ready();
     } else if plan.lacks_rights {
         arguments.say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
-    } else if let Some(Caveat::Undone { has_additions }) = caveat {
+    } else if caveat == Some(Caveat::Undone) {
         is_whole = false;
-        let advice = match has_additions {
-            true => format!("give --deletion {} instead of the names", revision + 1),
-            false => format!("add {}", choice.options),
-        };
+        let advice = &choice.advice;
         arguments.say(format_args!(
             "Nothing was changed: what you named was created again after that deletion. To carry \
              out this plan all the same, {advice}."

@@ -53,11 +53,16 @@ impl Run<'_> {
         flags.extend(prunes.then(|| "--prune".to_owned()));
         flags.extend(arguments.other_cluster.then(|| "--other-cluster".to_owned()));
         flags.extend(arguments.vault.flags().into_iter().chain(arguments.etcd.flags()));
-        let (flags, word) = (shell_line(&flags), shell_word(key));
-        match key.starts_with(b"-") {
-            true => format!("holdfast revert {flags} -- {word}"),
-            false => format!("holdfast revert {word} {flags}"),
-        }
+        command_line(key, &flags)
+    }
+}
+
+/// The command that reverts a key or a prefix.
+pub(in crate::cli) fn command_line(key: &[u8], flags: &[String]) -> String {
+    let (flags, word) = (shell_line(flags), shell_word(key));
+    match key.starts_with(b"-") {
+        true => format!("holdfast revert {flags} -- {word}"),
+        false => format!("holdfast revert {word} {flags}"),
     }
 }
 

@@ -220,7 +220,7 @@ async fn a_series_goes_on_from_where_a_slow_object_began_to_terminate() {
 }
 
 #[tokio::test]
-async fn a_series_of_more_than_a_minute_goes_on_across_gaps_and_each_gap_is_named() {
+async fn a_series_of_more_than_a_minute_goes_on_across_gaps_which_are_counted() {
     let mut log = Recorded::start().await;
     let (before, _) = log.write(["p/a", "p/b", "p/c"].map(|key| put(key, "", 0))).await;
     let start_ms = between_ms().await;
@@ -233,7 +233,7 @@ async fn a_series_of_more_than_a_minute_goes_on_across_gaps_and_each_gap_is_name
     for option in ["--before-delete-prefix p/", "--before-delete p/a"] {
         let (revision, warning) = warned(&log.site, option).await;
         assert_eq!(revision, before, "{option}: {warning}");
-        assert!(gaps.iter().all(|it| warning.contains(&format!("{it} to {it}"))), "{warning}");
+        assert!(warning.contains(&format!("2 periods up to revision {}", gaps[1])), "{warning}");
     }
 }
 

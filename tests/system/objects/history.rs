@@ -8,7 +8,7 @@ use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
 
 /// A write of `FOLDER/[NAMESPACE/]NAME`, whose UID is its name unless it has one.
-fn object(path: &str, kind: &str, fields: Value) -> Request {
+pub(super) fn object(path: &str, kind: &str, fields: Value) -> Request {
     let (mut object, mut parts) = (fields, path.rsplit('/'));
     let (name, namespace) = (parts.next(), parts.next().filter(|_| kind != "Namespace"));
     (object["apiVersion"], object["kind"]) = (json!("v1"), json!(kind));
@@ -20,7 +20,7 @@ fn object(path: &str, kind: &str, fields: Value) -> Request {
     put(&format!("/registry/{path}"), &object.to_string(), 0)
 }
 
-fn terminating() -> Value {
+pub(super) fn terminating() -> Value {
     json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})
 }
 
@@ -28,7 +28,7 @@ fn owned_by(uid: &str) -> Value {
     json!({"metadata": {"ownerReferences": [{"uid": uid, "kind": "Any", "controller": true}]}})
 }
 
-fn gone(path: &str) -> Request {
+pub(super) fn gone(path: &str) -> Request {
     delete(&format!("/registry/{path}"))
 }
 
@@ -70,7 +70,7 @@ async fn deletions_are_grouped_with_owners_that_only_a_snapshot_knows() {
     );
 }
 
-fn config_map(path: &str) -> Request {
+pub(super) fn config_map(path: &str) -> Request {
     object(&format!("configmaps/{path}"), "ConfigMap", json!({}))
 }
 
@@ -150,16 +150,20 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
 }
 
 #[tokio::test]
-async fn a_value_that_changed_in_a_gap_and_cannot_be_read_may_hide_a_deletion() {
+async fn a_value_that_cannot_be_read_counts_as_deleted_in_a_gap_only_if_its_key_was() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
-    let sealed = |text| put("/registry/secrets/a/s", &format!("k8s:enc:aescbc:v1:key:{text}"), 0);
-    write(&etcd.client(), [config_map("a/b"), sealed("old")]).await;
+    let sealed = |name: &str, text: &str| {
+        put(&format!("/registry/secrets/{name}/s"), &format!("k8s:enc:aescbc:v1:key:{text}"), 0)
+    };
+    write(&etcd.client(), [config_map("a/b"), sealed("edited", "old"), sealed("replaced", "old")])
+        .await;
     site.back_up().await;
-    write(&etcd.client(), [sealed("new")]).await;
+    write(&etcd.client(), [gone("secrets/replaced/s")]).await;
+    write(&etcd.client(), [sealed("edited", "new"), sealed("replaced", "new")]).await;
     back_up_after_a_gap(&site, &etcd).await;
-    let told = warnings(&on_vault(&site, "kube deleted").await);
-    assert_has(&told, &["secret a/s has changed in a gap and cannot be read"]);
+    let listed = deletions(&site).await;
+    assert!(listed.len() == 1 && listed[0].starts_with("secret replaced/s (after"), "{listed:?}");
 }
 
 #[tokio::test]
@@ -297,20 +301,19 @@ async fn a_hook_is_told_of_a_deleted_namespace() {
     assert_has(&text(), &[r#""event":"deletion""#]);
 }
 
-/// The later one would lack what was written in the gap.
 #[tokio::test]
-async fn deletions_on_both_sides_of_a_gap_do_not_share_a_moment() {
+async fn a_gap_shortly_before_a_deletion_gets_a_warning() {
     let mut log = Recorded::start().await;
     log.write(["n/a", "n/b", "n/c"].map(config_map)).await;
     log.write([gone("configmaps/n/a")]).await;
     log.make_gap().await;
     log.write([gone("configmaps/n/b")]).await;
     log.write([gone("configmaps/n/c")]).await;
-    assert_has(&undelete(&log.site, "cm/a cm/b").await, &["one after the other"]);
+    assert_has(&undelete(&log.site, "cm/a cm/b").await, &["only snapshots for 1", NO_CLUSTER]);
     for objects in ["cm/b cm/c", "cm/b"] {
         assert_has(
             &undelete(&log.site, objects).await,
-            &["may lie in the minute before this deletion", NO_CLUSTER],
+            &["may lie shortly before this", NO_CLUSTER],
         );
     }
 }
@@ -356,7 +359,7 @@ async fn a_plan_says_what_a_gap_or_the_beginning_of_the_backup_may_hide() {
     holdfast_tests::contents::compact(&log.client, revision - 1).await.unwrap();
     let site = Site::on_disk();
     prepare(&site, &log.etcd).await;
-    assert_has(&undelete(&site, "cm/a").await, &["the backup may begin in the minute before"]);
+    assert_has(&undelete(&site, "cm/a").await, &["the backup may begin shortly before"]);
 }
 
 /// A deletion that only a snapshot knows may have come right after the gap, however busy etcd was.
@@ -374,13 +377,14 @@ async fn a_gap_before_a_deletion_without_a_time_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn earlier_deletions_beyond_the_limits_are_counted() {
+async fn each_of_many_namespaces_gets_back_what_it_had_lost_just_before() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     let (client, names) = (etcd.client(), Vec::from_iter((0..35).map(|at| format!("n{at}"))));
     for name in &names {
         let namespace = object(&format!("namespaces/{name}"), "Namespace", json!({}));
         write(&client, [namespace, config_map(&format!("{name}/a"))]).await;
     }
+    write(&client, [config_map("other/stays")]).await;
     prepare(&site, &etcd).await;
     for name in &names {
         write(&client, [gone(&format!("configmaps/{name}/a"))]).await;
@@ -389,8 +393,8 @@ async fn earlier_deletions_beyond_the_limits_are_counted() {
         write(&client, [gone(&format!("namespaces/{name}"))]).await;
     }
     site.back_up().await;
-    let said = undelete(&site, &format!("ns {}", names.join(" "))).await;
-    assert_has(&said, &["from namespace n15 just before", "also lacks 3 more deletions"]);
+    let plan = planned(&site, &format!("ns {}", names.join(" "))).await;
+    assert_eq!(plan["plan"].as_array().unwrap().len(), 70);
 }
 
 #[tokio::test]
@@ -398,23 +402,20 @@ async fn an_earlier_deletion_at_an_unknown_time_is_named() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     let client = etcd.client();
     let namespace = |name| object(&format!("namespaces/{name}"), "Namespace", json!({}));
-    write(&client, [namespace("n"), namespace("whole"), config_map("n/a")]).await;
-    write(&client, [namespace("m"), config_map("m/a")]).await;
+    write(&client, [namespace("n"), namespace("whole"), config_map("n/a"), config_map("m/a")])
+        .await;
     prepare(&site, &etcd).await;
-    let earlier = write(&client, [gone("configmaps/n/a")]).await;
-    write(&client, [gone("configmaps/m/a")]).await;
+    write(&client, [gone("configmaps/n/a")]).await;
     be_busy(&etcd).await;
-    for name in ["n", "m", "whole"] {
+    for name in ["n", "whole"] {
         write(&client, [gone(&format!("namespaces/{name}"))]).await;
     }
     site.back_up().await;
     for (name, is_emptied) in [("n", true), ("whole", false)] {
-        let said = undelete(&site, &format!("ns/{name}")).await;
-        let warning = format!("what was deleted from namespace {name} in revision {earlier}");
-        assert!(said.contains(NO_CLUSTER) && said.contains(&warning) == is_emptied, "{said}");
+        let said = planned(&site, &format!("ns/{name}")).await["warnings"].to_string();
+        assert_has(&said, &["lacks 2 other objects", "such as configmap n/a"]);
+        assert_eq!(said.contains("(1 from what you chose)"), is_emptied, "{said}");
     }
-    let both = undelete(&site, "ns/n ns/m").await;
-    assert_has(&both, &["deleted from namespace n in", "deleted from namespace m in"]);
 }
 
 #[tokio::test]
@@ -430,6 +431,7 @@ async fn what_an_agent_received_late_is_compared_by_revisions_with_a_warning() {
     ] {
         let mut log = Recorded::start().await;
         log.write([object("namespaces/n", "Namespace", json!({})), config_map("n/a")]).await;
+        log.write([config_map("other/stays")]).await;
         let outage_ms = between_ms().await;
         let first_ms = outage_ms + i64::from(late[0]) * 600_000;
         let steps = [("configmaps/n/a", first_ms), ("namespaces/n", first_ms + minutes * 60_000)];
@@ -443,10 +445,9 @@ async fn what_an_agent_received_late_is_compared_by_revisions_with_a_warning() {
             }
             log.recorder.record_at(revision, time_ms).await;
         }
-        let said = undelete(&log.site, "ns/n").await;
-        let found =
-            ["has no exact times", "does not tell how much earlier"].map(|it| said.contains(it));
-        assert!(said.contains(NO_CLUSTER) && found == expected, "{late:?} {minutes}: {said}");
+        let said = planned(&log.site, "ns/n").await["warnings"].to_string();
+        let found = ["has no exact times", "from what you chose"].map(|text| said.contains(text));
+        assert_eq!(found, expected, "{late:?} {minutes}: {said}");
     }
 }
 
@@ -481,6 +482,15 @@ async fn be_busy(etcd: &Etcd) -> i64 {
         last = write(&client, [put("other", "", 0)]).await;
     }
     last
+}
+
+/// The plan of an undelete into the newest state, which `kube serve` plays.
+pub(super) async fn planned(site: &Site, objects: &str) -> Value {
+    let (vault, own) = (site.on_vault(&[]).join(" "), env!("CARGO_BIN_EXE_holdfast"));
+    let undelete =
+        format!("{own} kube undelete {objects} {vault} --other-cluster --dry-run -o json");
+    let output = site.run(&words(&format!("kube serve {vault} -- {undelete}"))).await;
+    serde_json::from_str(&output.out).unwrap_or_else(|_| panic!("{}", messages(&output)))
 }
 
 const NO_CLUSTER: &str = "may not be the cluster";

@@ -474,8 +474,7 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     let shell = failure(&cluster.undelete("ns/team").await);
     assert_has(&shell, &["create     configmap team/kept", "was created again after"]);
     let both = cluster.undelete("cm/a cm/b --wait 1s").await;
-    assert_has(&messages(&both), &["before the cluster's history was replaced"]);
-    out(both);
+    assert_has(&out(both), &["before the cluster's history was replaced"]);
     assert_eq!(cluster.kubectl("get cm -l late=yes -o name"), "configmap/b\n");
 
     let unseen = failure(&cluster.undelete("cm --all -n gap").await);
@@ -485,8 +484,12 @@ async fn deletions_in_a_gap_and_before_a_restore_come_back() {
     assert_has(&out(cluster.undelete(&line).await), &["a gap in the log follows this state"]);
     cluster.kubectl("get cm x -n gap");
 
-    let stale = failure(&cluster.undelete("ns/half ns/default").await);
-    assert_has(&stale, &["configmap default/y must not come from the moment"]);
+    let both = cluster.undelete("ns/half ns/default --dry-run").await.out;
+    assert_has(
+        &both,
+        &["create     configmap half/z", "a part of the chosen objects, was deleted"],
+    );
+    assert!(!both.contains("create     configmap default/y"), "{both}");
 
     // As an earlier run leaves it.
     cluster.kubectl("create ns half --field-manager holdfast-undelete");
@@ -657,33 +660,29 @@ async fn each_of_several_objects_comes_back_with_what_it_had_at_its_own_deletion
     cluster.kubectl("delete deploy/blog");
     run(&mut cluster.api.client("helm", &words("uninstall blog")));
     let plan = cluster.undelete("--helm-release blog --dry-run").await;
-    assert_has(
-        &messages(&plan),
-        &["another deletion removed from Helm release default/blog just before"],
-    );
+    assert_has(&plan.out, &["(1 from what you chose)", "such as deployment default/blog"]);
 
     for line in ["create ns stays", "create cm a -n stays", "create ns goes", "delete ns goes"] {
         cluster.kubectl(line);
     }
     cluster.kubectl("annotate cm a -n stays v=2");
     cluster.kubectl("delete cm a -n stays");
-    let stale = failure(&cluster.undelete("ns/goes ns/stays").await);
-    assert_has(&stale, &["configmap stays/a must not come from the moment before another"]);
-
-    let copy = "namespace goes had been deleted and created again before";
-    out(cluster.undelete("ns/goes --wait 1s").await);
+    let both = out(cluster.undelete("ns/goes ns/stays --wait 1s").await);
+    assert_has(&both, &["configmap stays/a, a part of the chosen objects, was deleted"]);
+    assert!(!both.contains("had been deleted and created again before"), "{both}");
     cluster.kubectl("delete ns goes");
-    assert!(!messages(&cluster.undelete("ns/goes --dry-run").await).contains(copy));
-    cluster.kubectl("create ns goes");
-    cluster.kubectl("delete ns goes");
-    assert_has(&messages(&cluster.undelete("ns/goes --dry-run").await), &[copy]);
+    let copy = ["namespace goes had been deleted and created again before"];
+    assert_has(&cluster.undelete("ns/goes --dry-run").await.out, &copy);
 
+    // What the backup has not seen going returns from its newest state.
     cluster.kubectl("delete cm first");
+    cluster.kubectl(r#"patch cm/changed -p {"data":{"v":"4"}}"#);
     cluster.stored().await;
-    let line = cluster.line(&cluster.undelete_line("cm/first cm/owner"));
+    let line = cluster.line(&cluster.undelete_line("cm/first cm/owner --wait 1s"));
     drop(cluster.agent);
-    run(&mut cluster.api.kubectl(&words("delete cm owner")));
-    assert_has(&failure(&on_vault(&site, &line).await), &["must not come from the moment"]);
+    run(&mut cluster.api.kubectl(&words("delete cm owner --cascade=foreground")));
+    assert_has(&out(on_vault(&site, &line).await), &["the backup does not have this deletion"]);
+    assert_eq!(run(&mut cluster.api.kubectl(&words("get cm changed -o jsonpath={..v}"))), "4");
 }
 
 /// What is named still exists, or comes with more than itself.
@@ -730,7 +729,7 @@ async fn what_was_deleted_from_a_namespace_or_a_definition_is_not_overlooked() {
     assert!(!blocked.contains("app-token"), "{blocked}");
     cluster.kubectl("delete crd/databases.example.com");
     let report = out(cluster.undelete("crd/databases.example.com --wait 1s").await);
-    assert_has(&report, &["2 objects deleted in the minute before"]);
+    assert_has(&report, &["2 objects deleted just before"]);
     cluster.assert_contents(&before);
 
     // The namespace loses the resources of a definition.
@@ -788,7 +787,6 @@ async fn emptied_after_its_return(cluster: &mut Cluster<'_>) {
     );
 }
 
-/// The two deletions are no series, since another of the second lies between them.
 async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
     for line in ["create ns shell", "create cm a -n shell", "delete ns shell", "create ns shell"] {
         cluster.kubectl(line);
@@ -797,7 +795,7 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
         cluster.kubectl(line);
     }
     let both = failure(&cluster.undelete("ns/shell ns/x").await);
-    assert_has(&both, &["configmap shell/a, a part of the chosen objects, was deleted"]);
+    assert_has(&both, &["was created again after that deletion", "add --since "]);
 }
 
 async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {
@@ -819,8 +817,8 @@ async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {
     for line in ["delete ns first", "delete cm old -n second", "delete ns second"] {
         cluster.kubectl(line);
     }
-    let apart = failure(&cluster.undelete("ns/first ns/second").await);
-    assert_has(&apart, &["namespace first and namespace second", "one after the other"]);
+    out(cluster.undelete("ns/first ns/second --wait 1s").await);
+    assert_eq!(cluster.kubectl("get cm new old -n second -o jsonpath={..v}"), "1 2");
 }
 
 async fn claim_made_anew(cluster: &mut Cluster<'_>) {
@@ -855,7 +853,7 @@ async fn claim_made_anew(cluster: &mut Cluster<'_>) {
 
     cluster.kubectl("delete ns files");
     let twice = failure(&cluster.undelete("ns/files --dry-run").await);
-    assert_has(&twice, &["another deletion removed from namespace files"]);
+    assert_has(&twice, &["namespace files had been deleted and created again before"]);
     cluster.kubectl("create ns files");
     let blocked = failure(&cluster.undelete("pvc/data -n files").await);
     assert_has(&blocked, &[&format!("BLOCKED    persistentvolumeclaim files/data: {earlier}")]);
@@ -880,7 +878,7 @@ async fn emptied_namespace(cluster: &mut Cluster<'_>) {
     let shell = failure(&cluster.undelete("ns/dir").await);
     let revision = shell.split("give --deletion ").nth(1).unwrap().split(' ').next().unwrap();
     let report = out(cluster.undelete(&format!("--deletion {revision} --wait 1s")).await);
-    assert_has(&report, &["and 1 object deleted in the minute before"]);
+    assert_has(&report, &["and 1 object deleted just before"]);
     assert_eq!(cluster.kubectl("get cm a b c -n dir -o jsonpath={..v}"), "2");
     assert_eq!(run(&mut cluster.api.client("helm", &words("history blog -n dir"))), history);
 
@@ -937,7 +935,7 @@ async fn a_damaged_part_of_the_log_is_named_wherever_it_may_hide_a_write() {
     }
     // The log cannot be followed beyond the damage, whatever that part had.
     let beside = cluster.undelete("cm/beside --dry-run").await;
-    assert_has(&messages(&beside), &["it may lack what was changed"]);
+    assert_has(&beside.out, &["it may lack what was changed"]);
     assert_has(&out(beside), &["create     configmap default/beside", "may be missing: "]);
     assert_has(&failure(&cluster.kube("log cm/only").await), &["changes may be missing: "]);
     drop(damaged);

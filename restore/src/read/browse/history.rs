@@ -208,6 +208,14 @@ impl<'a> KeyHistory<'a> {
         self.skipped_before_ms = time_ms;
     }
 
+    /// Leaves out the parts of the vault that begin after this time.
+    pub fn skip_after(&mut self, time_ms: i64) {
+        self.parts.retain(|part| match part {
+            Part::Snapshot(_, after, _) => after.time_ms <= time_ms,
+            Part::Log(span, ..) => span.base.moment_ms() <= time_ms,
+        });
+    }
+
     fn is_skipped(&self, part: &Part<'_>) -> bool {
         match part {
             Part::Snapshot(entry, ..) => entry.time_ms < self.skipped_before_ms,

@@ -1,0 +1,136 @@
+//! Chooses the deletions that a command means. All lists here are oldest first.
+
+use std::collections::{BTreeSet, HashSet};
+
+use super::group::Deletion;
+use super::mark::{Distance, Mark, Pause, Period};
+use super::timeline::{Breaks, Timeline};
+use super::trace::{GoneIn, Trace};
+
+/// Leaves out the controllers' deletions, if there are others.
+fn deliberate<'d, 't>(all: impl Iterator<Item = &'d Deletion<'t>>) -> Vec<&'d Deletion<'t>> {
+    let (routine, others): (Vec<_>, Vec<_>) = all.partition(|deletion| deletion.is_routine);
+    if others.is_empty() { routine } else { others }
+}
+
+/// The last deletion of each key.
+pub fn last_of_each(timeline: &Timeline) -> Vec<&Trace> {
+    let mut keys = HashSet::new();
+    let last = Vec::from_iter(timeline.traces().rev().filter(|trace| keys.insert(&trace.key)));
+    last.into_iter().rev().collect()
+}
+
+/// The roots of the last deletions that began in a revision.
+pub fn numbered<'t>(deletions: &[Deletion<'t>], revision: i64) -> Vec<&'t Trace> {
+    let last = deletions.iter().map(Deletion::began).rfind(|began| began.revision == revision);
+    let own = deliberate(deletions.iter().filter(|deletion| Some(deletion.began()) == last));
+    own.into_iter().flat_map(Deletion::root_traces).collect()
+}
+
+/// The roots of the last series. A series ends at a pause or a break, and at an object or a Helm
+/// release that was deleted again later.
+pub fn last_series<'t>(deletions: &[Deletion<'t>], breaks: &Breaks) -> Vec<&'t Trace> {
+    let (mut keys, mut releases) = (HashSet::new(), HashSet::new());
+    let mut series = Vec::<&Deletion<'t>>::new();
+    for deletion in deliberate(deletions.iter()).into_iter().rev() {
+        let is_apart = |next: &&Deletion<'t>| {
+            !Pause::SERIES.joins(deletion.last_began(), next.began())
+                || next.unseen() != deletion.unseen()
+                || breaks.stretch(next.began()) != breaks.stretch(deletion.began())
+        };
+        if series.last().is_some_and(is_apart)
+            || deletion.traces().any(|trace| keys.contains(&trace.key))
+            || deletion.release().is_some_and(|release| !releases.insert(release))
+        {
+            break;
+        }
+        keys.extend(deletion.traces().map(|trace| &trace.key));
+        series.push(deletion);
+    }
+    series.into_iter().rev().flat_map(Deletion::root_traces).collect()
+}
+
+/// The last deletion of plain keys, with those that lead up to it if `is_series`. Also gives the
+/// first two revisions in or before it of which no time says whether they belong together.
+pub fn last_keys(timeline: &Timeline, is_series: bool) -> (&[Trace], Option<([i64; 2], Distance)>) {
+    let (all, mut start, mut guess) = (timeline.with_undone(), 0, None);
+    let mut end = all.first().map(|first| first.began).unwrap_or_default();
+    for (at, trace) in all.iter().enumerate() {
+        let distance =
+            if is_series { Pause::KEY_SERIES.distance(end, trace.began) } else { Distance::Far };
+        if distance >= Distance::ProbablyFar {
+            (start, guess) = (at, None);
+        }
+        if let Distance::ProbablyNear | Distance::ProbablyFar = distance {
+            guess = guess.or(Some(([end.revision, trace.began.revision], distance)));
+        }
+        end = end.max(trace.ended);
+    }
+    (&all[start..], guess)
+}
+
+/// The objects that `matches` among those that were deleted in a period, without what they took.
+/// Of two deletions of one object or release the first counts, because it has the original.
+/// A controller's deletion counts only if `is_named`.
+pub fn between<'t>(
+    deletions: &[Deletion<'t>],
+    period: Period,
+    is_named: bool,
+    matches: impl Fn(&Trace) -> bool,
+) -> Vec<&'t Trace> {
+    let (mut keys, mut releases, mut chosen) = (HashSet::new(), HashSet::new(), Vec::new());
+    let wanted = deletions.iter().filter(|deletion| {
+        is_named || !deletion.is_routine && deletion.unseen() != Some(GoneIn::Restore)
+    });
+    let mut roots = Vec::from_iter(wanted.flat_map(|deletion| &deletion.roots));
+    roots.sort_by_key(|root| root.trace.began);
+    for root in roots {
+        if !root.traces().any(|trace| period.overlaps(trace.began.served))
+            || root.trace.uninstalled().is_some_and(|release| !releases.insert(release))
+        {
+            continue;
+        }
+        if !matches(root.trace) {
+            chosen.extend(root.traces().filter(|trace| matches(trace) && keys.insert(&trace.key)));
+        } else if keys.insert(&root.trace.key) {
+            chosen.push(root.trace);
+            keys.extend(root.traces().map(|trace| &trace.key));
+        }
+    }
+    chosen.sort_by_key(|trace| trace.began);
+    chosen
+}
+
+/// The runs of deliberate deletions that lie close together and are not undone.
+pub fn runs<'d, 't>(deletions: &[&'d Deletion<'t>]) -> Vec<Vec<&'d Deletion<'t>>> {
+    let is_open = |deletion: &&Deletion<'t>| {
+        !deletion.is_routine && !deletion.is_back() && deletion.unseen() != Some(GoneIn::Restore)
+    };
+    let open = Vec::from_iter(deletions.iter().copied().filter(is_open));
+    // kubectl waits until an object is gone before it goes on with the next.
+    let span = |deletion: &&Deletion<'t>| {
+        let end = |trace: &Trace| if trace.is_gone { trace.ended } else { trace.began };
+        (deletion.began(), deletion.root_traces().map(end).max().unwrap_or_default())
+    };
+    let runs = Pause::NEARBY.split(&open, span).into_iter();
+    runs.filter(|run| run.len() > 1).map(<[_]>::to_vec).collect()
+}
+
+/// The objects that are still missing after deliberate deletions in or near the time from `first`
+/// to `last`. Where times are unknown, all count that may have been that near.
+pub fn nearby<'t>(deletions: &[Deletion<'t>], first: Mark, last: Mark) -> Vec<&'t Trace> {
+    let is_near = |trace: &Trace| {
+        Pause::NEARBY.distance(trace.began, first) != Distance::Far
+            && Pause::NEARBY.distance(last, trace.began) != Distance::Far
+            && trace.unseen != Some(GoneIn::Restore)
+    };
+    let (mut keys, mut found) = (BTreeSet::new(), Vec::new());
+    let deliberate = deletions.iter().filter(|deletion| !deletion.is_routine);
+    for root in deliberate.flat_map(|deletion| &deletion.roots) {
+        let taken = root.taken.iter().copied().filter(|trace| !trace.is_routine());
+        let missing = [root.trace].into_iter().chain(taken).filter(|trace| !trace.is_back());
+        found.extend(missing.filter(|trace| is_near(trace) && keys.insert(&trace.key)));
+    }
+    found.sort_by_key(|trace| trace.began);
+    found
+}

@@ -1,0 +1,86 @@
+//! Looks for what a plan leaves missing although the operator would expect it back.
+
+use std::collections::BTreeSet;
+
+use holdfast_kube::client::Client;
+use holdfast_kube::deletions::{Holders, Period, group, is_short_lived};
+use holdfast_kube::layout::Place;
+use holdfast_kube::print::title;
+use holdfast_kube::undelete::{Options, Plan};
+
+use super::choice::Choice;
+use super::search::{Search, SearchError, When, owned};
+use super::state::Draft;
+use crate::read::past::Window;
+
+impl Search<'_> {
+    /// The warning if a named object that the plan keeps, or one that it creates, has lost a part.
+    pub async fn loss(
+        &self,
+        choice: &Choice,
+        plan: &Plan<'_>,
+        client: &Client,
+    ) -> Result<Option<String>, SearchError> {
+        // A broad selection means the objects that match, not what is in them.
+        let is_named = self.selection.has_names() || self.helm_release.is_some();
+        let named =
+            if is_named && matches!(self.when, When::Last) { &choice.roots[..] } else { &[] };
+        let holders = Holders::new(plan, named, &choice.state);
+        if matches!(self.when, When::Moment(_)) || holders.places().next().is_none() {
+            return Ok(None);
+        }
+        let window = match holders.has_existing() {
+            true => self.past.newest_window(),
+            false => Window { period: Period::ALWAYS, compares_states: false },
+        };
+        let all = self
+            .past
+            .search(&self.related(holders.places()), window, |all| holders.all_end_in(all))
+            .await?;
+        if holders.has_existing() && !holders.all_end_in(&all) {
+            self.doubt(self.past.beginning(0).as_slice());
+        }
+        let planned = plan.steps.iter().filter(|step| step.action.writes());
+        let planned = BTreeSet::from_iter(planned.map(|step| &step.place));
+        let mut losses = holders.losses(&group(all.traces()));
+        losses.retain(|trace| !planned.contains(&trace.place));
+        Ok(choice.loss(owned(losses), client).await)
+    }
+
+    /// Refuses a series if the cluster has lost matching objects since the backup's last state.
+    pub async fn check_is_newest(
+        &self,
+        series: &Choice,
+        client: &Client,
+        options: Options,
+    ) -> Result<(), SearchError> {
+        if !matches!(self.when, When::Last)
+            || self.selection.has_names()
+            || series.deletions.is_empty()
+        {
+            return Ok(());
+        }
+        let (chain, newest) = (self.past.chain, self.past.points.newest().await?);
+        let draft = Draft::read(chain, &newest, self.reader, Box::new(|key| key[0] != "events"));
+        let state = draft.await?.finish(chain, &newest, self.reader)?;
+        let gone = series.deletions.iter().filter(|trace| !trace.is_back());
+        let gone = BTreeSet::from_iter(gone.map(|trace| &trace.place));
+        let is_made =
+            |place: &Place| state.object(place).is_some_and(|own| own.controller().is_some());
+        let mut roots = self.roots_in(&state)?;
+        roots
+            .retain(|root| !gone.contains(root) && !is_short_lived(&root.folder) && !is_made(root));
+        let plan = Plan::make(&state, &roots, client, options).await?;
+        let roots = BTreeSet::from_iter(&roots);
+        let missing =
+            plan.steps.iter().find(|step| step.is_missing() && roots.contains(&step.place));
+        let Some(missing) = missing.map(|step| title(&step.place)) else { return Ok(()) };
+        let [own, before] = [self.past.mark_after(&newest), series.deletions[0].began]
+            .map(|write| self.past.options_before(write).join(" "));
+        Err(SearchError::Refused(format!(
+            "{missing} is missing too, and the backup does not have its deletion yet. Add {own} for \
+             what is missing since the backup's last state, or {before} to include the deletion \
+             before that"
+        )))
+    }
+}

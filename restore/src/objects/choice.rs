@@ -1,0 +1,230 @@
+//! The state from which an undelete takes its objects, and what must be said about it.
+
+use std::collections::BTreeSet;
+
+use holdfast_kube::State;
+use holdfast_kube::client::Client;
+use holdfast_kube::deletions::{
+    Distance, GoneIn, Mark, Moments, Pause, Period, Timeline, Trace, choice, group, is_inside,
+    recorded_release,
+};
+use holdfast_kube::layout::Place;
+use holdfast_kube::print::title;
+use holdfast_kube::undelete::{Loss, Plan, Step, first_loss};
+
+use super::revisions;
+use super::search::{Search, SearchError, When};
+use crate::read::past::{Window, in_brackets};
+use crate::read::select::Selected;
+use crate::support::text;
+
+/// The warning for [`Pause::is_guessed`].
+pub const GUESSED: &str = "the backup has no exact times for these deletions, so those that are few \
+    revisions apart count as one, although they may have nothing to do with each other";
+const MAY_LACK: &str = "the vault lacks the last writes before the deletion, so it may lack what \
+    was changed or created in that time, and have what was deleted";
+const GAP_BEFORE: &str = "a gap in the log or a restore may lie shortly before this. What \
+    went earlier may not be in this plan; `holdfast kube deleted` lists it";
+const START_BEFORE: &str =
+    "the backup may begin shortly before this. What went earlier is not in this plan";
+const GAP_AFTER: &str = "a gap in the log follows this state. An object that was deleted in the \
+    gap may have had later contents";
+const REPLACED: &str = "this state is from before the cluster's history was replaced";
+
+/// Where an undelete begins.
+pub struct Choice {
+    /// The objects, each as it returns.
+    pub state: State,
+    /// The objects that are meant.
+    pub roots: Vec<Place>,
+    /// When that was, and why it is this state.
+    pub reason: String,
+    /// How to change a command line so that it means these deletions at any later time.
+    pub advice: String,
+    /// The deletions that it undoes, oldest first.
+    pub deletions: Vec<Trace>,
+    /// If it has none: the last deletions of these objects, which were created again.
+    pub undone: Vec<Trace>,
+    /// What else was deleted around then, and is still missing.
+    pub(super) nearby: Vec<Trace>,
+}
+
+/// The options that name the period of some writes.
+pub fn period_options(marks: impl IntoIterator<Item = Mark>) -> Vec<String> {
+    let (period, time) =
+        (Period::reaching(marks), |ms: i64| text::time(ms.max(1)).replace(' ', "T"));
+    vec!["--since".to_owned(), time(period.since_ms), "--until".to_owned(), time(period.until_ms)]
+}
+
+impl Choice {
+    /// Says what else went around the same time and is not in a plan, and gives the options that
+    /// return all of it.
+    pub fn nearby(&self, plan: &Plan<'_>) -> Option<(String, Vec<String>)> {
+        let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
+        let others = self.nearby.iter().filter(|trace| !planned.contains(&trace.place));
+        let is_part = |trace: &&Trace| self.deletions.iter().any(|own| own.holds(trace));
+        let example = others.clone().find(is_part).or(others.clone().next())?;
+        let parts = match others.clone().filter(is_part).count() {
+            0 => String::new(),
+            count => format!(" ({count} from what you chose)"),
+        };
+        let text = format!(
+            "this plan lacks {}{parts} deleted at about the same time, such as {}",
+            text::count(others.clone().count(), "other object"),
+            title(&example.place)
+        );
+        Some((text, period_options(others.chain(&self.deletions).map(|trace| trace.began))))
+    }
+
+    /// The warning of the first of these deletions that is not undone.
+    pub async fn loss(&self, traces: Vec<Trace>, client: &Client) -> Option<String> {
+        let (trace, fate) = match first_loss(client, &self.state, traces).await? {
+            Loss::Gone(trace) => (trace, "is not in this plan".to_owned()),
+            Loss::Replaced(trace) => (trace, "the new PVC does not have its volume".to_owned()),
+            Loss::Unknown(trace, error) => {
+                (trace, format!("the cluster does not tell if it is back ({error})"))
+            }
+        };
+        let whole = self.undone.first().map(|_| ". Some of them were also deleted as a whole");
+        Some(format!(
+            "{}, a part of the chosen objects, was deleted{}, and {fate}{}; `holdfast kube \
+             deleted` lists each deletion with its command",
+            title(&trace.place),
+            in_brackets(trace.began),
+            whole.unwrap_or_default()
+        ))
+    }
+
+    /// Whether a plan creates objects whose deletion the backup does not have.
+    pub fn has_unrecorded(&self, plan: &Plan<'_>) -> bool {
+        let deleted = BTreeSet::from_iter(self.deletions.iter().map(|trace| &trace.place));
+        let is_present =
+            |root: &&Place| !deleted.contains(root) && recorded_release(root.parts()).is_none();
+        let present = Vec::from_iter(self.roots.iter().filter(is_present));
+        let is_unrecorded = |Step { place, .. }: &Step| {
+            let has = |root: &&Place| *root == place || is_inside(root, place.parts());
+            deleted.is_empty() || present.iter().any(has)
+        };
+        plan.steps.iter().filter(|step| step.is_missing()).any(is_unrecorded)
+    }
+}
+
+impl Search<'_> {
+    /// Reads the objects as they were before these deletions, and all others from a `base` state if
+    /// there is one. `known` has all deletions around them, if it was read already.
+    pub async fn before(
+        &self,
+        mut deletions: Vec<Trace>,
+        base: Option<Selected>,
+        known: Option<Timeline>,
+    ) -> Result<Choice, SearchError> {
+        let past = &self.past;
+        deletions.sort_by_key(|trace| trace.began);
+        if let Some(trace) = deletions.iter().find(|trace| !trace.has_whole_version()) {
+            return Err(SearchError::Unknown(title(&trace.place)));
+        }
+        let end = base.as_ref().map_or(past.end(), |state| past.mark_after(state));
+        let [first, last] =
+            [deletions.first(), deletions.last()].map(|trace| trace.map_or(end, |own| own.began));
+        let (timeline, moments) = self.around(&deletions, [first, last], known).await?;
+        let earliest = moments.marks().first().copied().unwrap_or(first);
+        let base = match base {
+            Some(state) => (state, end),
+            None => (past.state_before(last).await?, last),
+        };
+        let (draft, states) = revisions::read(past, &self.reader.layout, &moments, base).await?;
+        let named = match states.iter().find(|(_, next)| *next == first) {
+            Some((state, _)) => state.clone(),
+            None => past.state_before(first).await?,
+        };
+        let state = draft.finish(past.chain, &named, self.reader)?;
+        if let Some(absent) = moments.roots.iter().find(|place| state.get(place).is_none()) {
+            return Err(SearchError::Unknown(title(absent)));
+        }
+        self.warn_of(&deletions, &states, earliest);
+        self.warn_if(moments.is_guessed, GUESSED);
+        // A snapshot does not tell when its earlier revisions were written.
+        let limit = if named.trim_to.is_some() { "before " } else { "" };
+        let advice = match deletions.len() {
+            _ if earliest == last => format!("add {}", past.options_before(last).join(" ")),
+            1 => format!("give --deletion {} instead of the names", first.revision),
+            _ => format!("add {}", period_options(moments.marks()).join(" ")),
+        };
+        let nearby = choice::nearby(&group(timeline.traces()), earliest, last);
+        let (nearby, undone) = (nearby.into_iter().cloned().collect(), Vec::new());
+        let time = text::time(state.time_ms);
+        let reason = format!("({limit}{time}), {}", reason(&deletions, &moments));
+        let roots = moments.roots.into_iter().collect();
+        Ok(Choice { state, roots, reason, advice, deletions, undone, nearby })
+    }
+
+    /// All that was deleted around the time from one write to another, and what it means for these.
+    async fn around(
+        &self,
+        chosen: &[Trace],
+        [first, last]: [Mark; 2],
+        known: Option<Timeline>,
+    ) -> Result<(Timeline, Moments), SearchError> {
+        let period = if let When::Between(period) = self.when { Some(period) } else { None };
+        let moments = |all: &Timeline| Moments::new(chosen, &group(all.traces()), period);
+        let is_enough = |all: &Timeline| {
+            all.covers(*moments(all).marks().first().unwrap_or(&first), Pause::NEARBY.ms)
+        };
+        let window = Window::around(Period { until_ms: last.served.until_ms, ..first.served });
+        let wanted = self.related(chosen.iter().map(|trace| &trace.place));
+        let read = self.past.search(&wanted, window, is_enough);
+        let timeline = match known.filter(is_enough) {
+            Some(timeline) => timeline,
+            // A state that the operator has chosen must stay usable whatever else is wrong.
+            None if chosen.is_empty() => self.past.or_damage(read.await),
+            None => read.await?,
+        };
+        let moments = moments(&timeline);
+        Ok((timeline, moments))
+    }
+
+    /// Warns of what the backup may not know about these deletions and states.
+    fn warn_of(&self, deletions: &[Trace], states: &[(Selected, Mark)], earliest: Mark) {
+        let (past, breaks) = (&self.past, &self.past.breaks);
+        for (state, next) in states {
+            state.warnings().for_each(|text| self.warn_if(true, text));
+            self.warn_if(state.is_from_earlier_history(past.chain), REPLACED);
+            self.warn_if(past.mark_after(state) < *next, MAY_LACK);
+            self.is_blind.set(self.is_blind.get() || state.is_ambiguous);
+        }
+        if let Some(trace) = deletions.iter().find(|trace| trace.is_unreadable()) {
+            let doubt = "cannot be read as it was before, so its deletion may have begun earlier";
+            self.warn_if(true, &format!("{} {doubt}", title(&trace.place)));
+        }
+        self.warn_if(deletions.iter().any(|trace| trace.unseen == Some(GoneIn::Gap)), MAY_LACK);
+        let is_near = |state: Mark| Pause::NEARBY.distance(state, earliest) != Distance::Far;
+        for one in &breaks.all {
+            self.warn_if(one.from < earliest && is_near(one.resumes), GAP_BEFORE);
+            self.warn_if(
+                deletions.is_empty() && one.lacks_writes && one.from == earliest,
+                GAP_AFTER,
+            );
+        }
+        self.warn_if(breaks.first.revision > 1 && is_near(breaks.first), START_BEFORE);
+    }
+}
+
+fn reason(deletions: &[Trace], moments: &Moments) -> String {
+    let Some(Trace { began, unseen, .. }) = deletions.first() else { return String::new() };
+    let (revision, last) = (began.revision, "the last state that has it:");
+    let mut reason = match unseen {
+        Some(GoneIn::Gap) => format!("{last} the vault lacks the beginning of its deletion"),
+        Some(GoneIn::Restore) => format!("{last} the cluster was restored without it"),
+        None => format!(
+            "the last moment before the deletion began in revision {revision}{}",
+            in_brackets(*began)
+        ),
+    };
+    if deletions.iter().any(|trace| trace.began != *began) {
+        reason += ", and each later object as it was before its own deletion";
+    }
+    if moments.added > 0 {
+        reason += &format!(", and {} deleted just before", text::count(moments.added, "object"));
+    }
+    reason
+}

@@ -1,0 +1,112 @@
+//! Finds the keys that went while no write was recorded: in a gap of the log, or with a restore of
+//! the cluster. The states on both sides of such a break are compared.
+
+use holdfast_kube::deletions::{Break, Breaks, GoneIn, Mark, Period, Trace};
+use holdfast_vault::restorable::Span;
+
+use super::{Past, Wanted, check_count};
+use crate::read::browse::diff::{Change, diff};
+use crate::read::point::PointError;
+use crate::support::text;
+
+/// The most breaks whose whole states are compared, and the most for a few named keys.
+const MAX_COMPARED: [usize; 2] = [48, 400];
+
+pub(super) fn find(spans: &[Span]) -> Breaks {
+    let earliest = |history, since_ms, span: &Span| Mark {
+        served: Period { since_ms, until_ms: span.base.time_ms },
+        ..Mark::new(history, span.base.compact_revision.max(1), Some(span.base.time_ms))
+    };
+    let Some(first) = spans.first() else { return Breaks::default() };
+    let (mut all, mut history) = (Vec::new(), 0);
+    for (before, after) in spans.iter().zip(&spans[1..]) {
+        let (end, is_restore) = (before.end(), before.base.lineage_id != after.base.lineage_id);
+        let from = Mark::new(history, end.revision + 1, Some(end.time_ms));
+        history += usize::from(is_restore);
+        let resumes = earliest(history, end.time_ms, after);
+        if is_restore || resumes > from {
+            let lacks_writes = !is_restore || before.route.complete_ms == 0;
+            let from = Mark { served: resumes.served, ..from };
+            all.push(Break { from, resumes, snapshot: after.base.revision, lacks_writes });
+        }
+    }
+    Breaks { first: earliest(0, 0, first), all }
+}
+
+impl Past<'_> {
+    /// A warning if the backup knows no deletions from a time on until its beginning.
+    pub(crate) fn beginning(&self, since_ms: i64) -> Option<String> {
+        let Mark { revision, served, .. } = self.breaks.first;
+        (revision > 2 && since_ms < served.until_ms).then(|| {
+            format!("the backup begins with revision {revision}, and knows no deletion before it")
+        })
+    }
+
+    /// Warnings about the writes of a period that the backup lacks.
+    pub fn gaps(&self, period: Period) -> Vec<String> {
+        let gaps = self.gap_warning(|one| one.lacks_writes && period.overlaps(one.from.served));
+        gaps.into_iter().chain(self.beginning(period.since_ms)).collect()
+    }
+
+    /// The same for all time since a deletion began, or else for all time.
+    pub(crate) fn gaps_after(&self, deletion: Option<&Trace>) -> Vec<String> {
+        let Some(Trace { began, .. }) = deletion else { return self.gaps(Period::ALWAYS) };
+        Vec::from_iter(self.gap_warning(|one| one.lacks_writes && one.from >= *began))
+    }
+
+    pub(crate) fn gap_warning(&self, is_chosen: impl Fn(&Break) -> bool) -> Option<String> {
+        let gaps = self.breaks.all.iter().filter(|one| is_chosen(one));
+        let (count, last) = (text::count(gaps.clone().count(), "period"), gaps.last()?);
+        let is_gap = last.cause() == GoneIn::Gap;
+        let revision = if is_gap { last.resumes.revision - 1 } else { last.from.revision };
+        Some(format!(
+            "the backup has only snapshots for {count} up to revision {revision}, and may lack writes of that time"
+        ))
+    }
+
+    /// Adds the keys that have gone in the breaks of a period.
+    pub(super) async fn add_unseen(
+        &self,
+        traces: &mut Vec<Trace>,
+        wanted: &Wanted,
+        period: Period,
+    ) -> Result<(), PointError> {
+        let limit = MAX_COMPARED[usize::from(wanted.few().is_some())];
+        let mut inside = self.breaks.all.clone();
+        inside.retain(|one| period.overlaps(one.from.served));
+        if inside.drain(..inside.len().saturating_sub(limit)).len() > 0 {
+            self.note_damage(&[format!("only the last {limit} gaps in the log were looked into")]);
+        }
+        for one in inside {
+            traces.extend(self.or_damage(self.gone_in(one, wanted).await));
+            check_count(traces.len())?;
+        }
+        Ok(())
+    }
+
+    /// The wanted keys that exist before a break, and are gone or replaced after it.
+    async fn gone_in(&self, one: Break, wanted: &Wanted) -> Result<Vec<Trace>, PointError> {
+        let before = self.state_before(one.from).await?;
+        let after = self.state_before(Mark { revision: one.snapshot + 1, ..one.resumes }).await?;
+        let (mut earlier, mut later, mut stays) = (wanted.clone(), wanted.clone(), Vec::new());
+        if wanted.few().is_none() {
+            let mut changes = diff(&mut self.chain.clone(), (&before, &after), b"").await?;
+            changes.retain(|key, _| wanted.has(key));
+            let with = |kinds: &'static [Change]| {
+                changes.iter().filter(|(_, change)| kinds.contains(change)).map(|(key, _)| &key[..])
+            };
+            earlier = Wanted::among(with(&[Change::Removed, Change::Changed]));
+            later = Wanted::among(with(&[Change::Changed]));
+            stays.extend(with(&[Change::Added, Change::Changed]).map(|key| self.values.place(key)));
+        }
+        let old = self.versions(&before, &earlier, None).await?;
+        let new = self.versions(&after, &later, None).await?;
+        let is_gap = one.cause() == GoneIn::Gap;
+        let gone = old.into_iter().filter(|(key, version)| {
+            new.get(key).is_none_or(|later| !later.is_of_same_object(version, is_gap))
+        });
+        let trace =
+            |(key, last): (Box<_>, _)| one.trace(&key, self.values.place(&key), last, &stays);
+        Ok(gone.map(trace).collect())
+    }
+}

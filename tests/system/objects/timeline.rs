@@ -1,0 +1,306 @@
+//! The deletions that are read from a vault, compared with a model, and what the commands that
+//! `deleted` prints bring back.
+
+use super::history::{config_map, gone, object, planned, terminating};
+use super::*;
+use crate::daemon::logged::{delete, grant};
+use crate::daemon::recorded::{Recorded, between_ms, json as printed_json, warnings};
+use holdfast_api::etcdserverpb::request_op::Request;
+use holdfast_tests::objects::Random;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// One life of a namespace, in revisions.
+struct Life {
+    name: String,
+    created: i64,
+    began: Option<i64>,
+    is_gone: bool,
+}
+
+/// Creates, changes or deletes one of a few namespaces.
+async fn take_step(log: &Recorded, lives: &mut Vec<Life>, random: &mut Random) -> i64 {
+    let name = format!("n{}", random.below(4));
+    let (path, count) = (format!("namespaces/{name}"), lives.len());
+    let version = |uid: usize, mut fields: Value| {
+        fields["metadata"]["uid"] = uid.to_string().into();
+        object(&path, "Namespace", fields)
+    };
+    let Some(at) = lives.iter().position(|life| life.name == name && !life.is_gone) else {
+        let created = write(&log.client, [version(count, json!({}))]).await;
+        lives.push(Life { name, created, began: None, is_gone: false });
+        return created;
+    };
+    let (life, choice) = (&mut lives[at], random.below(3));
+    let is_going = choice > 0 || life.began.is_some();
+    let fields = if is_going { terminating() } else { json!({}) };
+    life.is_gone = choice == 2;
+    let revision =
+        write(&log.client, [if life.is_gone { gone(&path) } else { version(at, fields) }]).await;
+    life.began = life.began.or(is_going.then_some(revision));
+    revision
+}
+
+#[tokio::test]
+async fn generated_deletions_are_found_where_they_began_or_before_their_gap() {
+    for seed in 1..=3 {
+        let (mut log, mut random) = (Recorded::start().await, Random::new(seed));
+        let (mut lives, mut gaps) = (Vec::new(), Vec::<Range<i64>>::new());
+        for has_gap in [true, true, false] {
+            let mut last = 0;
+            for _ in 0..14 {
+                last = take_step(&log, &mut lives, &mut random).await;
+                log.recorder.record(last).await;
+            }
+            if has_gap {
+                for _ in 0..7 {
+                    take_step(&log, &mut lives, &mut random).await;
+                }
+                gaps.push(last + 1..log.make_gap().await);
+            }
+        }
+        // A life that began and ended in one gap has left no state.
+        let (mut expected, mut hidden) = (BTreeMap::new(), BTreeSet::new());
+        for (at, life) in lives.iter().enumerate() {
+            let Some(began) = life.began else { continue };
+            let gap = gaps.iter().find(|gap| gap.contains(&began));
+            let is_back = lives[at + 1..]
+                .iter()
+                .any(|later| later.name == life.name && later.began.is_none());
+            let key = (life.name.clone(), gap.map_or(began, |gap| gap.start));
+            if gap.is_some_and(|gap| gap.contains(&life.created)) {
+                hidden.insert(key);
+            } else {
+                expected.insert(key, (gap.is_some(), life.is_gone, is_back));
+            }
+        }
+        assert!(expected.values().any(|(is_unseen, ..)| *is_unseen), "seed {seed} tests no gap");
+        for entry in printed_json(&log.site, "kube deleted").await.as_array().unwrap() {
+            let (name, revision) = (
+                entry["deleted"][0]["name"].as_str().unwrap(),
+                entry["revision"].as_i64().unwrap(),
+            );
+            let Some((is_unseen, is_gone, is_back)) = expected.remove(&(name.to_owned(), revision))
+            else {
+                let is_hidden = hidden.iter().any(|(own, start)| own == name && *start < revision);
+                assert!(is_hidden, "seed {seed}: {entry} is made up");
+                continue;
+            };
+            assert_eq!(
+                (entry["unseen"] == "gap", entry["terminating"] == false),
+                (is_unseen, is_gone),
+                "seed {seed}: {entry}"
+            );
+            assert!(
+                !is_back || entry["summary"].as_str().unwrap().contains("exists again"),
+                "seed {seed}: {entry}"
+            );
+        }
+        assert!(expected.is_empty(), "seed {seed}: not listed: {expected:?}");
+    }
+}
+
+/// A log whose writes have the times that a test gives them, in seconds.
+struct Timed {
+    log: Recorded,
+    start_ms: i64,
+}
+
+impl Timed {
+    async fn start() -> Timed {
+        let mut log = Recorded::start().await;
+        log.write([object("namespaces/kube-system", "Namespace", json!({}))]).await;
+        Timed { log, start_ms: between_ms().await }
+    }
+
+    async fn at(&mut self, second: i64, steps: impl IntoIterator<Item = Request>) -> i64 {
+        let revision = write(&self.log.client, steps).await;
+        self.log.recorder.record_at(revision, self.start_ms + second * 1000).await;
+        revision
+    }
+
+    async fn plan(&self, objects: &str) -> Value {
+        planned(&self.log.site, objects).await
+    }
+}
+
+fn names(plan: &Value) -> BTreeSet<String> {
+    let steps = plan["plan"].as_array().unwrap().iter();
+    steps.map(|step| step["name"].as_str().unwrap().to_owned()).collect()
+}
+
+/// The words of a printed command, without those that name the vault.
+fn own_words(command: &str) -> &str {
+    command.split_once("kube undelete ").unwrap().1.split(" --from").next().unwrap()
+}
+
+#[tokio::test]
+async fn a_slow_deletion_is_offered_as_a_whole_and_no_plan_hides_the_rest() {
+    let mut timed = Timed::start().await;
+    let paths = Vec::from_iter((0..24).map(|at| format!("{}/c{at}", ["app", "other"][at % 2])));
+    let namespaces =
+        ["app", "other"].map(|name| object(&format!("namespaces/{name}"), "Namespace", json!({})));
+    let maps = paths.iter().map(|path| config_map(path));
+    timed.at(0, maps.chain(namespaces).chain(["other/early", "other/late"].map(config_map))).await;
+    timed.at(100, [gone("configmaps/other/early")]).await;
+    for (path, second) in paths.iter().zip((4000..).step_by(9)) {
+        timed.at(second, [gone(&format!("configmaps/{path}"))]).await;
+    }
+    timed.at(4220, [gone("namespaces/app")]).await;
+    // Hours later, so that a search must look further and further back.
+    timed.at(20_000, [gone("configmaps/other/late")]).await;
+
+    let listed = printed_json(&timed.log.site, "kube deleted").await;
+    let offers = Vec::from_iter(
+        listed.as_array().unwrap().iter().map(|entry| entry["command_for_all"].as_str()),
+    );
+    let offer = offers[1].unwrap();
+    assert_eq!(offers, [vec![None], vec![Some(offer); 25], vec![None]].concat());
+    assert_has(
+        &out(on_vault(&timed.log.site, "kube deleted").await),
+        &["These 25 deletions", offer],
+    );
+    let all = BTreeSet::from_iter((0..24).map(|at| format!("c{at}")).chain(["app".to_owned()]));
+    let whole = timed.plan(own_words(offer)).await;
+    assert_eq!(names(&whole), all);
+    assert_eq!(whole["warnings"], json!([]));
+    let narrowed = timed.plan(&format!("cm {} -n other", own_words(offer))).await;
+    assert_eq!(names(&narrowed).len(), 12);
+
+    // The namespace takes what went in the minute before, and names the rest.
+    let part = timed.plan("ns/app").await;
+    assert_eq!(names(&part), ["app", "c18", "c20", "c22"].map(str::to_owned).into());
+    let warning = part["warnings"][0].as_str().unwrap();
+    assert_has(warning, &["lacks 21 other objects (9 from what you chose)", "configmap app/c0"]);
+    assert_eq!(names(&timed.plan(own_words(warning)).await), all);
+    assert_eq!(timed.plan("cm/early -n other").await["warnings"], json!([]));
+}
+
+#[tokio::test]
+async fn a_disk_that_can_still_be_saved_is_listed_whenever_its_deletion_began() {
+    let mut timed = Timed::start().await;
+    let claim = |path: &str, mut fields: Value| {
+        fields["spec"] = json!({"volumeName": path.replace('/', "-")});
+        object(&format!("persistentvolumeclaims/{path}"), "PersistentVolumeClaim", fields)
+    };
+    for (namespace, name, policy) in [
+        ("a", "old", "Delete"),
+        ("a", "kept", "Retain"),
+        ("b", "waits", "Delete"),
+        ("c", "safe", "Delete"),
+    ] {
+        let spec = json!({"persistentVolumeReclaimPolicy": policy, "claimRef": {"namespace": namespace, "name": name}});
+        let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"uid": name}, "spec": spec});
+        let volume =
+            put(&format!("/registry/persistentvolumes/{namespace}-{name}"), &volume.to_string(), 0);
+        timed.at(0, [volume, claim(&format!("{namespace}/{name}"), json!({}))]).await;
+    }
+    timed.at(0, [object("namespaces/b", "Namespace", json!({})), config_map("c/held")]).await;
+    timed.at(10, [claim("a/old", terminating())]).await;
+    timed.at(20, [object("configmaps/c/held", "ConfigMap", terminating())]).await;
+    timed.at(9000, [claim("a/kept", terminating())]).await;
+    timed.at(9010, [object("namespaces/b", "Namespace", terminating())]).await;
+
+    let since = jiff::Timestamp::from_millisecond(timed.start_ms + 8_000_000).unwrap();
+    let listed = printed_json(&timed.log.site, &format!("kube deleted --since {since}")).await;
+    let gist = |entry: &Value| {
+        json!([entry["deleted"][0]["name"], entry["terminating"], entry["volumes_at_risk"]])
+    };
+    let expected = json!([["old", true, ["a-old"]], ["kept", true, []], ["b", true, ["b-waits"]]]);
+    assert_eq!(Value::from_iter(listed.as_array().unwrap().iter().map(gist)), expected);
+    let table = out(on_vault(&timed.log.site, "kube deleted").await);
+    assert_has(
+        &table,
+        &["AT RISK: the disk of volume a-old", "configmap c/held (still terminating)"],
+    );
+}
+
+#[tokio::test]
+async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
+    let mut timed = Timed::start().await;
+    let lease = grant(&timed.log.client, 3600).await;
+    let keys =
+        ["/gate/routes/1", "/gate/routes/20", "/gate/tls/a", "/db/config", "-x\n", "/db/in-gap"];
+    timed.at(0, keys.map(|key| put(key, "", 0))).await;
+    timed.at(0, [put("/db/leader", "a", lease), config_map("n/a")]).await;
+    let first = timed.at(10, [delete("/gate/routes/1"), gone("configmaps/n/a")]).await;
+    let config = timed.at(11, [delete("/db/config"), delete("/db/leader")]).await;
+    timed.at(11, [delete("/gate/routes/20")]).await;
+    let odd = timed.at(30, [delete("/gate/tls/a"), delete("-x\n")]).await;
+    write(&timed.log.client, [delete("/db/in-gap")]).await;
+    timed.log.make_gap().await;
+
+    let site = &timed.log.site;
+    let line = |entry: &Value| {
+        let command = entry["command"]
+            .as_str()
+            .unwrap()
+            .replace(&format!(" {}", site.on_vault(&[]).join(" ")), "");
+        format!("{}: {command}", entry["summary"].as_str().unwrap())
+    };
+    let listed = printed_json(site, "deleted").await;
+    let expected = [
+        format!(
+            "2 keys that begin with /gate/routes/: holdfast revert /gate/routes/ --prefix --revision {}",
+            first - 1
+        ),
+        format!("/db/config: holdfast revert /db/config --revision {}", config - 1),
+        format!("-x\\n: holdfast revert --revision {} -- $'-x\\x0a'", odd - 1),
+        format!("/gate/tls/a: holdfast revert /gate/tls/a --revision {}", odd - 1),
+        format!(
+            "/db/in-gap (after this time, in a gap of the log): holdfast revert /db/in-gap --revision {odd}"
+        ),
+    ];
+    assert_eq!(Vec::from_iter(listed.as_array().unwrap().iter().map(line)), expected);
+    let short = on_vault(site, "deleted /db/").await;
+    assert_has(&messages(&short), &["Not shown: 1 key with a lease"]);
+    assert_has(&warnings(&short), &["only snapshots for 1 period"]);
+    assert_has(&out(on_vault(site, "deleted /db/ --all").await), &["/db/leader"]);
+}
+
+/// A time after all writes so far, and before all later ones.
+async fn now(cluster: &mut Cluster<'_>) -> jiff::Timestamp {
+    cluster.stored().await;
+    jiff::Timestamp::from_millisecond(between_ms().await).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    let run = |cluster: &Cluster<'_>, lines: &str| {
+        lines.split("; ").for_each(|line| drop(cluster.kubectl(line)))
+    };
+    run(&cluster, "create ns team; create cm inside -n team; create deploy web --image example");
+    run(
+        &cluster,
+        "create cm early; create cm late; create cm edited; create cm twice; delete cm early",
+    );
+    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+        "hostPath": {"path": "/none"}, "persistentVolumeReclaimPolicy": "Delete"});
+    cluster.create(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"}, "spec": spec}));
+    let sets = cluster.until("get rs -o name", "web-").await;
+    let since = now(&mut cluster).await;
+    run(
+        &cluster,
+        "annotate cm twice v=first; delete cm twice; delete deploy web --cascade=foreground",
+    );
+    run(
+        &cluster,
+        "create cm twice; delete cm twice; annotate cm edited v=edited; delete cm edited",
+    );
+    run(&cluster, "annotate cm inside -n team v=inside; delete ns team; delete pv disk");
+    let until = now(&mut cluster).await;
+    cluster.kubectl("delete cm late");
+
+    let period = format!("--since {since} --until {until}");
+    let absent = failure(&cluster.undelete(&format!("cm/early {period}")).await);
+    assert_has(&absent, &["no deletion of configmap default/early in that time"]);
+    let report = out(cluster.undelete(&format!("{period} --wait 1s")).await);
+    assert_has(&report, &["lacks 3 other objects", "such as configmap default/early"]);
+    assert_eq!(cluster.kubectl("get cm -A -o jsonpath={..v}"), "edited first inside");
+    assert_eq!(cluster.kubectl("get rs -o name"), sets);
+    assert_eq!(cluster.kubectl("get cm/early cm/late pv/disk --ignore-not-found"), "");
+    assert_has(&out(cluster.undelete(&period).await), &["Nothing is missing"]);
+}
