@@ -26,6 +26,8 @@ pub(super) struct Risk {
     pub(super) place: Place,
     /// The claim or VolumeSnapshot.
     user: Place,
+    /// Delete, or Recycle, which empties the disk.
+    was: String,
 }
 
 /// How the two kinds differ.
@@ -77,8 +79,8 @@ impl Risk {
     pub(super) fn describe(&self) -> String {
         let Terms { policy_name, data, .. } = terms(&self.place);
         format!(
-            "its {policy_name} Delete destroys the {data} once {} is gone, so it is set to Retain \
-             first",
+            "its {policy_name} {} destroys the {data} once {} is gone, so it is set to Retain first",
+            self.was,
             title(&self.user)
         )
     }
@@ -113,9 +115,10 @@ impl Plan<'_> {
             }
             let Terms { policy_name, data, .. } = terms(&risk.place);
             self.warnings.push(format!(
-                "{} has the {policy_name} Delete, which destroys the {data} once {} is gone, and \
+                "{} has the {policy_name} {}, which destroys the {data} once {} is gone, and \
                  Holdfast cannot change that: {}. Have an administrator run now: {}",
                 title(&risk.place),
+                risk.was,
                 title(&risk.user),
                 error.map_or("the kubeconfig's user may not patch it".into(), |it| it.message),
                 command(&risk.place, "Retain")
@@ -156,7 +159,8 @@ impl Plan<'_> {
     ) -> Option<Risk> {
         let Terms { policy, reference, user_folder, .. } = terms(place);
         let text = |name: &str| storage.text(&format!("/spec/{reference}/{name}"));
-        if storage.json["spec"][policy] != "Delete" || text("uid").is_empty() {
+        let was = storage.text(&format!("/spec/{policy}")).to_owned();
+        if !["Delete", "Recycle"].contains(&&*was) || text("uid").is_empty() {
             return None;
         }
         let user = Place::new(user_folder, text("namespace"), text("name"));
@@ -171,7 +175,7 @@ impl Plan<'_> {
         let is_safe = !storage.is_terminating()
             && stays(&user, Some(text("uid"))).await
             && stays(&Place::new(NAMESPACES, "", &user.namespace), None).await;
-        (!is_safe).then(|| Risk { place: place.clone(), user })
+        (!is_safe).then(|| Risk { place: place.clone(), user, was })
     }
 
     /// For a user who may not read volumes.
@@ -204,7 +208,7 @@ impl Plan<'_> {
 
     /// Sets the policies to Retain.
     pub(super) async fn retain(&self, tell: &dyn Fn(&str)) -> Vec<(Place, Outcome, Vec<String>)> {
-        let each = self.risks.iter().map(async |Risk { place, .. }| {
+        let each = self.risks.iter().map(async |Risk { place, was, .. }| {
             let Terms { policy, policy_name, .. } = terms(place);
             let path = path_of(self.state, place) + "?fieldManager=holdfast";
             let patch = json!({"spec": {policy: "Retain"}});
@@ -219,7 +223,7 @@ impl Plan<'_> {
             let outcome = match set.await {
                 Ok(()) => {
                     tell(&format!("{} has the {policy_name} Retain now.", title(place)));
-                    let back = command(place, "Delete");
+                    let back = command(place, was);
                     Outcome::Retained(format!("to set it back once it is bound again: {back}"))
                 }
                 Err(setback) => {

@@ -124,6 +124,7 @@ async fn claim_in_use(cluster: &mut Cluster<'_>) {
     cluster.bound_claim("going", "blocked").await;
     let early = cluster.stored().await;
     cluster.bound_claim("going", "newer").await;
+    cluster.merge("pv/newer", &json!({"spec": {"persistentVolumeReclaimPolicy": "Recycle"}}));
     cluster.merge(
         "pvc/blocked pvc/newer -n going",
         &json!({"metadata": {"finalizers": ["example.com/slow"]}}),
@@ -133,7 +134,7 @@ async fn claim_in_use(cluster: &mut Cluster<'_>) {
         failure(&cluster.undelete(&format!("pvc/blocked -n going --revision {early}")).await);
     assert_has(&blocked, &["namespace going is deleted too", &format!("{RETAINED} blocked")]);
     let stuck = failure(&cluster.undelete(&format!("ns/going --revision {early} --wait 1s")).await);
-    assert_has(&stuck, &[&format!("{RETAINED} newer")]);
+    assert_has(&stuck, &[&format!("{RETAINED} newer"), ":\"Recycle\"}}"]);
     assert_eq!(
         cluster.field("pv/blocked pv/newer", &format!(".items[*]{POLICY}")),
         "Retain Retain"
