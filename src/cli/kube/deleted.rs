@@ -122,7 +122,7 @@ impl List<'_> {
             let volumes = self.timeline.volumes_at_risk(deletion.traces());
             let volumes = Vec::from_iter(volumes.into_iter().map(|volume| &*volume.name));
             if self.arguments.output == Output::Json {
-                entries.push(self.as_json(deletion, &volumes, run.map(|(_, command, _)| command)));
+                entries.push(self.as_json(deletion, &volumes, run.as_ref().map(|own| &*own.1)));
                 continue;
             }
             writeln!(out, "{:<20}  {}", when(deletion.began()), summary(deletion))?;
@@ -184,7 +184,7 @@ impl List<'_> {
         undelete_command(&[words, self.arguments.source.flags()].concat())
     }
 
-    fn as_json(&self, deletion: &Deletion<'_>, volumes: &[&str], all: Option<String>) -> Value {
+    fn as_json(&self, deletion: &Deletion<'_>, volumes: &[&str], all: Option<&str>) -> Value {
         let object = |Trace { place, .. }: &Trace| json!({"type": type_name(&place.folder), "namespace": place.namespace, "name": place.name});
         let (Mark { revision, time_ms, .. }, taken) =
             (deletion.began(), deletion.roots.iter().flat_map(|root| &root.taken));

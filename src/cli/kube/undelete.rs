@@ -231,7 +231,7 @@ async fn undelete(
     match chosen.nearby(&plan) {
         Some((text, period)) => {
             let command = undelete_command(&[period, arguments.source.flags()].concat());
-            plan.warnings.push(format!("{text}. To get all of them back: {command}"));
+            plan.warnings.push(format!("{text}. To undo all of that time: {command}"));
         }
         None => arguments.say(format_args!(
             "The backup shows nothing else that is missing since a deletion within {} minutes.",

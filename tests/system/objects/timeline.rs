@@ -270,7 +270,7 @@ async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it(
     let site = Site::on_disk();
     let mut cluster = Cluster::empty(&site).await;
     let run = |cluster: &Cluster<'_>, lines: &str| {
-        lines.split("; ").for_each(|line| drop(cluster.kubectl(line)))
+        lines.split("; ").for_each(|line| drop(cluster.kubectl(line)));
     };
     run(&cluster, "create ns team; create cm inside -n team; create deploy web --image example");
     run(

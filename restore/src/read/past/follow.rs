@@ -99,7 +99,7 @@ impl Past<'_> {
                     let next = next(trace);
                     match versions.get(&trace.key) {
                         Some(last) => {
-                            trace.go_back(next, next.earlier(last.revision), last.clone())
+                            trace.go_back(next, next.earlier(last.revision), last.clone());
                         }
                         None => trace.is_complete = true,
                     }

@@ -18,13 +18,15 @@ use crate::read::select::Selected;
 /// Up to so many keys are looked up by the indexes. An object has three possible keys.
 const MAX_LOOKED_UP: usize = 12;
 
+type KeyTest = dyn Fn(&[u8]) -> bool + Send + Sync;
+
 /// Some keys.
 #[derive(Clone)]
 pub enum Wanted {
     /// These.
     Among(Arc<BTreeSet<Box<[u8]>>>),
     /// Those that pass a test.
-    Matching(Arc<dyn Fn(&[u8]) -> bool + Send + Sync>),
+    Matching(Arc<KeyTest>),
 }
 
 /// Reads values as objects or, without a reader, as plain values.
