@@ -9,7 +9,7 @@ use super::revert::commands::command_line;
 use super::runtime;
 use super::store::Output;
 use clap::Args;
-use holdfast_kube::deletions::{Deletion, GoneIn, Mark, group};
+use holdfast_kube::deletions::{Deletion, GoneIn, Mark, Root, group};
 use holdfast_kube::layout::Layout;
 use holdfast_restore::past::{Past, Wanted, Window};
 use holdfast_restore::point::Points;
@@ -55,6 +55,8 @@ pub(crate) fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode> {
         let timeline = past.timeline(&wanted, window).await?;
         drop(progress);
         let deletions = group(timeline.traces().filter(|trace| trace.is_gone));
+        let mut deletions = Vec::from_iter(deletions.into_iter().flat_map(split));
+        deletions.sort_by_key(Deletion::began);
         let (shown, leased): (Vec<_>, Vec<_>) =
             deletions.iter().partition(|deletion| arguments.all || !deletion.is_routine);
         written(print(arguments, &past, &shown))?;
@@ -123,6 +125,29 @@ fn print(
     out.flush()
 }
 
+/// Splits an entry until one command returns each part: the state before the part must have the
+/// last value of each key. Keys of other folders are parted too, unless one write deleted them,
+/// since the command also takes back the edits below their common prefix.
+fn split(deletion: Deletion<'_>) -> Vec<Deletion<'_>> {
+    fn folder(key: &[u8]) -> &[u8] {
+        &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)]
+    }
+    let mut parts = Vec::<Deletion<'_>>::new();
+    for root in deletion.roots {
+        let (own, written) = (root.trace, root.trace.version.as_ref().map(|last| last.revision));
+        let fits = |part: &&mut Deletion<'_>| {
+            let first = part.roots[0].trace;
+            first.began == own.began
+                || folder(&first.key) == folder(&own.key) && written < Some(first.began.revision)
+        };
+        match parts.last_mut().filter(fits) {
+            Some(part) => part.roots.push(root),
+            None => parts.push(Deletion { roots: vec![root], is_routine: deletion.is_routine }),
+        }
+    }
+    parts
+}
+
 /// The one key, or else the longest prefix of all.
 fn shared_name<'k>(keys: &[&'k [u8]]) -> (&'k [u8], bool) {
     let shared = |key: &&[u8]| key.iter().zip(keys[0]).take_while(|(a, b)| a == b).count();
@@ -137,12 +162,24 @@ pub(super) fn when(began: Mark) -> String {
 
 /// What follows the names in a list.
 pub(super) fn remarks(deletion: &Deletion<'_>) -> String {
+    let began = deletion.began();
     let unseen = match deletion.unseen() {
         Some(GoneIn::Gap) => " (after this time, in a gap of the log)",
         Some(GoneIn::Restore) => " (gone since the cluster was restored)",
+        None if began.time_ms.is_some_and(|ms| ms > began.served.since_ms) => {
+            " (at this time or earlier)"
+        }
         None => "",
     };
-    format!("{unseen}{}", if deletion.is_back() { " (exists again)" } else { "" })
+    let exists = |root: &Root<'_>| {
+        root.trace.exists || root.trace.is_uninstall && root.traces().any(|trace| trace.exists)
+    };
+    let since = match deletion.roots.iter().all(|root| root.successor().is_some()) {
+        true if deletion.roots.iter().all(exists) => " (exists again)",
+        true => " (created and deleted again since)",
+        false => "",
+    };
+    format!("{unseen}{since}")
 }
 
 /// The value of `unseen` in JSON.

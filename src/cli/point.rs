@@ -41,6 +41,9 @@ pub(crate) struct PointArguments {
     /// apart count as one
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["snapshot", "revision", "time", "before_delete"])]
     before_delete_prefix: Option<OsString>,
+    /// Keys with a lease end all the time. A revert cannot return those, so they choose nothing.
+    #[arg(skip)]
+    ignores_leased: bool,
 }
 
 impl PointArguments {
@@ -86,7 +89,7 @@ impl PointArguments {
         let (mut point, own) = (self.clone(), OsString::from_vec(range.key.clone()));
         if point.before_delete.take_if(|key| key.is_empty() || *key == own).is_some() {
             match range.is_prefix {
-                true => point.before_delete_prefix = Some(own),
+                true => (point.before_delete_prefix, point.ignores_leased) = (Some(own), true),
                 false => point.before_delete = Some(own),
             }
         }
@@ -157,7 +160,9 @@ impl PointArguments {
         let progress =
             has_log.then(|| Progress::reading("Reading the log", chain.access().store(), 0));
         let selected = match (self.deleted_keys(), self.revision.zip(self.snapshot.as_ref())) {
-            (Some(keys), _) => Points::find(chain).await?.before_delete(keys).await?,
+            (Some(keys), _) => {
+                Points::find(chain).await?.before_delete_of(keys, !self.ignores_leased).await?
+            }
             (None, Some((revision, snapshot))) => {
                 Points::find(chain).await?.in_history_of(snapshot.parse()?, revision).await?
             }

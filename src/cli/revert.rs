@@ -200,6 +200,11 @@ impl<'a> Run<'a> {
             true => format!("no key began with {key} in revision {revision}"),
             false => format!("{key} did not exist in revision {revision}"),
         };
+        if !arguments.prefix && key.ends_with('/') {
+            errln!(
+                "WARNING: this reverts only the key {key} itself; for those below it, add --prefix"
+            );
+        }
         if self.plan.is_empty() {
             let hint = if arguments.prefix { "" } else { "; for a prefix, add --prefix" };
             // That is also the state after a printed command that only deletes.

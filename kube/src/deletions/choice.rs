@@ -1,6 +1,6 @@
 //! Chooses the deletions that a command means. All lists here are oldest first.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use super::group::Deletion;
 use super::mark::{Distance, Mark, Pause, Period};
@@ -52,8 +52,11 @@ pub fn last_series<'t>(deletions: &[Deletion<'t>], breaks: &Breaks) -> Vec<&'t T
 
 /// The last deletion of plain keys, with those that lead up to it if `is_series`. Also gives the
 /// first two revisions in or before it of which no time says whether they belong together.
-pub fn last_keys(timeline: &Timeline, is_series: bool) -> (&[Trace], Option<([i64; 2], Distance)>) {
-    let (all, mut start, mut guess) = (timeline.with_undone(), 0, None);
+pub fn last_keys<'t>(
+    all: impl Iterator<Item = &'t Trace>,
+    is_series: bool,
+) -> (Vec<&'t Trace>, Option<([i64; 2], Distance)>) {
+    let (mut all, mut start, mut guess) = (Vec::from_iter(all), 0, None);
     let mut end = all.first().map(|first| first.began).unwrap_or_default();
     for (at, trace) in all.iter().enumerate() {
         let distance =
@@ -66,7 +69,7 @@ pub fn last_keys(timeline: &Timeline, is_series: bool) -> (&[Trace], Option<([i6
         }
         end = end.max(trace.ended);
     }
-    (&all[start..], guess)
+    (all.split_off(start), guess)
 }
 
 /// The objects that `matches` among those that were deleted in a period, without what they took.
@@ -79,9 +82,7 @@ pub fn between<'t>(
     matches: impl Fn(&Trace) -> bool,
 ) -> Vec<&'t Trace> {
     let (mut keys, mut releases, mut chosen) = (HashSet::new(), HashSet::new(), Vec::new());
-    let wanted = deletions.iter().filter(|deletion| {
-        is_named || !deletion.is_routine && deletion.unseen() != Some(GoneIn::Restore)
-    });
+    let wanted = deletions.iter().filter(|deletion| is_named || is_accident(deletion));
     let mut roots = Vec::from_iter(wanted.flat_map(|deletion| &deletion.roots));
     roots.sort_by_key(|root| root.trace.began);
     for root in roots {
@@ -103,9 +104,7 @@ pub fn between<'t>(
 
 /// The runs of deliberate deletions that lie close together and are not undone.
 pub fn runs<'d, 't>(deletions: &[&'d Deletion<'t>]) -> Vec<Vec<&'d Deletion<'t>>> {
-    let is_open = |deletion: &&Deletion<'t>| {
-        !deletion.is_routine && !deletion.is_back() && deletion.unseen() != Some(GoneIn::Restore)
-    };
+    let is_open = |one: &&Deletion<'t>| is_accident(one) && one.missing().next().is_some();
     let open = Vec::from_iter(deletions.iter().copied().filter(is_open));
     // kubectl waits until an object is gone before it goes on with the next.
     let span = |deletion: &&Deletion<'t>| {
@@ -119,18 +118,16 @@ pub fn runs<'d, 't>(deletions: &[&'d Deletion<'t>]) -> Vec<Vec<&'d Deletion<'t>>
 /// The objects that are still missing after deliberate deletions in or near the time from `first`
 /// to `last`. Where times are unknown, all count that may have been that near.
 pub fn nearby<'t>(deletions: &[Deletion<'t>], first: Mark, last: Mark) -> Vec<&'t Trace> {
-    let is_near = |trace: &Trace| {
+    let is_near = |trace: &&Trace| {
         Pause::NEARBY.distance(trace.began, first) != Distance::Far
             && Pause::NEARBY.distance(last, trace.began) != Distance::Far
-            && trace.unseen != Some(GoneIn::Restore)
     };
-    let (mut keys, mut found) = (BTreeSet::new(), Vec::new());
-    let deliberate = deletions.iter().filter(|deletion| !deletion.is_routine);
-    for root in deliberate.flat_map(|deletion| &deletion.roots) {
-        let taken = root.taken.iter().copied().filter(|trace| !trace.is_routine());
-        let missing = [root.trace].into_iter().chain(taken).filter(|trace| !trace.is_back());
-        found.extend(missing.filter(|trace| is_near(trace) && keys.insert(&trace.key)));
-    }
-    found.sort_by_key(|trace| trace.began);
-    found
+    let (mut keys, all) = (HashSet::new(), deletions.iter().filter(|one| is_accident(one)));
+    let found = all.flat_map(Deletion::missing).filter(is_near);
+    found.filter(|trace| keys.insert(&trace.key)).collect()
+}
+
+/// Whether someone may have done it by mistake. A restore of the cluster is no such deletion.
+fn is_accident(deletion: &Deletion<'_>) -> bool {
+    !deletion.is_routine && deletion.unseen() != Some(GoneIn::Restore)
 }

@@ -71,9 +71,12 @@ impl<'t> Deletion<'t> {
         self.roots.iter().flat_map(Root::traces)
     }
 
-    /// Whether all its roots exist again.
-    pub fn is_back(&self) -> bool {
-        self.roots.iter().all(|root| root.successor().is_some())
+    /// The objects that no controller makes, and that the newest state lacks. A volume that
+    /// Kubernetes has destroyed counts as part of its claim.
+    pub fn missing(&self) -> impl Iterator<Item = &'t Trace> {
+        let counts = |own: &&Trace| !own.is_routine() && own.relations().destroyed_with.is_none();
+        let taken = self.roots.iter().flat_map(|root| root.taken.iter().copied()).filter(counts);
+        self.root_traces().chain(taken).filter(|trace| !trace.exists)
     }
 }
 

@@ -124,6 +124,7 @@ pub(super) fn is_uninstalled(object: &Object) -> bool {
 pub(super) fn destroyed_with(volume: &Object) -> Option<Place> {
     let claim = |field: &str| volume.text(&format!("/spec/claimRef/{field}"));
     let policy = volume.text("/spec/persistentVolumeReclaimPolicy");
-    (volume.built_in_kind() == "PersistentVolume" && ["Delete", "Recycle"].contains(&policy))
+    let is_destroyed = ["Delete", "Recycle"].contains(&policy) && !claim("name").is_empty();
+    (volume.built_in_kind() == "PersistentVolume" && is_destroyed)
         .then(|| Place::new(CLAIMS, claim("namespace"), claim("name")))
 }

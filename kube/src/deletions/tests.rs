@@ -327,7 +327,7 @@ proptest! {
                     prop_assert!(!is_returned || returned.is_some() && earliest < trace.began);
                 } else if model.lives[life(trace)].root == Some(life(trace)) && earlier_ms > 0 {
                     prop_assert!(is_returned || earlier_ms > 60_000, "{:?}", trace);
-                    let is_told = named.contains(&trace.place) || trace.is_back();
+                    let is_told = named.contains(&trace.place) || trace.exists;
                     prop_assert!(is_returned || is_told || earlier_ms > 300_000, "{:?}", trace);
                 }
             }
@@ -416,6 +416,20 @@ fn endpoints_go_with_their_service_and_a_circle_of_owners_ends() {
         trace("secrets/shop/b", (50, 50), owned_by("a", "b")),
     ];
     assert_eq!(summary(&traces), ["11 web +1", "30 data +0", "50 a +1 routine"]);
+}
+
+#[test]
+fn the_run_of_an_object_that_was_replaced_and_deleted_again_begins_with_the_original() {
+    let lives = [(10, "original"), (20, "empty")].map(|(at, uid)| {
+        let mut trace = trace("namespaces/shop", (at, at), json!({"uid": uid}));
+        trace.version.as_mut().unwrap().created = at - 1;
+        trace
+    });
+    let timeline = Timeline::new(lives.into(), 0, 0, []);
+    let deletions = group(timeline.traces());
+    assert_eq!(choice::runs(&Vec::from_iter(&deletions))[0][0].began().revision, 10);
+    let last = deletions[1].began();
+    assert_eq!(choice::nearby(&deletions, last, last)[0].began.revision, 10);
 }
 
 #[test]

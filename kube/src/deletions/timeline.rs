@@ -132,8 +132,8 @@ impl Timeline {
     }
 
     /// All deletions, in the same order.
-    pub fn with_undone(&self) -> &[Trace] {
-        &self.traces
+    pub fn with_undone(&self) -> impl Iterator<Item = &Trace> {
+        self.traces.iter()
     }
 
     /// Whether the newest state has a key that was looked for by name.
@@ -148,13 +148,13 @@ impl Timeline {
 
     /// The volumes that still exist, and whose disks are destroyed if these deletions go on.
     pub fn volumes_at_risk<'t>(&self, traces: impl Iterator<Item = &'t Trace>) -> Vec<&Place> {
-        let takers = traces.filter(|trace| {
-            !trace.is_back() && trace.volume().is_some() || !trace.is_gone && trace.stands_alone()
-        });
-        let takers = Vec::from_iter(takers);
+        let takers = Vec::from_iter(
+            traces.filter(|own| !own.is_gone || !own.is_back() && own.volume().is_some()),
+        );
         let is_taken = |(claim, volume): &&(Place, Place)| {
             takers.iter().any(|trace| {
                 trace.place == *claim && trace.volume() == Some(volume)
+                    || trace.place == *volume
                     || is_inside(&trace.place, claim.parts())
             })
         };
@@ -191,7 +191,7 @@ fn link(lives: &mut [Trace], history: usize, newest: Option<&Version>) {
     for trace in lives.iter_mut().rev() {
         let both = trace.version.as_ref().zip(newest).filter(|_| trace.ended.history < history);
         trace.is_undone = both.is_some_and(|(old, new)| old.is_of_same_object(new, false));
-        trace.successor = successor;
+        (trace.successor, trace.exists) = (successor, newest.is_some());
         let created = trace.version.as_ref().map_or(trace.began.revision, |own| own.created);
         successor = Some(Mark::new(trace.began.history, created, None));
     }

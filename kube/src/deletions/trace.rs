@@ -79,6 +79,8 @@ pub struct Trace {
     pub is_uninstall: bool,
     /// The write that created the key again.
     pub successor: Option<Mark>,
+    /// Whether the newest state has the key, and its deletion has not begun.
+    pub exists: bool,
     /// Whether a restore of the cluster has brought the object back.
     pub is_undone: bool,
     /// Set if no write shows its beginning. `began` then follows the last state that has it.

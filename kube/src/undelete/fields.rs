@@ -68,6 +68,17 @@ impl Field {
         object.list("/metadata/managedFields").iter().filter(has_it).collect()
     }
 
+    /// Whether two values of it differ.
+    pub(super) fn differs(&self, old: &Value, new: &Value) -> bool {
+        let mut found = Vec::new();
+        compare(old, new, &mut self.clone(), &mut found);
+        !found.is_empty()
+    }
+
+    fn is_selector(&self) -> bool {
+        matches!(self.0.last(), Some(Part::Name(name)) if name.to_lowercase().ends_with("selector"))
+    }
+
     /// Whether its text begins like this.
     pub(super) fn starts_with(&self, start: &str) -> bool {
         self.to_string().starts_with(start)
@@ -102,7 +113,14 @@ fn compare(old: &Value, new: &Value, field: &mut Field, found: &mut Vec<Field>) 
     let keys =
         |value: &Value| Vec::from_iter(value.as_object().into_iter().flat_map(Map::keys).cloned());
     let parts = match (old, new) {
-        _ if old == new || is_empty(old) && is_empty(new) => return,
+        _ if old == new => return,
+        // An empty selector selects everything, and a missing one does not.
+        (Value::Object(_), Value::Null) | (Value::Null, Value::Object(_))
+            if field.is_selector() =>
+        {
+            return found.push(field.clone());
+        }
+        _ if is_empty(old) && is_empty(new) => return,
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
             let added = keys(new).into_iter().filter(|name| old.get(name).is_none());
             Vec::from_iter(keys(old).into_iter().chain(added).map(Part::Name))
@@ -135,4 +153,19 @@ pub(super) fn named<'f>(fields: impl IntoIterator<Item = &'f Field>) -> Vec<Stri
 /// The first few fields in which the content of two objects differs.
 pub(super) fn differences(old: &Object, live: &Object) -> Vec<String> {
     named(&differing(&content(old), &content(live)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn an_empty_field_differs_from_a_missing_one_only_if_it_is_a_selector() {
+        let old = json!({"from": [{"podSelector": {}}], "resources": {}});
+        let new = json!({"from": [{"podSelector": {}, "namespaceSelector": {}}]});
+        for (a, b) in [(&old, &new), (&new, &old)] {
+            assert_eq!(named(&differing(a, b)), ["from[0].namespaceSelector"]);
+        }
+    }
 }

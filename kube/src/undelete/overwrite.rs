@@ -107,10 +107,8 @@ impl Written {
     /// `None` if it has them all.
     pub(crate) fn reversal(&self, live: &Object) -> Option<String> {
         let now = content(live);
-        let lost = self
-            .changed
-            .iter()
-            .filter(|(field, value)| !differing(value, field.of(&now)).is_empty());
+        let lost =
+            self.changed.iter().filter(|(field, value)| field.differs(value, field.of(&now)));
         let lost = Vec::from_iter(lost.map(|(field, _)| field));
         if !lost.is_empty() {
             return Some(blame(&lost, live, &self.manager));

@@ -157,8 +157,10 @@ impl Search<'_> {
         let all = past.search(&listed(self.reader), Window::around(period), |_| true).await?;
         // Such a volume has most likely lost its disk, so `--lost-volumes` must ask for it.
         let is_meant = |trace: &Trace| {
-            let is_asked = self.selection.has_types() || trace.relations().destroyed_with.is_none();
-            is_asked && covers(trace.place.parts()) && self.matches(trace)
+            let is_lost = trace.is_gone && trace.relations().destroyed_with.is_some();
+            (!is_lost || self.selection.has_types())
+                && covers(trace.place.parts())
+                && self.matches(trace)
         };
         let roots = choice::between(&group(all.traces()), period, !named.is_empty(), is_meant);
         let (roots, unknown): (Vec<_>, Vec<_>) =

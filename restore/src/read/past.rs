@@ -11,7 +11,8 @@ mod versions;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 
-use holdfast_kube::deletions::{Breaks, Mark, Pause, Period, Timeline, Trace};
+use holdfast_kube::deletions::{Breaks, Mark, Pause, Period, Timeline, Trace, VOLUMES};
+use holdfast_kube::layout::CLAIMS;
 use holdfast_kube::state::Reader;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::log::Writes;
@@ -219,11 +220,12 @@ impl<'a> Past<'a> {
         let (history, newest) = (self.end().history, self.or_damage(newest.await));
         self.follow_writes(&mut traces, since_ms).await?;
 
-        // While a claim is terminating its disk can be saved, however long ago that began.
+        // While a claim or volume is terminating its disk can be saved, however long ago that began.
         let going = newest.iter().filter(|(_, version)| version.is_going);
         let going =
             going.map(|(key, last)| Trace::terminating(key, self.values.place(key), history, last));
-        let (claims, others): (Vec<_>, _) = going.partition(|trace| trace.volume().is_some());
+        let (claims, others): (Vec<_>, _) =
+            going.partition(|trace| [CLAIMS, VOLUMES].contains(&&*trace.place.folder));
         for (mut going, since_ms) in [(claims, 0), (others, since_ms)] {
             self.follow_writes(&mut going, since_ms).await?;
             traces.extend(going.into_iter().filter(|trace| {

@@ -28,8 +28,7 @@ pub struct Cover {
     pub lacking: u64,
     /// The key of the first of them.
     pub first_lacking: Vec<u8>,
-    /// A permanent key that it has and etcd has deleted since, and that the plan does not bring
-    /// back as it was.
+    /// A permanent key that it has and etcd has deleted since.
     pub deleted_since: Option<Vec<u8>>,
 }
 
@@ -59,7 +58,7 @@ impl Cover {
         for sides in join([&plan.wanted, &plan.live, &held]) {
             let [wanted, live, held] = sides?;
             let writes = plan.action(wanted.as_ref(), live.as_ref()).writes();
-            if live.is_none() && !is_same(wanted.as_ref(), held.as_ref()) {
+            if live.is_none() {
                 let permanent = held.as_ref().filter(|held| held.lease == 0);
                 let key = || permanent.map(|held| held.key.clone());
                 cover.deleted_since = cover.deleted_since.or_else(key);

@@ -238,6 +238,7 @@ async fn each_uninstall_of_a_release_has_its_own_command() {
     assert_eq!(deletions(&log.site).await, [&*first]);
     log.write([record("blog.v1", "uninstalled", "c")]).await;
     let second = "Helm release h/blog and 1 object: --helm-release blog -n h";
+    let first = first.replace("exists again", "created and deleted again since");
     assert_eq!(deletions(&log.site).await, [&first, second]);
 }
 

@@ -183,31 +183,42 @@ async fn a_disk_that_can_still_be_saved_is_listed_whenever_its_deletion_began() 
         fields["spec"] = json!({"volumeName": path.replace('/', "-")});
         object(&format!("persistentvolumeclaims/{path}"), "PersistentVolumeClaim", fields)
     };
-    for (namespace, name, policy) in [
+    let volume = |(namespace, name, policy): (&str, &str, &str), mut fields: Value| {
+        let claim = json!({"namespace": namespace, "name": name});
+        fields["spec"] = json!({"persistentVolumeReclaimPolicy": policy, "claimRef": claim});
+        object(&format!("persistentvolumes/{namespace}-{name}"), "PersistentVolume", fields)
+    };
+    let all = [
         ("a", "old", "Delete"),
         ("a", "kept", "Retain"),
         ("b", "waits", "Delete"),
         ("c", "safe", "Delete"),
-    ] {
-        let spec = json!({"persistentVolumeReclaimPolicy": policy, "claimRef": {"namespace": namespace, "name": name}});
-        let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"uid": name}, "spec": spec});
-        let volume =
-            put(&format!("/registry/persistentvolumes/{namespace}-{name}"), &volume.to_string(), 0);
-        timed.at(0, [volume, claim(&format!("{namespace}/{name}"), json!({}))]).await;
+    ];
+    for one @ (namespace, name, _) in all {
+        let claim = claim(&format!("{namespace}/{name}"), json!({}));
+        timed.at(0, [volume(one, json!({})), claim]).await;
     }
     timed.at(0, [object("namespaces/b", "Namespace", json!({})), config_map("c/held")]).await;
     timed.at(10, [claim("a/old", terminating())]).await;
     timed.at(20, [object("configmaps/c/held", "ConfigMap", terminating())]).await;
     timed.at(9000, [claim("a/kept", terminating())]).await;
     timed.at(9010, [object("namespaces/b", "Namespace", terminating())]).await;
+    timed.at(9020, [volume(("c", "safe", "Delete"), terminating())]).await;
 
     let since = jiff::Timestamp::from_millisecond(timed.start_ms + 8_000_000).unwrap();
     let listed = printed_json(&timed.log.site, &format!("kube deleted --since {since}")).await;
     let gist = |entry: &Value| {
         json!([entry["deleted"][0]["name"], entry["terminating"], entry["volumes_at_risk"]])
     };
-    let expected = json!([["old", true, ["a-old"]], ["kept", true, []], ["b", true, ["b-waits"]]]);
+    let expected = json!([
+        ["old", true, ["a-old"]],
+        ["kept", true, []],
+        ["b", true, ["b-waits"]],
+        ["c-safe", true, ["c-safe"]]
+    ]);
     assert_eq!(Value::from_iter(listed.as_array().unwrap().iter().map(gist)), expected);
+    let offer = own_words(listed[3]["command_for_all"].as_str().unwrap());
+    assert!(names(&timed.plan(offer).await).contains("c-safe"));
     let table = out(on_vault(&timed.log.site, "kube deleted").await);
     assert_has(
         &table,
@@ -219,13 +230,23 @@ async fn a_disk_that_can_still_be_saved_is_listed_whenever_its_deletion_began() 
 async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
     let mut timed = Timed::start().await;
     let lease = grant(&timed.log.client, 3600).await;
-    let keys =
-        ["/gate/routes/1", "/gate/routes/20", "/gate/tls/a", "/db/config", "-x\n", "/db/in-gap"];
+    let keys = [
+        "/gate/routes/1",
+        "/gate/routes/20",
+        "/gate/upstreams/1",
+        "/gate/tls/a",
+        "/db/config",
+        "-x\n",
+        "/db/in-gap",
+    ];
     timed.at(0, keys.map(|key| put(key, "", 0))).await;
     timed.at(0, [put("/db/leader", "a", lease), config_map("n/a")]).await;
     let first = timed.at(10, [delete("/gate/routes/1"), gone("configmaps/n/a")]).await;
     let config = timed.at(11, [delete("/db/config"), delete("/db/leader")]).await;
     timed.at(11, [delete("/gate/routes/20")]).await;
+    timed.at(11, [put("/gate/routes/3", "", 0)]).await;
+    let fresh = timed.at(12, [delete("/gate/routes/3")]).await;
+    timed.at(12, [delete("/gate/upstreams/1")]).await;
     let odd = timed.at(30, [delete("/gate/tls/a"), delete("-x\n")]).await;
     write(&timed.log.client, [delete("/db/in-gap")]).await;
     timed.log.make_gap().await;
@@ -245,6 +266,8 @@ async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
             first - 1
         ),
         format!("/db/config: holdfast revert /db/config --revision {}", config - 1),
+        format!("/gate/routes/3: holdfast revert /gate/routes/3 --revision {}", fresh - 1),
+        format!("/gate/upstreams/1: holdfast revert /gate/upstreams/1 --revision {fresh}"),
         format!("-x\\n: holdfast revert --revision {} -- $'-x\\x0a'", odd - 1),
         format!("/gate/tls/a: holdfast revert /gate/tls/a --revision {}", odd - 1),
         format!(
@@ -278,7 +301,8 @@ async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it(
         "create cm early; create cm late; create cm edited; create cm twice; delete cm early",
     );
     let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
-        "hostPath": {"path": "/none"}, "persistentVolumeReclaimPolicy": "Delete"});
+        "claimRef": {"namespace": "none", "name": "data"}, "hostPath": {"path": "/none"},
+        "persistentVolumeReclaimPolicy": "Delete"});
     cluster.create(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"}, "spec": spec}));
     let sets = cluster.until("get rs -o name", "web-").await;
     let since = now(&mut cluster).await;

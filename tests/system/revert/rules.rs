@@ -181,6 +181,28 @@ async fn only_what_was_named_and_confirmed_is_written() {
 }
 
 #[tokio::test]
+async fn the_end_of_a_lease_is_not_the_deletion_that_a_prefix_goes_back_to() {
+    let scene = Scene::start(Options::new(any_etcd())).await;
+    let (client, lease) = (&scene.client, grant(&scene.client, 3600).await);
+    write(client, [put("/s/member", "", lease), put("/s/config", "old", 0)]).await;
+    write(client, [delete("/s/member")]).await;
+    write(client, [put("/s/config", "new", 0), put("/s/member", "", lease)]).await;
+    let before = write(client, [delete("/s/config")]).await - 1;
+    write(client, [delete("/s/member")]).await;
+    scene.site.back_up().await;
+    let done = scene.revert("/s/ --prefix --before-delete").await;
+    done.has(0, &[&format!("--revision {before}")]);
+    assert_eq!(scene.keys("/s/").await[&b"/s/config"[..]].0, b"new");
+
+    // The same accident again, which the vault does not know yet.
+    let revision = write(client, [put("/s/", "", 0)]).await;
+    scene.site.back_up().await;
+    write(client, [delete("/s/config")]).await;
+    scene.revert("/s/ --prefix --before-delete").await.has(1, &["not know yet that /s/config"]);
+    scene.revert(&format!("/s/ --revision {revision}")).await.has(0, &["only the key /s/ itself"]);
+}
+
+#[tokio::test]
 async fn revert_waits_for_the_log_and_its_undo_needs_no_backup() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;

@@ -13,8 +13,8 @@ use crate::support::text;
 const MAX_COMPARED: [usize; 2] = [48, 400];
 
 pub(super) fn find(spans: &[Span]) -> Breaks {
-    let earliest = |history, since_ms, span: &Span| Mark {
-        served: Period { since_ms, until_ms: span.base.time_ms },
+    let earliest = |history, since_ms: i64, span: &Span| Mark {
+        served: Period { since_ms, until_ms: since_ms.max(span.base.time_ms) },
         ..Mark::new(history, span.base.compact_revision.max(1), Some(span.base.time_ms))
     };
     let Some(first) = spans.first() else { return Breaks::default() };

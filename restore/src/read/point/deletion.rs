@@ -24,8 +24,18 @@ impl Points<'_> {
     ///
     /// # Errors
     /// See [`PointError`].
-    #[holdfast_vault::boxed(?Send)]
     pub async fn before_delete(&self, keys: Keys) -> Result<Selected, PointError> {
+        self.before_delete_of(keys, true).await
+    }
+
+    /// The same, but a key that had a lease counts only if `counts_leased`.
+    #[holdfast_vault::boxed(?Send)]
+    pub async fn before_delete_of(
+        &self,
+        keys: Keys,
+        counts_leased: bool,
+    ) -> Result<Selected, PointError> {
+        let counts = |trace: &&Trace| counts_leased || !trace.is_routine();
         let is_prefix = matches!(keys, Keys::Prefix(_));
         let wanted = match keys {
             Keys::Exact(key) => Wanted::among([key]),
@@ -35,13 +45,15 @@ impl Points<'_> {
         let past = Past::new(self.chain, self, None);
         let window = Window { compares_states: false, ..past.newest_window() };
         let is_enough = |all: &Timeline| {
-            let (series, _) = choice::last_keys(all, is_prefix);
+            let (series, _) = choice::last_keys(all.with_undone().filter(counts), is_prefix);
             series.first().is_some_and(|first| all.covers(first.began, Pause::KEY_SERIES.ms))
         };
         let timeline = past.search(&wanted, window, is_enough).await?;
-        let (series, guess) = choice::last_keys(&timeline, is_prefix);
+        let (series, guess) = choice::last_keys(timeline.with_undone().filter(counts), is_prefix);
         let Some(last) = series.iter().max_by_key(|trace| trace.ended) else {
-            let obstacle = past.damage().into_iter().next();
+            let gaps = past.gap_warning(|one| one.lacks_writes);
+            let gaps = gaps.map(|text| format!("{text}; `holdfast deleted` looks into those"));
+            let obstacle = past.damage().into_iter().chain(gaps).next();
             return Err(match Origin::of(self.chain) {
                 Origin::Vault => PointError::NotDeleted(obstacle),
                 Origin::File => PointError::NotDeletedInFile(obstacle),
@@ -68,7 +80,7 @@ impl Points<'_> {
             |source| PointError::BeforeDeletion { what: what.clone(), source: Box::new(source) };
         let mut selected = selected.map_err(failed)?;
         selected.reason = format!("{what}; {}", selected.reason);
-        let mut warnings = warnings(&past, series, last.ended, is_prefix);
+        let mut warnings = warnings(&past, &series, last.ended, is_prefix);
         warnings.extend(guess.map(|([earlier, later], distance)| {
             let count =
                 if distance == Distance::ProbablyNear { "one deletion" } else { "two deletions" };
@@ -82,7 +94,7 @@ impl Points<'_> {
 }
 
 /// What may hide a later deletion than the write `last`, or an earlier beginning of a series.
-fn warnings(past: &Past<'_>, series: &[Trace], last: Mark, is_prefix: bool) -> Vec<String> {
+fn warnings(past: &Past<'_>, series: &[&Trace], last: Mark, is_prefix: bool) -> Vec<String> {
     let (began, first) = (series[0].began, past.breaks.first);
     let is_near =
         |state: Mark| is_prefix && Pause::KEY_SERIES.distance(state, began) != Distance::Far;
