@@ -12,7 +12,7 @@ mod plan;
 mod write;
 
 pub use cover::{Cover, Covered, newest_point, wait_for_log};
-pub use plan::{Action, Plan, Step};
+pub use plan::{Action, Extent, Plan, Step};
 pub use write::{Written, write};
 
 use holdfast_api::client::ClientError;

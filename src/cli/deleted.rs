@@ -92,6 +92,7 @@ fn print(
             false => printable(name).into_owned(),
         } + &remarks(deletion);
         let mut words = Vec::from_iter(is_prefix.then(|| "--prefix".to_owned()));
+        words.push("--only-missing".to_owned());
         words.extend(
             past.options_before(deletion.began()).into_iter().chain(arguments.backup.flags()),
         );
@@ -127,7 +128,7 @@ fn print(
 
 /// Splits an entry until one command returns each part: the state before the part must have the
 /// last value of each key. Keys of other folders are parted too, unless one write deleted them,
-/// since the command also takes back the edits below their common prefix.
+/// since the command returns all that is missing below their common prefix.
 fn split(deletion: Deletion<'_>) -> Vec<Deletion<'_>> {
     fn folder(key: &[u8]) -> &[u8] {
         &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)]

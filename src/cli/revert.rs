@@ -16,7 +16,7 @@ use anyhow::{anyhow, bail, ensure};
 use clap::{Arg, Args};
 use connection::Connection;
 use holdfast_restore::browse::{KeyRange, is_kubernetes};
-use holdfast_restore::revert::{self, Cover, Plan, RevertError};
+use holdfast_restore::revert::{self, Cover, Extent, Plan, RevertError};
 use holdfast_restore::select::Selected;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
@@ -52,6 +52,9 @@ pub(crate) struct RevertArguments {
     /// Also delete the keys that were made since
     #[arg(long)]
     prune: bool,
+    /// Only create the keys that are missing, and change none that exists
+    #[arg(long, conflicts_with = "prune")]
+    only_missing: bool,
     /// Show in the plan how the values change; they may hold passwords
     #[arg(short, long)]
     patch: bool,
@@ -118,6 +121,14 @@ pub(crate) fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode> {
 }
 
 impl RevertArguments {
+    fn extent(&self) -> Extent {
+        match (self.only_missing, self.prune) {
+            (true, _) => Extent::Missing,
+            (_, true) => Extent::All,
+            _ => Extent::Changed,
+        }
+    }
+
     /// Selects the wanted state. A mistake of a moment ago may not be in the vault yet.
     async fn select(
         &self,
@@ -173,7 +184,7 @@ impl<'a> Run<'a> {
         let revision = revision(vault, &selected);
         let progress = Progress::reading("Comparing", vault.store(), 0);
         let source = (vault.chain(), &selected);
-        let plan = Plan::make(source, &connection.client, range, arguments.prune).await?;
+        let plan = Plan::make(source, &connection.client, range, arguments.extent()).await?;
         let cover = Cover::find(vault.chain(), &plan).await?;
         drop(progress);
         let run = Run { arguments, connection, selected, revision, plan, cover };

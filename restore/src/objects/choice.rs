@@ -1,12 +1,13 @@
 //! The state from which an undelete takes its objects, and what must be said about it.
 
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
+use std::collections::{BTreeSet, HashMap};
 
 use holdfast_kube::State;
 use holdfast_kube::client::Client;
 use holdfast_kube::deletions::{
-    Distance, GoneIn, Mark, Moments, Pause, Period, Timeline, Trace, choice, group, is_inside,
-    recorded_release,
+    Distance, GoneIn, Mark, Moments, Pause, Period, Timeline, Trace, choice, group, is_container,
+    is_inside, recorded_release,
 };
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
@@ -29,6 +30,11 @@ const START_BEFORE: &str =
     "the backup may begin shortly before this. What went earlier is not in this plan";
 const GAP_AFTER: &str = "a gap in the log follows this state. An object that was deleted in the \
     gap may have had later contents";
+const CREATED_AGAIN: &str =
+    "had been deleted and created again before; this plan has only what it had since then";
+const DELETED_AGAIN: &str = "was deleted again later; this plan has it as it was the first time";
+/// The most objects that are named for these.
+const MAX_NAMED: usize = 10;
 const REPLACED: &str = "this state is from before the cluster's history was replaced";
 
 /// Where an undelete begins.
@@ -141,6 +147,7 @@ impl Search<'_> {
         if let Some(absent) = moments.roots.iter().find(|place| state.get(place).is_none()) {
             return Err(SearchError::Unknown(title(absent)));
         }
+        self.warn_of_other_lives(&deletions, &timeline);
         self.warn_of(&deletions, &states, earliest);
         self.warn_if(moments.is_guessed, GUESSED);
         // A snapshot does not tell when its earlier revisions were written.
@@ -181,6 +188,23 @@ impl Search<'_> {
         };
         let moments = moments(&timeline);
         Ok((timeline, moments))
+    }
+
+    /// Only the operator knows which life of an object is the wanted one. A namespace or definition
+    /// may be a nearly empty successor, and a first life may have been replaced on purpose.
+    pub(super) fn warn_of_other_lives(&self, chosen: &[Trace], all: &Timeline) {
+        let chosen = HashMap::<_, _>::from_iter(chosen.iter().map(|own| (&own.key, own.began)));
+        let others = all.traces().filter_map(|trace| {
+            let text = match trace.began.cmp(chosen.get(&trace.key)?) {
+                Ordering::Less if is_container(&trace.place.folder) => CREATED_AGAIN,
+                Ordering::Greater => DELETED_AGAIN,
+                _ => return None,
+            };
+            Some(format!("{} {text}; `holdfast kube deleted` lists both", title(&trace.place)))
+        });
+        let others = Vec::from_iter(BTreeSet::from_iter(others));
+        others.iter().take(MAX_NAMED).for_each(|text| self.warn_if(true, text));
+        self.warn_if(others.len() > MAX_NAMED, "more objects were deleted twice");
     }
 
     /// Warns of what the backup may not know about these deletions and states.

@@ -27,8 +27,6 @@ use crate::support::text;
 const LISTED: &str = "`holdfast kube deleted` lists what was deleted";
 const APART: &str = "were deleted at different times; undelete them one after the other, or give \
     the time of both with --since";
-const CREATED_AGAIN: &str = "had been deleted and created again before; this plan has only what it \
-    had since then. `holdfast kube deleted` lists both deletions";
 const NEWEST: &str = "the newest state: the backup has no deletion of it since its creation";
 
 /// Why a search has no result.
@@ -216,10 +214,7 @@ impl Search<'_> {
             let names = format!("{} and {}", title(&earlier[0].place), title(&gone[0].place));
             return refuse(format!("{names} {APART}"));
         }
-        for own in gone.iter().filter(|trace| is_container(&trace.place.folder)) {
-            let is_again = all.traces().any(|one| one.key == own.key && one.began < own.began);
-            self.warn_if(is_again, &format!("{} {CREATED_AGAIN}", title(&own.place)));
-        }
+        self.warn_of_other_lives(gone, &all);
         past.gaps_after(gone.first()).iter().for_each(|text| self.warn_if(true, text));
         let present = Vec::from_iter(places.iter().filter(|place| !has(gone, place)).cloned());
         let base = if present.is_empty() { None } else { Some(past.points.newest().await?) };

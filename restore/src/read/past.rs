@@ -220,7 +220,7 @@ impl<'a> Past<'a> {
         let (history, newest) = (self.end().history, self.or_damage(newest.await));
         self.follow_writes(&mut traces, since_ms).await?;
 
-        // While a claim or volume is terminating its disk can be saved, however long ago that began.
+        // The disk of a terminating claim or volume can be saved, however long ago that began.
         let going = newest.iter().filter(|(_, version)| version.is_going);
         let going =
             going.map(|(key, last)| Trace::terminating(key, self.values.place(key), history, last));

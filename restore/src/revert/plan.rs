@@ -27,6 +27,8 @@ pub enum Action {
     Delete,
     /// It was made since, and stays.
     Keep,
+    /// It has another value, and stays because only missing keys are wanted.
+    Exists,
     /// It is skipped, because its lease has ended.
     LeaseEnded,
     /// It is skipped, because a client holds it with another lease than it had.
@@ -42,6 +44,17 @@ impl Action {
     pub fn writes(self) -> bool {
         matches!(self, Action::Create | Action::Update | Action::Delete)
     }
+}
+
+/// Which keys a revert changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// Those that are missing.
+    Missing,
+    /// Also those that have another value.
+    Changed,
+    /// It also deletes those that were made since.
+    All,
 }
 
 /// A key in a plan. It exists on at least one side.
@@ -78,7 +91,7 @@ pub struct Plan {
     /// The keys that get a lease which they do not have now.
     pub newly_leased: u64,
     counts: BTreeMap<Action, u64>,
-    prunes: bool,
+    extent: Extent,
     pub(super) wanted: Arc<KeyTable>,
     pub(super) live: KeyTable,
     /// Those leases of the wanted keys that still live.
@@ -95,11 +108,12 @@ fn decide(
     wanted: Option<&KeyEntry>,
     live: Option<&KeyEntry>,
     lease_lives: bool,
-    prunes: bool,
+    extent: Extent,
 ) -> Action {
     match (wanted.map(|entry| entry.lease), live.map(|entry| entry.lease)) {
         _ if is_same(wanted, live) => Action::Unchanged,
-        (None, _) if !prunes => Action::Keep,
+        (None, _) if extent != Extent::All => Action::Keep,
+        (_, Some(_)) if extent == Extent::Missing => Action::Exists,
         (None, Some(0)) => Action::Delete,
         (None, _) => Action::Leased,
         (Some(0), Some(held)) if held != 0 => Action::Blocked,
@@ -111,8 +125,7 @@ fn decide(
 }
 
 impl Plan {
-    /// Compares a range of a state of the vault with etcd. Keys that were made since are deleted
-    /// only if it `prunes`.
+    /// Compares a range of a state of the vault with etcd.
     ///
     /// # Errors
     /// See [`RevertError`].
@@ -121,10 +134,10 @@ impl Plan {
         (chain, selected): (&Chain, &Selected),
         client: &Client,
         range: KeyRange,
-        prunes: bool,
+        extent: Extent,
     ) -> Result<Plan, RevertError> {
         let wanted = KeyTable::read(chain, selected, &range).await?;
-        Plan::compare(Arc::new(wanted), client, range, prunes).await
+        Plan::compare(Arc::new(wanted), client, range, extent).await
     }
 
     /// The plan for the same wanted state and etcd's present one.
@@ -132,7 +145,7 @@ impl Plan {
     /// # Errors
     /// See [`RevertError`].
     pub async fn again(&self, client: &Client) -> Result<Plan, RevertError> {
-        Plan::compare(Arc::clone(&self.wanted), client, self.range.clone(), self.prunes).await
+        Plan::compare(Arc::clone(&self.wanted), client, self.range.clone(), self.extent).await
     }
 
     #[holdfast_vault::boxed(?Send)]
@@ -140,7 +153,7 @@ impl Plan {
         wanted: Arc<KeyTable>,
         client: &Client,
         range: KeyRange,
-        prunes: bool,
+        extent: Extent,
     ) -> Result<Plan, RevertError> {
         let (live, etcd_revision) = live::read(client, &range).await?;
         let mut asked = HashSet::new();
@@ -159,7 +172,7 @@ impl Plan {
         }
         let leases = live::living_leases(client, asked).await?;
         let (mut counts, mut write_bytes, mut newly_leased) = (BTreeMap::new(), 0, 0);
-        for step in steps([&wanted, &live], &leases, prunes) {
+        for step in steps([&wanted, &live], &leases, extent) {
             let step = step?;
             *counts.entry(step.action).or_default() += 1;
             if step.action.writes() {
@@ -174,7 +187,7 @@ impl Plan {
             write_bytes,
             newly_leased,
             counts,
-            prunes,
+            extent,
             wanted,
             live,
             leases,
@@ -183,11 +196,11 @@ impl Plan {
 
     /// All keys, in etcd's order.
     pub fn steps(&self) -> impl Iterator<Item = Result<Step, BrowseError>> {
-        steps([&self.wanted, &self.live], &self.leases, self.prunes)
+        steps([&self.wanted, &self.live], &self.leases, self.extent)
     }
 
     pub(super) fn action(&self, wanted: Option<&KeyEntry>, live: Option<&KeyEntry>) -> Action {
-        decide(wanted, live, lives(wanted, &self.leases), self.prunes)
+        decide(wanted, live, lives(wanted, &self.leases), self.extent)
     }
 
     /// The number of keys with this action.
@@ -215,11 +228,12 @@ impl Plan {
         self.counts.is_empty()
     }
 
-    /// Whether etcd has the wanted state. Keys that are left to their leases are no part of it,
-    /// unless there are no others.
+    /// Whether etcd has the wanted state. Keys that are left as they are on purpose are no part
+    /// of it, unless there are no others.
     pub fn is_reached(&self) -> bool {
         self.writes() + self.count(Action::Blocked) == 0
-            && (self.skipped() == 0 || self.count(Action::Unchanged) > 0)
+            && (self.skipped() + self.count(Action::Exists) == 0
+                || self.count(Action::Unchanged) > 0)
     }
 }
 
@@ -230,11 +244,11 @@ fn lives(wanted: Option<&KeyEntry>, leases: &HashSet<i64>) -> bool {
 fn steps(
     tables: [&KeyTable; 2],
     leases: &HashSet<i64>,
-    prunes: bool,
+    extent: Extent,
 ) -> impl Iterator<Item = Result<Step, BrowseError>> {
     join(tables).map(move |sides| {
         let [wanted, live] = sides?;
-        let action = decide(wanted.as_ref(), live.as_ref(), lives(wanted.as_ref(), leases), prunes);
+        let action = decide(wanted.as_ref(), live.as_ref(), lives(wanted.as_ref(), leases), extent);
         Ok(Step { action, wanted, live })
     })
 }

@@ -4,7 +4,7 @@
 use super::Run;
 use super::report::Report;
 use holdfast_restore::plan::shell_line;
-use holdfast_restore::revert::{Action, Cover};
+use holdfast_restore::revert::{Action, Cover, Extent};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use std::fmt::Write as _;
@@ -14,7 +14,7 @@ impl Run<'_> {
     pub(super) fn print_commands(&self, vault: &Vault, cover: &Cover, report: &mut Report) {
         let is_earlier = self.selected.is_from_earlier_history(vault.chain());
         let history = is_earlier.then_some(self.selected.number);
-        let resume = self.command(self.revision, history, self.arguments.prune);
+        let resume = self.command(self.revision, history, self.arguments.extent());
         self.say(format_args!("\nTo resume after an interruption:\n  {resume}"));
         report.resume = Some(resume);
         if self.arguments.etcd.has_typed_password() {
@@ -24,7 +24,9 @@ impl Run<'_> {
             return self.say("No command undoes this, because the vault lacks this state of etcd.");
         }
         let revision = if cover.is_exact { cover.revision } else { self.plan.etcd_revision };
-        let undo = self.command(revision, None, self.plan.count(Action::Create) > 0);
+        let extent =
+            if self.plan.count(Action::Create) > 0 { Extent::All } else { Extent::Changed };
+        let undo = self.command(revision, None, extent);
         self.say(format_args!("To undo, once the log or `holdfast backup` has stored the result:"));
         self.say(format_args!("  {undo}"));
         report.undo = Some(undo);
@@ -43,14 +45,15 @@ impl Run<'_> {
         }
     }
 
-    fn command(&self, revision: i64, history: Option<u64>, prunes: bool) -> String {
+    fn command(&self, revision: i64, history: Option<u64>, extent: Extent) -> String {
         let (arguments, key) = (self.arguments, &self.plan.range.key);
         let mut flags = Vec::from_iter(arguments.prefix.then(|| "--prefix".to_owned()));
         flags.extend(super::super::given_flags([
             ("--revision", Some(revision.to_string())),
             ("--snapshot", history.map(|number| number.to_string())),
         ]));
-        flags.extend(prunes.then(|| "--prune".to_owned()));
+        flags.extend((extent == Extent::All).then(|| "--prune".to_owned()));
+        flags.extend((extent == Extent::Missing).then(|| "--only-missing".to_owned()));
         flags.extend(arguments.other_cluster.then(|| "--other-cluster".to_owned()));
         flags.extend(arguments.vault.flags().into_iter().chain(arguments.etcd.flags()));
         command_line(key, &flags)

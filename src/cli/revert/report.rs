@@ -16,11 +16,12 @@ use std::io::Write;
 const MAX_LISTED: u64 = 20;
 
 /// Each action with its sign, its words in the summary, and the remark on a key.
-const ACTIONS: [(Action, char, &str, &str); 8] = [
+const ACTIONS: [(Action, char, &str, &str); 9] = [
     (Action::Create, '+', "to create", ""),
     (Action::Update, '~', "to update", ""),
     (Action::Delete, '-', "to delete", ""),
     (Action::Keep, ' ', "made since and kept (--prune deletes them)", "  (made since: kept)"),
+    (Action::Exists, '!', "left with another value", "  (skipped: it exists with another value)"),
     (Action::LeaseEnded, '!', "skipped for an ended lease", "  (skipped: its lease has ended)"),
     (Action::Leased, '!', "skipped for a new lease", "  (skipped: a client holds it with a lease)"),
     (Action::Blocked, '!', "blocked by a lease", "  (blocked: a client holds it with a lease)"),
@@ -97,15 +98,23 @@ impl Run<'_> {
         let (blocked, skipped) = (after.count(Action::Blocked), after.skipped());
         let (differing, revision) = (after.writes() + blocked, self.revision);
         (report.differing, report.is_reached) = (Some(differing), after.is_reached());
+        let existing = after.count(Action::Exists);
         if after.is_reached() {
             let mut text = format!("etcd has the state of revision {revision}");
-            let exceptions = [(skipped, "with a lease"), (after.count(Action::Keep), "made since")];
+            let exceptions = [
+                (skipped, "with a lease"),
+                (existing, "with another value"),
+                (after.count(Action::Keep), "made since"),
+            ];
             let exceptions = exceptions.iter().filter(|(count, _)| *count > 0);
-            for ((count, what), joint) in exceptions.zip([", except for", " and"]) {
+            for ((count, what), joint) in exceptions.zip([", except for", " and", " and"]) {
                 text = format!("{text}{joint} {} {what}", text::count(*count, "key"));
             }
             self.say(text + ".");
             return Ok(());
+        }
+        if differing == 0 && existing > 0 {
+            bail!("no key is as in revision {revision}: --only-missing changes no key that exists");
         }
         if differing == 0 {
             bail!(

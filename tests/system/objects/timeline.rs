@@ -257,6 +257,7 @@ async fn plain_keys_are_listed_by_what_they_share_and_expiries_are_left_out() {
             .as_str()
             .unwrap()
             .replace(&format!(" {}", site.on_vault(&[]).join(" ")), "");
+        let command = command.split_once(" --only-missing").map(|(a, b)| a.to_owned() + b).unwrap();
         format!("{}: {command}", entry["summary"].as_str().unwrap())
     };
     let listed = printed_json(site, "deleted").await;
@@ -322,7 +323,14 @@ async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it(
     let absent = failure(&cluster.undelete(&format!("cm/early {period}")).await);
     assert_has(&absent, &["no deletion of configmap default/early in that time"]);
     let report = out(cluster.undelete(&format!("{period} --wait 1s")).await);
-    assert_has(&report, &["lacks 3 other objects", "such as configmap default/early"]);
+    assert_has(
+        &report,
+        &[
+            "lacks 3 other objects",
+            "configmap default/twice was deleted again",
+            "such as configmap default/early",
+        ],
+    );
     assert_eq!(cluster.kubectl("get cm -A -o jsonpath={..v}"), "edited first inside");
     assert_eq!(cluster.kubectl("get rs -o name"), sets);
     assert_eq!(cluster.kubectl("get cm/early cm/late pv/disk --ignore-not-found"), "");

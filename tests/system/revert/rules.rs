@@ -203,6 +203,24 @@ async fn the_end_of_a_lease_is_not_the_deletion_that_a_prefix_goes_back_to() {
 }
 
 #[tokio::test]
+async fn the_command_that_deleted_prints_replaces_no_key_that_exists_again() {
+    let scene = Scene::start(Options::new(any_etcd())).await;
+    let client = &scene.client;
+    write(client, [put("/pg/config", "old", 0), put("/pg/initialize", "old", 0)]).await;
+    write(client, [delete_all("/pg/", "/pg0")]).await;
+    write(client, [put("/pg/initialize", "new", 0)]).await;
+    scene.site.back_up().await;
+    let listed = scene.run("holdfast deleted").await.has(0, &["2 keys that begin with /pg/"]);
+    let done = scene.confirmed(listed.out.lines().last().unwrap()).await;
+    let done = done.has(0, &["except for 1 key with another value"]);
+    scene.confirmed(done.resume()).await.has(0, &["1 unchanged"]);
+    let values = scene.keys("/pg/").await.into_values().map(|(value, _)| value);
+    assert_eq!(Vec::from_iter(values), [b"old", b"new"]);
+    let line = "/pg/initialize --before-delete --only-missing";
+    scene.revert(line).await.has(1, &["changes no key that exists"]);
+}
+
+#[tokio::test]
 async fn revert_waits_for_the_log_and_its_undo_needs_no_backup() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
