@@ -25,10 +25,11 @@ mod watch;
 
 pub use group::{Deletion, Root, group};
 pub use kinds::{
-    REPLACED, VOLUMES, is_container, is_going, is_inside, is_short_lived, recorded_release,
-    recorded_version,
+    REPLACED, is_container, is_going, is_inside, is_short_lived, recorded_release, recorded_version,
 };
-pub(crate) use kinds::{is_finished_pod, is_release_record, is_scaled_down_pod, release_of};
+pub(crate) use kinds::{
+    destroyed_with, is_finished_pod, is_release_record, is_scaled_down_pod, release_of,
+};
 pub use losses::Holders;
 pub use mark::{Distance, Mark, Pause, Period};
 pub use moments::Moments;

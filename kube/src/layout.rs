@@ -14,6 +14,8 @@ const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
 pub const NAMESPACES: &str = "namespaces";
 /// The folder of PersistentVolumeClaims.
 pub const CLAIMS: &str = "persistentvolumeclaims";
+/// The folder of PersistentVolumes.
+pub const VOLUMES: &str = "persistentvolumes";
 /// The folder of Services.
 pub const SERVICES: &str = "services/specs";
 /// The folder of ServiceAccounts.

@@ -234,6 +234,9 @@ impl<'a> Run<'a> {
     async fn finish(&self, vault: &mut Vault, report: &mut Report) -> anyhow::Result<()> {
         let (arguments, client) = (self.arguments, &self.connection.client);
         if self.plan.writes() == 0 {
+            if !arguments.which.is_numbered() && !arguments.which.is_by_deletion() {
+                self.say("Printed times are rounded up, so choose one before the change's own.");
+            }
             return self.judge(&self.plan, report);
         }
         let cover = self.cover(vault).await?;

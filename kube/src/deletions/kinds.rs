@@ -5,8 +5,6 @@ use serde_json::Value;
 use crate::Object;
 use crate::layout::{ACCOUNTS, CLAIMS, DEFINITIONS, NAMESPACES, Place, SERVICES};
 
-/// The folder of PersistentVolumes.
-pub const VOLUMES: &str = "persistentvolumes";
 /// How the names of Helm's records begin.
 const RECORD: &str = "sh.helm.release.v1.";
 /// Folders whose objects come and go by themselves.
@@ -121,7 +119,7 @@ pub(super) fn is_uninstalled(object: &Object) -> bool {
 }
 
 /// The claim with whose deletion Kubernetes destroys the disk of this volume.
-pub(super) fn destroyed_with(volume: &Object) -> Option<Place> {
+pub(crate) fn destroyed_with(volume: &Object) -> Option<Place> {
     let claim = |field: &str| volume.text(&format!("/spec/claimRef/{field}"));
     let policy = volume.text("/spec/persistentVolumeReclaimPolicy");
     let is_destroyed = ["Delete", "Recycle"].contains(&policy) && !claim("name").is_empty();

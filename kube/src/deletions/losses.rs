@@ -87,8 +87,8 @@ impl<'a> Holders<'a> {
     }
 
     /// What they have lost since their own last deletion, newest first: the objects that are still
-    /// gone, and the claims that had a volume.
-    pub fn losses<'t>(&self, deletions: &[Deletion<'t>]) -> Vec<&'t Trace> {
+    /// gone, and the claims that had a volume. `with_own` adds what that deletion took.
+    pub fn losses<'t>(&self, deletions: &[Deletion<'t>], with_own: bool) -> Vec<&'t Trace> {
         let (mut holders, mut losses) = (Vec::from_iter(&self.0), Vec::new());
         let may_lack = |trace: &&Trace| {
             !trace.is_back() && !trace.relations().had_finished || trace.volume().is_some()
@@ -99,7 +99,9 @@ impl<'a> Holders<'a> {
                 let is_lost = |trace: &&Trace| {
                     // An owner that is back makes its own objects anew.
                     !(is_back && (trace.is_routine() || root.trace.is_uninstall))
-                        && holders.iter().any(|own| own.had(trace) && !own.ends_with(root.trace))
+                        && holders
+                            .iter()
+                            .any(|own| own.had(trace) && (with_own || !own.ends_with(root.trace)))
                 };
                 losses.extend(root.traces().filter(may_lack).filter(is_lost));
             }

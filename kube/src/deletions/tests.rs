@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::Object;
-use crate::layout::{CLAIMS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, NAMESPACES, Place, VOLUMES};
 
 const START_MS: i64 = 1_000_000_000;
 

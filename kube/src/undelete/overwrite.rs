@@ -156,8 +156,9 @@ fn blame(lost: &[&Field], live: &Object, own: &str) -> String {
 /// Why an object that exists keeps its content.
 pub(crate) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<Untouched> {
     let policy = old.text("/spec/persistentVolumeClaimRetentionPolicy/whenScaled");
-    let replicas =
-        |it: &Object| (it.json["spec"]["replicas"].as_i64(), it.json["spec"]["ordinals"].clone());
+    let replicas = |set: &Object| set.json["spec"]["replicas"].as_i64();
+    let loses_pods = replicas(old) < replicas(live)
+        || old.json["spec"]["ordinals"] != live.json["spec"]["ordinals"];
     let is_headless = |it: &Object| it.text("/spec/clusterIP") == "None";
     match old.built_in_kind() {
         "PersistentVolume" | "PersistentVolumeClaim" => {
@@ -166,7 +167,7 @@ pub(crate) fn reason_not_to_overwrite(old: &Object, live: &Object) -> Option<Unt
         "" if snapshots::is_snapshot_or_content(old) => {
             Some(Untouched::Exempt("snapshots of volumes are never overwritten"))
         }
-        "StatefulSet" if policy == "Delete" && replicas(old) != replicas(live) => {
+        "StatefulSet" if policy == "Delete" && loses_pods => {
             Some(Untouched::Refused("its old number of replicas could have PVCs deleted"))
         }
         "Pod" | "Job" => Some(Untouched::Exempt("pods and Jobs cannot be changed")),

@@ -209,6 +209,7 @@ impl<'a> Plan<'a> {
         plan.skip_single_runs();
         plan.leave_scaling_to_controllers();
         plan.check_containers().await;
+        plan.check_destroyed_volumes();
         plan.bind_claims().await?;
         plan.bind_snapshots().await;
         plan.check_earlier_volumes().await;

@@ -13,11 +13,11 @@ use super::execute::{Setback, repeated};
 use super::plan::Plan;
 use super::report::Outcome;
 use super::snapshots::{self, CONTENTS, SNAPSHOTS};
-use super::volumes::{VOLUMES, volume_of};
+use super::volumes::volume_of;
 use super::{AT_ONCE, workloads};
 use crate::Object;
 use crate::client::Method;
-use crate::layout::{CLAIMS, NAMESPACES, Place};
+use crate::layout::{CLAIMS, NAMESPACES, Place, VOLUMES};
 use crate::print::title;
 
 /// A PersistentVolume or VolumeSnapshotContent whose data Kubernetes is about to destroy.

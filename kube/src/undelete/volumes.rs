@@ -12,10 +12,12 @@ use super::cluster::get_at;
 use super::plan::{Action, Plan};
 use super::rules::remove;
 use crate::Object;
-use crate::layout::{CLAIMS, Place};
+use crate::deletions::destroyed_with;
+use crate::layout::{CLAIMS, Place, VOLUMES};
 use crate::print::title;
 
-pub(super) const VOLUMES: &str = "persistentvolumes";
+const DESTROYED: &str = "its reclaim policy has probably destroyed its disk. If the disk still \
+    exists, give --lost-volumes recreate; otherwise exclude it";
 const EMPTY: &str = "--lost-volumes empty asks for another one";
 
 /// What happens to a claim.
@@ -60,6 +62,10 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
         (Some(volume), _) if volume.is_terminating() => Binding::Undecided(format!(
             "its volume {name} is being deleted. Once that is gone, give --lost-volumes recreate if its disk was retained; {EMPTY}"
         )),
+        (Some(volume), _) if is_reserved_for(volume, old) => Binding::Undecided(format!(
+            "its volume {name} is reserved for a later PVC of this name; undelete that one, which \
+             `holdfast kube deleted` lists"
+        )),
         (Some(_), _) => {
             Binding::Undecided(format!("its volume {name} has gone to another PVC; {EMPTY}"))
         }
@@ -67,6 +73,23 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
 }
 
 impl Plan<'_> {
+    /// A volume that has gone after its claim under the policy Delete has most likely lost its
+    /// disk. Created again, it would let that claim count as restored.
+    pub(super) fn check_destroyed_volumes(&mut self) {
+        for at in 0..self.steps.len() {
+            let old = self.missing(at, VOLUMES).filter(|_| self.steps[at].live.is_none());
+            if old.as_ref().and_then(destroyed_with).is_none() {
+                continue;
+            }
+            self.steps[at].action = match self.options.lost_volumes {
+                Some(LostVolumes::Recreate) => continue,
+                Some(LostVolumes::Empty) => Action::Skip("its disk was probably destroyed"),
+                None => Action::Blocked(DESTROYED.to_owned()),
+            };
+            self.steps[at].notes.clear();
+        }
+    }
+
     /// A claim may itself be the empty successor of the one that the operator wants. The volume
     /// of that one tells so, since it is still reserved for it.
     pub(super) async fn check_earlier_volumes(&mut self) {

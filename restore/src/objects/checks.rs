@@ -6,7 +6,7 @@ use holdfast_kube::client::Client;
 use holdfast_kube::deletions::{Holders, Period, group, is_short_lived};
 use holdfast_kube::layout::Place;
 use holdfast_kube::print::title;
-use holdfast_kube::undelete::{Options, Plan};
+use holdfast_kube::undelete::{Action, Options, Plan};
 
 use super::choice::Choice;
 use super::search::{Search, SearchError, When, owned};
@@ -26,25 +26,31 @@ impl Search<'_> {
         let named =
             if is_named && matches!(self.when, When::Last) { &choice.roots[..] } else { &[] };
         let holders = Holders::new(plan, named, &choice.state);
-        if matches!(self.when, When::Moment(_)) || holders.places().next().is_none() {
-            return Ok(None);
-        }
-        let window = match holders.has_existing() {
-            true => self.past.newest_window(),
-            false => Window { period: Period::ALWAYS, compares_states: false },
+        let mut losses = match self.when {
+            When::Moment(_) => return Ok(None),
+            // A namespace returns from its first deletion, without what only a later one took.
+            When::Between(period) => choice.parts_in(period, plan),
+            _ => Vec::new(),
         };
-        let all = self
-            .past
-            .search(&self.related(holders.places()), window, |all| holders.all_end_in(all))
-            .await?;
-        if holders.has_existing() && !holders.all_end_in(&all) {
-            self.doubt(self.past.beginning(0).as_slice());
+        if holders.places().next().is_some() {
+            let window = match holders.has_existing() {
+                true => self.past.newest_window(),
+                false => Window { period: Period::ALWAYS, compares_states: false },
+            };
+            let wanted = self.related(holders.places());
+            let all = self.past.search(&wanted, window, |all| holders.all_end_in(all)).await?;
+            if holders.has_existing() && !holders.all_end_in(&all) {
+                self.doubt(self.past.beginning(0).as_slice());
+            }
+            // If nothing is gone, the plan of their own deletion shows what that took.
+            let with_own = !choice.deletions.is_empty();
+            losses.extend(owned(holders.losses(&group(all.traces()), with_own)));
         }
-        let planned = plan.steps.iter().filter(|step| step.action.writes());
+        let is_left = |action: &Action| matches!(action, Action::Keep(_) | Action::Skip(_));
+        let planned = plan.steps.iter().filter(|step| !is_left(&step.action));
         let planned = BTreeSet::from_iter(planned.map(|step| &step.place));
-        let mut losses = holders.losses(&group(all.traces()));
         losses.retain(|trace| !planned.contains(&trace.place));
-        Ok(choice.loss(owned(losses), client).await)
+        Ok(choice.loss(losses, client).await)
     }
 
     /// Refuses a series if the cluster has lost matching objects since the backup's last state.

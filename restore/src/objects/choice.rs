@@ -63,12 +63,25 @@ pub fn period_options(marks: impl IntoIterator<Item = Mark>) -> Vec<String> {
 }
 
 impl Choice {
+    fn unplanned(&self, plan: &Plan<'_>) -> Vec<&Trace> {
+        let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
+        self.nearby.iter().filter(|trace| !planned.contains(&trace.place)).collect()
+    }
+
+    fn holds(&self, trace: &Trace) -> bool {
+        self.deletions.iter().any(|own| own.holds(trace))
+    }
+
+    /// What was deleted from its namespaces, definitions and releases in a period, and is left out.
+    pub(super) fn parts_in(&self, period: Period, plan: &Plan<'_>) -> Vec<Trace> {
+        let is_part = |trace: &&Trace| period.overlaps(trace.began.served) && self.holds(trace);
+        self.unplanned(plan).into_iter().filter(is_part).cloned().collect()
+    }
+
     /// Says what else went around the same time and is not in a plan, and gives the options that
     /// return all of it.
     pub fn nearby(&self, plan: &Plan<'_>) -> Option<(String, Vec<String>)> {
-        let planned = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.place));
-        let others = self.nearby.iter().filter(|trace| !planned.contains(&trace.place));
-        let is_part = |trace: &&Trace| self.deletions.iter().any(|own| own.holds(trace));
+        let (others, is_part) = (self.unplanned(plan).into_iter(), |own: &&Trace| self.holds(own));
         let example = others.clone().find(is_part).or(others.clone().next())?;
         let parts = match others.clone().filter(is_part).count() {
             0 => String::new(),
@@ -157,12 +170,19 @@ impl Search<'_> {
             1 => format!("give --deletion {} instead of the names", first.revision),
             _ => format!("add {}", period_options(moments.marks()).join(" ")),
         };
-        let nearby = choice::nearby(&group(timeline.traces()), earliest, last);
+        let is_asked =
+            |own: &&Trace| self.period().is_some_and(|time| time.overlaps(own.began.served));
+        let latest = timeline.traces().rfind(is_asked).map_or(last, |trace| trace.began);
+        let nearby = choice::nearby(&group(timeline.traces()), earliest, latest);
         let (nearby, undone) = (nearby.into_iter().cloned().collect(), Vec::new());
         let time = text::time(state.time_ms);
         let reason = format!("({limit}{time}), {}", reason(&deletions, &moments));
         let roots = moments.roots.into_iter().collect();
         Ok(Choice { state, roots, reason, advice, deletions, undone, nearby })
+    }
+
+    fn period(&self) -> Option<Period> {
+        if let When::Between(period) = self.when { Some(period) } else { None }
     }
 
     /// All that was deleted around the time from one write to another, and what it means for these.
@@ -172,8 +192,7 @@ impl Search<'_> {
         [first, last]: [Mark; 2],
         known: Option<Timeline>,
     ) -> Result<(Timeline, Moments), SearchError> {
-        let period = if let When::Between(period) = self.when { Some(period) } else { None };
-        let moments = |all: &Timeline| Moments::new(chosen, &group(all.traces()), period);
+        let moments = |all: &Timeline| Moments::new(chosen, &group(all.traces()), self.period());
         let is_enough = |all: &Timeline| {
             all.covers(*moments(all).marks().first().unwrap_or(&first), Pause::NEARBY.ms)
         };

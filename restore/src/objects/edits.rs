@@ -32,7 +32,10 @@ pub enum EditError {
     #[error("{0}; use a newer Holdfast")]
     Unknown(Unknown),
     /// The object is as it was created.
-    #[error("it was not edited since it was created, except by controllers")]
+    #[error(
+        "it was not edited since it was created, except by controllers; if it has replaced another \
+         object, choose that one with --time or --revision"
+    )]
     Unedited,
     /// The history begins after the last edit.
     #[error("the backup has no edit of it; choose an earlier version with --time or --revision")]

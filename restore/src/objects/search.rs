@@ -153,13 +153,7 @@ impl Search<'_> {
         let named = Vec::from_iter(targets.iter().filter_map(Target::place));
         let (covers, past) = (self.covers(targets), &self.past);
         let all = past.search(&listed(self.reader), Window::around(period), |_| true).await?;
-        // Such a volume has most likely lost its disk, so `--lost-volumes` must ask for it.
-        let is_meant = |trace: &Trace| {
-            let is_lost = trace.is_gone && trace.relations().destroyed_with.is_some();
-            (!is_lost || self.selection.has_types())
-                && covers(trace.place.parts())
-                && self.matches(trace)
-        };
+        let is_meant = |trace: &Trace| covers(trace.place.parts()) && self.matches(trace);
         let roots = choice::between(&group(all.traces()), period, !named.is_empty(), is_meant);
         let (roots, unknown): (Vec<_>, Vec<_>) =
             roots.into_iter().partition(|root| root.has_whole_version());
@@ -180,8 +174,7 @@ impl Search<'_> {
         self.before(owned(roots), None, Some(all)).await
     }
 
-    /// The last deletion of each named object. One that exists is taken from the newest state,
-    /// unless it was deleted along with the others.
+    /// The last deletion of each named object. One that exists is taken from the newest state.
     async fn named(&self, targets: &[Target]) -> Result<Choice, SearchError> {
         let (past, layout) = (&self.past, &self.reader.layout);
         let places = BTreeSet::from_iter(targets.iter().filter_map(Target::place));
@@ -204,8 +197,8 @@ impl Search<'_> {
             return Err(SearchError::Unknown(title(place)));
         }
         check_finished(&last)?;
-        let mut series = Pause::SERIES.split(&last, |trace| (trace.began, trace.began));
-        series.retain(|traces| !traces.iter().all(Trace::is_back));
+        let gone = Vec::from_iter(last.iter().filter(|trace| !trace.is_back()).cloned());
+        let mut series = Pause::SERIES.split(&gone, |trace| (trace.began, trace.began));
         let Some(gone) = series.pop() else {
             self.doubt(&past.gaps_after(last.first()));
             return self.newest(last).await;

@@ -11,8 +11,8 @@ mod versions;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 
-use holdfast_kube::deletions::{Breaks, Mark, Pause, Period, Timeline, Trace, VOLUMES};
-use holdfast_kube::layout::CLAIMS;
+use holdfast_kube::deletions::{Breaks, Mark, Pause, Period, Timeline, Trace};
+use holdfast_kube::layout::{CLAIMS, VOLUMES};
 use holdfast_kube::state::Reader;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::log::Writes;

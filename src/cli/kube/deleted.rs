@@ -20,6 +20,7 @@ use std::process::ExitCode;
 
 /// The most objects that a line names.
 const NAMED: usize = 2;
+const RETAIN: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
 
 /// Arguments of `holdfast kube deleted`.
 #[derive(Args)]
@@ -62,22 +63,25 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
             text::count(unreadable, "deleted object")
         )
     }));
+    let is_recent = |deletion: &&Deletion<'_>| {
+        deletion.traces().any(|trace| trace.ended.served.until_ms >= since_ms)
+    };
     let is_wanted = |deletion: &&Deletion<'_>| {
         let is_inside = |Trace { place, .. }: &Trace| {
             let own = if place.folder == NAMESPACES { &place.name } else { &place.namespace };
             arguments.namespace.as_ref().is_none_or(|namespace| own == namespace)
         };
-        let is_recent = |trace: &Trace| trace.ended.served.until_ms >= since_ms;
-        deletion.traces().any(is_inside)
-            && (deletion.traces().any(is_recent)
-                || !timeline.volumes_at_risk(deletion.traces()).is_empty())
+        let is_at_risk = || !timeline.volumes_at_risk(deletion.traces()).is_empty();
+        deletion.traces().any(is_inside) && (is_recent(deletion) || is_at_risk())
     };
     let deletions = group(timeline.traces());
     let (shown, routine): (Vec<_>, Vec<_>) = deletions
         .iter()
         .filter(is_wanted)
         .partition(|deletion| arguments.all || !deletion.is_routine);
-    let list = List { arguments, past: &past, timeline: &timeline, runs: choice::runs(&shown) };
+    // The period of a run must not reach back to deletions that are not listed.
+    let recent = Vec::from_iter(shown.iter().copied().filter(is_recent));
+    let list = List { arguments, past: &past, timeline: &timeline, runs: choice::runs(&recent) };
     written(list.print(&shown))?;
     let is_guessed = |deletion: &&Deletion<'_>| Pause::SERIES.is_guessed(deletion.root_traces());
     warnings.extend(shown.iter().any(is_guessed).then(|| GUESSED.to_owned()));
@@ -132,6 +136,12 @@ impl List<'_> {
             }
             for volume in volumes {
                 line(&format!("AT RISK: the disk of volume {volume} goes with its PVC"))?;
+                // Without an earlier version there is no plan, which would do this.
+                if !deletion.root_traces().all(Trace::has_whole_version) {
+                    line(&shell_line(
+                        &["kubectl", "patch", "pv", volume, "-p", RETAIN].map(str::to_owned),
+                    ))?;
+                }
             }
             if !deletion.is_routine {
                 line(&self.command(deletion))?;

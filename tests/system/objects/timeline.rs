@@ -177,6 +177,23 @@ async fn a_slow_deletion_is_offered_as_a_whole_and_no_plan_hides_the_rest() {
 }
 
 #[tokio::test]
+async fn a_period_names_what_only_the_second_life_of_a_namespace_had() {
+    let mut timed = Timed::start().await;
+    for (second, name) in [(10, "first"), (2000, "second")] {
+        let namespace = |fields| object("namespaces/n", "Namespace", fields);
+        timed.at(second, [namespace(json!({})), config_map(&format!("n/{name}"))]).await;
+        timed.at(second + 1, [namespace(terminating())]).await;
+        timed.at(second + 2, [gone(&format!("configmaps/n/{name}")), gone("namespaces/n")]).await;
+    }
+    let time = |ms| jiff::Timestamp::from_millisecond(timed.start_ms + ms).unwrap();
+    let plan = timed.plan(&format!("--since {} --until {} -n n", time(0), time(2_002_000))).await;
+    assert_eq!(names(&plan), ["first", "n"].map(str::to_owned).into());
+    let expected =
+        ["namespace n was deleted again later", "n/second, a part of the chosen objects"];
+    assert_has(&plan["warnings"].to_string(), &expected);
+}
+
+#[tokio::test]
 async fn a_disk_that_can_still_be_saved_is_listed_whenever_its_deletion_began() {
     let mut timed = Timed::start().await;
     let claim = |path: &str, mut fields: Value| {
@@ -322,11 +339,14 @@ async fn a_period_returns_each_object_as_it_was_before_its_first_deletion_in_it(
     let period = format!("--since {since} --until {until}");
     let absent = failure(&cluster.undelete(&format!("cm/early {period}")).await);
     assert_has(&absent, &["no deletion of configmap default/early in that time"]);
+    let blocked = failure(&cluster.undelete(&format!("{period} --dry-run")).await);
+    assert_has(&blocked, &["BLOCKED    persistentvolume disk: its reclaim policy has probably"]);
+    let period = format!("{period} --exclude pv");
     let report = out(cluster.undelete(&format!("{period} --wait 1s")).await);
     assert_has(
         &report,
         &[
-            "lacks 3 other objects",
+            "lacks 2 other objects",
             "configmap default/twice was deleted again",
             "such as configmap default/early",
         ],

@@ -796,6 +796,9 @@ async fn shell_beside_another_namespace(cluster: &mut Cluster<'_>) {
     }
     let both = failure(&cluster.undelete("ns/shell ns/x").await);
     assert_has(&both, &["was created again after that deletion", "add --since "]);
+    cluster.kubectl("delete ns x");
+    let mixed = cluster.undelete("ns/shell ns/x --dry-run").await.out;
+    assert_has(&mixed, &["configmap shell/a, a part of the chosen objects, was deleted"]);
 }
 
 async fn one_namespace_after_another(cluster: &mut Cluster<'_>) {

@@ -194,12 +194,18 @@ async fn the_end_of_a_lease_is_not_the_deletion_that_a_prefix_goes_back_to() {
     done.has(0, &[&format!("--revision {before}")]);
     assert_eq!(scene.keys("/s/").await[&b"/s/config"[..]].0, b"new");
 
+    write(client, [put("/t/a", "", 0), put("/t/b", "1", 0)]).await;
+    for step in [delete("/t/a"), put("/t/b", "2", 0), delete("/t/b")] {
+        write(client, [step]).await;
+    }
+
     // The same accident again, which the vault does not know yet.
     let revision = write(client, [put("/s/", "", 0)]).await;
     scene.site.back_up().await;
     write(client, [delete("/s/config")]).await;
     scene.revert("/s/ --prefix --before-delete").await.has(1, &["not know yet that /s/config"]);
     scene.revert(&format!("/s/ --revision {revision}")).await.has(0, &["only the key /s/ itself"]);
+    scene.revert("/t/ --prefix --before-delete").await.has(0, &["lacks their last values"]);
 }
 
 #[tokio::test]

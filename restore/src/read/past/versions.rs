@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use holdfast_core::record::KeyValue;
-use holdfast_kube::deletions::{VOLUMES, Version, recorded_release};
-use holdfast_kube::layout::{Layout, Place};
+use holdfast_kube::deletions::{Version, recorded_release};
+use holdfast_kube::layout::{Layout, Place, VOLUMES};
 use holdfast_kube::state::Reader;
 use holdfast_kube::{Lifecycle, Object};
 use holdfast_vault::log::Writes;

@@ -19,6 +19,9 @@ use crate::support::text;
 const ENCRYPTED: &str = "the API server has encrypted the value, so it is unknown whether it had \
     a deletionTimestamp already; `holdfast log KEY` lists the writes before the deletion";
 
+const NEWER: &str = "some of the deleted keys were written after this state, so it lacks their last \
+    values; `holdfast deleted` prints a command for each part";
+
 impl Points<'_> {
     /// The state just before the newest deletion of these keys began.
     ///
@@ -81,6 +84,9 @@ impl Points<'_> {
         let mut selected = selected.map_err(failed)?;
         selected.reason = format!("{what}; {}", selected.reason);
         let mut warnings = warnings(&past, &series, last.ended, is_prefix);
+        let is_newer =
+            |own: &&Trace| own.version.as_ref().is_some_and(|last| last.revision > began.revision);
+        warnings.extend((!counts_leased && series.iter().any(is_newer)).then(|| NEWER.to_owned()));
         warnings.extend(guess.map(|([earlier, later], distance)| {
             let count =
                 if distance == Distance::ProbablyNear { "one deletion" } else { "two deletions" };
