@@ -49,23 +49,24 @@ impl Field {
         self.0.iter().fold(json, |value, part| part.of(value))
     }
 
-    /// The entries of `managedFields` that have it, or a part of it.
+    /// The entries of `managedFields` that have it, or else the nearest list or map around it. An
+    /// entry that has lost all keys of a map still has the map, so only the nearest count.
     pub(super) fn managers<'o>(&self, object: &'o Object) -> Vec<&'o Value> {
-        let has_it = |entry: &&Value| {
+        let depth = |entry: &Value| {
             let (mut node, mut value) = (&entry["fieldsV1"], &object.json);
             for (depth, part) in self.0.iter().enumerate() {
-                let Some(tree) = node.as_object() else { return false };
-                // A list or map that is managed as a whole.
+                let tree = node.as_object()?;
                 if tree.is_empty() {
-                    return depth > 0;
+                    return (depth > 0).then_some(depth);
                 }
                 value = part.of(value);
-                let Some(next) = part.node(tree, value) else { return false };
-                node = next;
+                node = part.node(tree, value)?;
             }
-            true
+            Some(self.0.len())
         };
-        object.list("/metadata/managedFields").iter().filter(has_it).collect()
+        let entries = object.list("/metadata/managedFields").iter();
+        let nearest = entries.clone().filter_map(depth).max();
+        entries.filter(|entry| nearest.is_some() && depth(entry) == nearest).collect()
     }
 
     /// Whether two values of it differ.
@@ -159,6 +160,16 @@ pub(super) fn differences(old: &Object, live: &Object) -> Vec<String> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_manager_that_has_only_the_map_does_not_have_a_key_of_another() {
+        let entry =
+            |name: &str, data: Value| json!({"manager": name, "fieldsV1": {"f:data": data}});
+        let entries = [entry("editor", json!({"f:level": {}})), entry("creator", json!({}))];
+        let object = json!({"data": {"level": "high"}, "metadata": {"managedFields": entries}});
+        let field = differing(&json!({}), &json!({"data": {"level": "high"}})).remove(0);
+        assert_eq!(field.managers(&object.into()), [&entries[0]]);
+    }
 
     #[test]
     fn an_empty_field_differs_from_a_missing_one_only_if_it_is_a_selector() {
