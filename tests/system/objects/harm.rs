@@ -294,7 +294,10 @@ async fn overwrites(cluster: &mut Cluster<'_>) {
     cluster.kubectl("set image deploy/single c=bad");
     cluster.becomes("pods -l app=single", "..image", "bad").await;
     let pod = cluster.kubectl("get pods -l app=single -o name");
-    cluster.merge(pod.trim(), &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
+    // On a node it terminates until it is removed by force. Without one, the pod garbage collector
+    // would mark it as failed, and the Deployment would not wait for it.
+    cluster.create(&json!({"apiVersion": "v1", "kind": "Binding",
+        "metadata": {"name": pod.trim().trim_start_matches("pod/")}, "target": {"name": "n1"}}));
 
     let line = format!("deploy,rs --all --revision {revision} --overwrite --wait 1s");
     assert_has(
@@ -310,7 +313,7 @@ async fn overwrites(cluster: &mut Cluster<'_>) {
     let change_back = async |cluster: &Cluster<'_>| {
         cluster.becomes("secret/token", ".data.v", "Z29vZA==").await;
         cluster.kubectl(spoil);
-        cluster.merge(pod.trim(), &json!({"metadata": {"finalizers": null}}));
+        cluster.kubectl(&format!("delete {} --force --grace-period 0", pod.trim()));
         cluster.becomes("pods -l app=single", "..image", "single:1").await;
         let pod = cluster.kubectl("get pods -l app=single -o name");
         cluster.merge(&format!("{} --subresource status", pod.trim()), &ready);
