@@ -298,11 +298,7 @@ impl<'a> Run<'a> {
         )
     }
 
-    /// Standard output belongs to the JSON document, if there is one.
     fn say(&self, text: impl std::fmt::Display) {
-        match self.arguments.output {
-            Output::Json => errln!("{text}"),
-            Output::Table => outln!("{text}"),
-        }
+        self.arguments.output.say(text);
     }
 }

@@ -39,6 +39,16 @@ pub(crate) enum Output {
     Json,
 }
 
+impl Output {
+    /// Prints a line for people. Standard output belongs to the JSON document, if there is one.
+    pub(crate) fn say(self, text: impl std::fmt::Display) {
+        match self {
+            Output::Json => errln!("{text}"),
+            Output::Table => outln!("{text}"),
+        }
+    }
+}
+
 pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let StoreCommand::Doctor(arguments) = command;
     let options = StoreOptions { create: true, ..StoreOptions::default() };

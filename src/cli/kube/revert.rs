@@ -116,14 +116,6 @@ impl Subject<'_> {
 }
 
 impl RevertArguments {
-    /// Standard output belongs to the JSON document, if there is one.
-    fn say(&self, text: impl std::fmt::Display) {
-        match self.output {
-            Output::Json => errln!("{text}"),
-            Output::Table => outln!("{text}"),
-        }
-    }
-
     /// This command, for the version at a revision.
     fn command(&self, place: &Place, revision: i64) -> String {
         let object = format!("{}/{}", type_name(&place.folder), place.name);
@@ -187,7 +179,7 @@ pub(super) async fn run(arguments: &RevertArguments) -> anyhow::Result<ExitCode>
         failed()
     );
     let reason = edit.as_ref().map_or_else(|| text::time(state.time_ms), describe);
-    arguments.say(format_args!("From revision {revision} ({reason}).\nInto {destination}."));
+    arguments.output.say(format_args!("From revision {revision} ({reason}).\nInto {destination}."));
     let revert = live.plan(old).await.with_context(failed)?;
     let mut result = carry_out(arguments, &name, Proposal { revert, revision, edit, undo }).await?;
     result["server"] = client.config().server().into();
@@ -249,13 +241,15 @@ async fn carry_out(
     let diff = if revert.writes() { revert.diff(arguments.show_secrets) } else { String::new() };
     if !diff.is_empty() {
         let revision = proposal.revision;
-        arguments.say(format_args!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end()));
+        arguments
+            .output
+            .say(format_args!("--- {name} now\n+++ {name} @{revision}\n{}", diff.trim_end()));
     }
-    warnings.iter().for_each(|warning| arguments.say(format_args!("WARNING: {warning}")));
+    warnings.iter().for_each(|warning| arguments.output.say(format_args!("WARNING: {warning}")));
     let mut result = json!({"revision": proposal.revision, "diff": diff, "warnings": warnings,
         "undo": proposal.undo});
     let (status, is_ok) = if !revert.writes() {
-        arguments.say(match warnings.is_empty() {
+        arguments.output.say(match warnings.is_empty() {
             true => "It has that content already, so nothing was changed.",
             false => "Nothing was changed.",
         });
@@ -267,7 +261,7 @@ async fn carry_out(
         proposal
             .undo
             .iter()
-            .for_each(|undo| arguments.say(format_args!("To take it back: {undo}")));
+            .for_each(|undo| arguments.output.say(format_args!("To take it back: {undo}")));
         let is_whole = revert.overridden().is_empty();
         let applied = revert.write().await.with_context(|| format!("cannot revert {name}"))?;
         errln!("Written. Watching whether it stays.");
@@ -278,11 +272,11 @@ async fn carry_out(
                     errln!("WARNING: its old field managers are not back: {error}");
                 }
                 let except = if is_whole { "" } else { ", except for what the cluster overrides" };
-                arguments.say(format_args!("Reverted {name}{except}."));
+                arguments.output.say(format_args!("Reverted {name}{except}."));
                 ("reverted", is_whole)
             }
             Outcome::Lost(reason) => {
-                arguments.say(format_args!(
+                arguments.output.say(format_args!(
                     "FAILED: {name} was written, but {reason}.\nCorrect the value at its source, \
                      or stop that controller first."
                 ));

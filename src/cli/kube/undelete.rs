@@ -136,14 +136,6 @@ impl UndeleteArguments {
         }
     }
 
-    /// Standard output belongs to the JSON document, if there is one.
-    fn say(&self, text: impl std::fmt::Display) {
-        match self.output {
-            Output::Json => errln!("{text}"),
-            Output::Table => outln!("{text}"),
-        }
-    }
-
     fn options(&self, selection: &Selection) -> Options {
         Options {
             has_names: selection.has_names(),
@@ -227,18 +219,21 @@ async fn undelete(
     if matches!(search.when, When::Last) && chosen.has_unrecorded(&plan) {
         plan.warnings.push(UNRECORDED.to_owned());
     }
-    arguments.say(format_args!("From revision {} {}.", chosen.state.revision, chosen.reason));
+    arguments
+        .output
+        .say(format_args!("From revision {} {}.", chosen.state.revision, chosen.reason));
     match chosen.nearby(&plan) {
         Some((text, period)) => {
-            let command = undelete_command(&[period, arguments.source.flags()].concat());
+            let words = [period, arguments.source.flags(), arguments.cluster.flags()].concat();
+            let command = undelete_command(&words);
             plan.warnings.push(format!("{text}. To undo all of that time: {command}"));
         }
-        None => arguments.say(format_args!(
+        None => arguments.output.say(format_args!(
             "The backup shows nothing else that is missing since a deletion within {} minutes.",
             Pause::NEARBY.ms / 60_000
         )),
     }
-    arguments.say(format_args!("Into {destination}.\n{plan}"));
+    arguments.output.say(format_args!("Into {destination}.\n{plan}"));
     carry_out(arguments, &plan, &plain(client.config().server()), chosen, caveat).await
 }
 
@@ -265,15 +260,17 @@ async fn carry_out(
     let mut is_whole = !plan.is_blocked();
     if !plan.writes() && is_whole && caveat == Some(Caveat::Blind) {
         is_whole = false;
-        arguments.say(
+        arguments.output.say(
             "Nothing of this state is missing, but the backup may lack the deletion that you mean. \
              If it has a moment before that, choose it with --time or --revision.",
         );
     } else if !plan.writes() && caveat == Some(Caveat::Emptied) {
         is_whole = false;
-        arguments.say("Nothing was changed: what you named exists, but not all that it had.");
+        arguments
+            .output
+            .say("Nothing was changed: what you named exists, but not all that it had.");
     } else if !plan.writes() {
-        arguments.say(match (is_whole, plan.is_ready()) {
+        arguments.output.say(match (is_whole, plan.is_ready()) {
             (true, true) => "Nothing is missing, so nothing was changed.",
             (true, false) => {
                 "Nothing is missing, but not all of it is ready. `kubectl describe` says why."
@@ -282,18 +279,20 @@ async fn carry_out(
         });
         is_whole &= plan.is_ready();
     } else if plan.lacks_rights {
-        arguments.say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
+        arguments
+            .output
+            .say("Nothing was changed. Use another kubeconfig, or --keep-going for the rest.");
     } else if caveat == Some(Caveat::Undone) {
         is_whole = false;
         let advice = &choice.advice;
-        arguments.say(format_args!(
+        arguments.output.say(format_args!(
             "Nothing was changed: what you named was created again after that deletion. To carry \
              out this plan all the same, {advice}."
         ));
     } else if !arguments.dry_run {
         confirm("Go on?", arguments.yes)?;
         let report = plan.execute(&|line| errln!("{}", plain(line))).await;
-        arguments.say(format_args!("\n{report}"));
+        arguments.output.say(format_args!("\n{report}"));
         (is_whole, result["result"]) = (report.is_whole(), report.to_json());
     }
     result["ok"] = is_whole.into();

@@ -172,6 +172,7 @@ async fn a_slow_deletion_is_offered_as_a_whole_and_no_plan_hides_the_rest() {
     assert_eq!(names(&part), ["app", "c18", "c20", "c22"].map(str::to_owned).into());
     let warning = part["warnings"][0].as_str().unwrap();
     assert_has(warning, &["lacks 21 other objects (9 from what you chose)", "configmap app/c0"]);
+    assert!(warning.ends_with(" --other-cluster"), "it must name the same cluster: {warning}");
     assert_eq!(names(&timed.plan(own_words(warning)).await), all);
     assert_eq!(timed.plan("cm/early -n other").await["warnings"], json!([]));
 }
