@@ -77,6 +77,11 @@ impl Object {
         self.json.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
     }
 
+    /// The whole number at a JSON pointer; 0 if there is none.
+    pub fn number(&self, pointer: &str) -> i64 {
+        self.json.pointer(pointer).and_then(Value::as_i64).unwrap_or(0)
+    }
+
     /// The list at a JSON pointer; empty if there is none.
     pub fn list(&self, pointer: &str) -> &[Value] {
         self.json.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)

@@ -9,14 +9,12 @@ use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
-use holdfast_vault::log::Writes;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::num::NonZeroU64;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 /// The most changes of a prefix that are listed from one snapshot; about 100 MiB of memory.
 const MAX_SNAPSHOT_CHANGES: usize = 250_000;
@@ -42,15 +40,7 @@ pub(crate) struct KeyLogArguments {
 impl KeyLogArguments {
     fn keys(&self) -> Keys {
         let own = self.key.as_encoded_bytes().to_vec();
-        if !self.prefix {
-            return Keys::Exact(own);
-        }
-        // `Keys::Prefix` would take only deletions from snapshots. The empty key marks a raised
-        // revision.
-        Keys::Chosen(Arc::new(move |key| match !key.is_empty() && key.starts_with(&own) {
-            true => Writes::All,
-            false => Writes::None,
-        }))
+        if self.prefix { Keys::Prefix(own) } else { Keys::Exact(own) }
     }
 }
 

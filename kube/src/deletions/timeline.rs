@@ -120,6 +120,7 @@ impl Timeline {
             link(&mut lives, history, newest);
             own[..lives.len()].swap_with_slice(&mut lives);
         }
+        // The traces that were merged into others have left empty places.
         traces.retain(|trace| !trace.key.is_empty());
         traces.sort_unstable_by(|a, b| (a.began, &a.key).cmp(&(b.began, &b.key)));
         timeline.traces = traces;

@@ -268,14 +268,12 @@ pub(super) fn note(old: &Object) -> Option<String> {
 
 /// What `live` still lacks of the readiness that `old` had.
 pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
-    let number =
-        |it: &Object, pointer| it.json.pointer(pointer).and_then(Value::as_i64).unwrap_or(0);
     let (ready, wanted) = match old.built_in_kind() {
         "Deployment" | "StatefulSet" | "ReplicaSet" | "ReplicationController" => {
-            ("/status/readyReplicas", number(live, "/spec/replicas"))
+            ("/status/readyReplicas", live.number("/spec/replicas"))
         }
         "DaemonSet" => {
-            ("/status/numberReady", number(live, "/status/desiredNumberScheduled").max(1))
+            ("/status/numberReady", live.number("/status/desiredNumberScheduled").max(1))
         }
         "Pod" if old.has_condition("Ready") && !live.has_condition("Ready") => {
             return Some(format!("it is {} and not ready", live.text("/status/phase")));
@@ -297,6 +295,6 @@ pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
         }
         _ => return None,
     };
-    let (has, had) = (number(live, ready), number(old, ready).min(wanted));
+    let (has, had) = (live.number(ready), old.number(ready).min(wanted));
     (has < had).then(|| format!("{has} of {had} pods are ready"))
 }

@@ -18,12 +18,8 @@ use crate::layout::Place;
 
 const REVISION: &str = "controller-revision-hash";
 
-fn number(object: &Object, pointer: &str) -> i64 {
-    object.json.pointer(pointer).and_then(serde_json::Value::as_i64).unwrap_or(0)
-}
-
 fn is_observed(workload: &Object) -> bool {
-    number(workload, "/status/observedGeneration") >= number(workload, "/metadata/generation")
+    workload.number("/status/observedGeneration") >= workload.number("/metadata/generation")
 }
 
 /// The number of its pods that do not have its template.
@@ -33,12 +29,12 @@ fn outdated(workload: &Object) -> i64 {
         "DaemonSet" => ("/status/currentNumberScheduled", "/status/updatedNumberScheduled"),
         _ => return 0,
     };
-    number(workload, all) - number(workload, updated)
+    workload.number(all) - workload.number(updated)
 }
 
 /// Pods that are ready may still be those of the version that an overwrite has replaced.
 pub(super) fn unfinished_rollout(old: &Object, live: &Object) -> Option<String> {
-    let was_ready = number(old, "/status/readyReplicas") + number(old, "/status/numberReady") > 0;
+    let was_ready = old.number("/status/readyReplicas") + old.number("/status/numberReady") > 0;
     let is_due =
         was_ready && ["Deployment", "StatefulSet", "DaemonSet"].contains(&old.built_in_kind());
     match outdated(live) {
@@ -59,7 +55,7 @@ fn held_revision(set: &Object) -> Option<&str> {
 
 /// The first pod behind the partition that is not among these.
 fn first_unknown(set: &Object, pods: &[(usize, Object)]) -> Option<String> {
-    let partition = number(set, "/spec/updateStrategy/rollingUpdate/partition");
+    let partition = set.number("/spec/updateStrategy/rollingUpdate/partition");
     let behind = ordinals(set).take(usize::try_from(partition).unwrap_or(0));
     let mut names = behind.map(|ordinal| format!("{}-{ordinal}", set.name()));
     held_revision(set)?;
@@ -161,7 +157,7 @@ impl Plan<'_> {
         let history = Place::new("controllerrevisions", old.namespace(), revision);
         let is_back = self.steps.iter().any(|it| it.place == history && !it.is_excluded());
         let is_held = live.text("/status/currentRevision") == revision;
-        let is_updated = number(live, "/status/updatedReplicas") >= number(live, "/spec/replicas");
+        let is_updated = live.number("/status/updatedReplicas") >= live.number("/spec/replicas");
         if !is_back || is_observed(live) && (is_held || is_updated) {
             return Ok(());
         }

@@ -23,10 +23,6 @@ pub(super) fn each(items: &[Value], field: &str) -> Vec<String> {
     items.iter().map(|it| shown(&it[field])).filter(|it| !it.is_empty()).collect()
 }
 
-fn number(object: &Object, pointer: &str) -> i64 {
-    object.json.pointer(pointer).and_then(Value::as_i64).unwrap_or(0)
-}
-
 fn milliseconds(time: &Value) -> Option<i64> {
     Some(time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_millisecond())
 }
@@ -95,7 +91,7 @@ fn some(all: &[String], most: usize, separator: &str) -> String {
 }
 
 pub(super) fn ready_replicas(it: &Object, _: i64) -> String {
-    format!("{}/{}", number(it, "/status/readyReplicas"), number(it, "/spec/replicas"))
+    format!("{}/{}", it.number("/status/readyReplicas"), it.number("/spec/replicas"))
 }
 
 pub(super) fn job_status(job: &Object, _: i64) -> String {
@@ -106,7 +102,7 @@ pub(super) fn job_status(job: &Object, _: i64) -> String {
 }
 
 pub(super) fn completions(job: &Object, _: i64) -> String {
-    let (done, parallel) = (number(job, "/status/succeeded"), number(job, "/spec/parallelism"));
+    let (done, parallel) = (job.number("/status/succeeded"), job.number("/spec/parallelism"));
     match job.json["spec"]["completions"].as_i64() {
         None if parallel > 1 => format!("{done}/1 of {parallel}"),
         wanted => format!("{done}/{}", wanted.unwrap_or(1)),
@@ -294,7 +290,7 @@ pub(super) fn last_seen(event: &Object, now_ms: i64) -> String {
 }
 
 pub(super) fn event_count(event: &Object, _: i64) -> String {
-    number(event, "/series/count").max(number(event, "/count")).max(1).to_string()
+    event.number("/series/count").max(event.number("/count")).max(1).to_string()
 }
 
 pub(super) fn involved(event: &Object, _: i64) -> String {

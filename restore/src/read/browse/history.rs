@@ -1,4 +1,4 @@
-//! The changes of one key, or the deletions below a prefix, newest first.
+//! The changes of one key, or of several, newest first.
 //!
 //! The history is read backwards, so that a recent change is found without reading the whole
 //! window, and the log's key indexes leave out what changes other keys. Where the log has nothing,
@@ -27,7 +27,7 @@ use crate::read::fetch::blocking;
 pub enum Keys {
     /// All changes of this key.
     Exact(Vec<u8>),
-    /// Those of the keys with this prefix. Snapshots give only deletions and terminating objects.
+    /// All changes of the keys with this prefix.
     Prefix(Vec<u8>),
     /// The writes that a filter chooses.
     Chosen(KeyFilter),
@@ -102,6 +102,8 @@ struct Wanted {
 impl Keys {
     fn writes(&self, key: &[u8]) -> Writes {
         match self {
+            // The empty key marks a raised revision.
+            _ if key.is_empty() => Writes::None,
             Keys::Exact(wanted) if key == wanted => Writes::All,
             Keys::Prefix(prefix) if key.starts_with(prefix) => Writes::All,
             Keys::Chosen(filter) => filter(key),
@@ -353,14 +355,13 @@ impl<'a> KeyHistory<'a> {
             let waiting = Arc::new(());
             let waiter = Arc::downgrade(&waiting);
             blocking(move || {
-                let (is_chosen, mut found) =
-                    (matches!(keys.keys, Keys::Chosen(_)), VecDeque::new());
+                let mut found = VecDeque::new();
                 while waiter.strong_count() > 0
                     && let Some(record) = stream.next()?
                 {
                     let change =
                         keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
-                    found.extend(change.filter(|it| is_chosen || it.is_of_deletion()));
+                    found.extend(change);
                     // One more than the limit shows that it was exceeded.
                     if found.len().saturating_sub(1) > keys.limit {
                         found.pop_front();
