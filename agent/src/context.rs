@@ -12,7 +12,7 @@ use crate::vaults::{self, ConnectKms, KeyFileDigest, OpenError};
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_policies::schedule::Schedule;
 use holdfast_vault::Vault;
-use holdfast_vault::chain::Witness;
+use holdfast_vault::chain::{Chain, Witness};
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -44,7 +44,14 @@ impl Context {
 
     /// Opens the vault from the store and the key files alone.
     pub(crate) async fn open_vault(&self) -> Result<Vault, OpenError> {
-        let vault = vaults::open(&self.config, &self.connect, self.witness().as_ref()).await?;
+        self.reopen_vault(None).await
+    }
+
+    /// The same without reading the commits of a `known` chain again.
+    pub(crate) async fn reopen_vault(&self, known: Option<Chain>) -> Result<Vault, OpenError> {
+        let witness = self.witness();
+        let vault =
+            vaults::open_knowing(&self.config, &self.connect, witness.as_ref(), known).await?;
         // The status is written from now on, also before the first round.
         self.shared.lock().access.get_or_insert_with(|| vault.access().clone());
         Ok(vault)

@@ -5,3 +5,8 @@ pub(crate) mod findings;
 pub(crate) mod locks;
 pub(crate) mod monitor;
 pub(crate) mod replica;
+
+/// Whether the daily look at all of a store's revision log is due. Others see only its end.
+fn is_daily_check_due(last_ms: i64, now_ms: i64) -> bool {
+    !(0..86_400_000).contains(&now_ms.saturating_sub(last_ms))
+}

@@ -17,7 +17,7 @@ use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
 
 use holdfast_policies::document;
 use holdfast_vault::access::{AccessError, sha256};
-use holdfast_vault::chain::{ChainError, Witness};
+use holdfast_vault::chain::{Chain, ChainError, Witness};
 use holdfast_vault::format::{ClusterId, ROOT_NAME};
 use holdfast_vault::hidden::{self, Hidden};
 use holdfast_vault::init::{VaultError, VaultOptions};
@@ -308,7 +308,7 @@ impl VaultPlace {
     }
 
     /// Opens it for the agent.
-    async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
+    pub(crate) async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
         let cluster = options.cluster.map(|it| it.to_string()).or(self.cluster.clone());
         let (store, place) = (self.store(false)?, VaultPlace { cluster, ..self.clone() });
         match Vault::open(store.clone(), options).await {
@@ -354,6 +354,16 @@ pub async fn open(
     connect: &ConnectKms,
     witness: Option<&Witness>,
 ) -> Result<Vault, OpenError> {
+    open_knowing(config, connect, witness, None).await
+}
+
+/// Like [`open`]; for `known`, see [`VaultOptions`].
+pub(crate) async fn open_knowing(
+    config: &Config,
+    connect: &ConnectKms,
+    witness: Option<&Witness>,
+    known: Option<Chain>,
+) -> Result<Vault, OpenError> {
     let place = VaultPlace::configured(&config.vault, connect)?;
     let policy = config.agent_policy();
     if policy.retention.replaces_recent() {
@@ -365,6 +375,7 @@ pub async fn open(
     let options = VaultOptions {
         agent_policy: config.has_file().then_some(policy),
         inherited: config.inherited,
+        known,
         ..with_witness(place.options(), witness)?
     };
     let address = place.address.to_string();

@@ -10,7 +10,9 @@ use holdfast_restore::note::Note;
 use holdfast_restore::recover::elsewhere::NewerState;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
+use holdfast_vault::log::Log;
 use holdfast_vault::restorable::{RecoveryPoint, Restorable};
+use holdfast_vault::snapshot::SnapshotError;
 use std::path::PathBuf;
 
 /// The other places that may hold revisions of the same cluster.
@@ -58,7 +60,7 @@ impl Elsewhere {
         if self.stores.is_empty() && spooled.is_empty() {
             return Newer::default();
         }
-        let Ok(own) = Restorable::find(vault.chain()).await else { return Newer::default() };
+        let Ok(own) = newest_state(vault).await else { return Newer::default() };
         let Some(newest) = own.newest.as_ref().filter(|span| which.reaches_beyond(span.end()))
         else {
             return Newer::default();
@@ -72,8 +74,7 @@ impl Elsewhere {
             is_newer.then(|| span.end())
         };
         let look = async |store: &vaults::VaultPlace| {
-            let find =
-                async |copy: &Vault| Ok(is_newer(copy, Restorable::find(copy.chain()).await?));
+            let find = async |copy: &Vault| Ok(is_newer(copy, newest_state(copy).await?));
             let (address, role) =
                 (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
             match replicas::read(vault, store, find).await {
@@ -105,4 +106,8 @@ impl Elsewhere {
         warnings.iter().for_each(|warning| errln!("{warning}"));
         Newer { warnings, certain }
     }
+}
+
+async fn newest_state(vault: &Vault) -> Result<Restorable, SnapshotError> {
+    Restorable::newest_only(vault.chain(), Log::list_ends(vault.chain()), &[]).await
 }

@@ -34,7 +34,8 @@ pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
                 print(&vault);
                 if let Some(place) = place.filter(|_| !vault.head().log_epochs().is_empty()) {
                     let (chain, suspects) = (vault.chain(), place.suspects(&vault));
-                    let found = Restorable::suspecting(chain, Log::list(chain), &suspects).await;
+                    let found =
+                        Restorable::suspecting(chain, Log::list_ends(chain), &suspects).await;
                     let lines = found.map_or_else(
                         |error| vec![format!("unknown: {error}")],
                         |found| intervals::lines(&found.intervals()),

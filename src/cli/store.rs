@@ -4,7 +4,7 @@ use super::access::{CredentialsArgument, DEFAULT_CONFIG};
 use super::{runtime, table::Table};
 use clap::{Args, Subcommand, ValueEnum};
 use holdfast_agent::config::credentials::Credentials;
-use holdfast_vault::store::doctor::{self, DoctorReport, Verdict};
+use holdfast_vault::store::doctor::{self, DoctorReport, Purpose, Verdict};
 use holdfast_vault::{Store, StoreOptions};
 use std::ffi::OsString;
 use std::path::Path;
@@ -23,6 +23,9 @@ pub(crate) struct DoctorArguments {
     /// The store's address: file:///path, s3://bucket/prefix, az://container/prefix or
     /// gs://bucket/prefix
     url: OsString,
+    /// Ask only for what a replica needs
+    #[arg(long)]
+    replica: bool,
     #[command(flatten)]
     credentials: CredentialsArgument,
     /// Output format
@@ -57,15 +60,16 @@ pub(crate) fn run(command: StoreCommand) -> anyhow::Result<ExitCode> {
     let store = Store::at(&address, &arguments.credentials.or(usual)?.environment(), options)?;
     let token = super::random_token()?;
     let now = super::now_ms();
-    let report = runtime()?.block_on(doctor::examine(&store, &token, now));
+    let purpose = if arguments.replica { Purpose::Replica } else { Purpose::Vault };
+    let report = runtime()?.block_on(doctor::examine_for(purpose, &store, &token, now));
     match arguments.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
-        Output::Table => print(&report),
+        Output::Table => print(&report, purpose),
     }
     Ok(if report.is_fit() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print(report: &DoctorReport) {
+fn print(report: &DoctorReport, purpose: Purpose) {
     let mut table = Table::new(&["check", "result", "details", "what to do"]);
     for outcome in &report.outcomes {
         let verdict = match outcome.verdict {
@@ -76,10 +80,14 @@ fn print(report: &DoctorReport) {
         table.add_row([outcome.check, verdict, &outcome.detail, outcome.advice]);
     }
     outln!("{}\n{table}", report.address);
-    let verdict = if report.is_fit() {
-        "This store can hold a vault."
-    } else {
-        "Do not keep a vault in this store: see the failed checks."
+    let verdict = match (purpose, report.is_fit()) {
+        (Purpose::Vault, true) => "This store can hold a vault.",
+        (Purpose::Replica, true) => "This store can hold a replica.",
+        (Purpose::Vault, false) if report.is_fit_for_replica() => {
+            "Do not keep a vault in this store: see the failed checks. It can hold a replica."
+        }
+        (Purpose::Vault, false) => "Do not keep a vault in this store: see the failed checks.",
+        (Purpose::Replica, false) => "Do not keep a replica in this store: see the failed checks.",
     };
     outln!("{verdict}");
 }

@@ -24,6 +24,7 @@ mod http;
 mod leftovers;
 pub mod locate;
 mod lock;
+mod log_versions;
 mod masked;
 mod originals;
 pub mod ownership;
@@ -57,20 +58,20 @@ use error::{classify, classify_read};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{
-    GetOptions, GetResult, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions,
-    PutPayload,
-};
+use object_store::{GetOptions, GetResult, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 use std::ffi::OsStr;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
 /// The objects in one answer to a listing.
 pub const PAGE_OBJECTS: usize = 1000;
+/// The most objects of one folder that are listed.
+pub(crate) const MAX_LISTED: usize = 4_000_000;
+
 /// How a store is opened, with its time limits and retries.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
@@ -134,6 +135,7 @@ pub struct Store {
     retry_policy: Arc<retry_policy::RetryPolicy>,
     rate_limit: Arc<rate_limit::RateLimit>,
     read: Arc<AtomicU64>,
+    refuses_conditions: Arc<AtomicBool>,
     /// Number of abandoned uploads that are being aborted at the store.
     aborting: watch::Sender<usize>,
 }
@@ -226,6 +228,7 @@ impl Store {
             parts: Arc::new(Semaphore::new(2)),
             rate_limit,
             read: Arc::default(),
+            refuses_conditions: Arc::default(),
             aborting: watch::Sender::new(0),
         }
     }
@@ -265,23 +268,40 @@ impl Store {
     #[crate::boxed]
     pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
         self.check_writable(name)?;
-        let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-        let (path, objects) = (self.path(name), self.objects());
-        let call = objects.put_opts(&path, PutPayload::from(bytes), options);
+        let (path, connection) = (self.path(name), self.connector.get());
+        let call = connection.put(&path, bytes.into(), PutMode::Create);
         match self.with_timeout(name, call).await {
             // A store may look at its retention policy before it looks at the condition.
             Err(StoreError::Retained { name, .. }) => Err(StoreError::AlreadyExists { name }),
-            answer => answer.map(|_| ()),
+            answer => answer,
         }
+    }
+
+    /// Like [`Store::put_if_absent`], for a name that has no other writer. In a store that refuses
+    /// the condition, it looks first.
+    #[crate::boxed]
+    pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
+        if !self.refuses_conditions.load(Ordering::Relaxed) {
+            match self.put_if_absent(name, bytes.clone()).await {
+                Err(StoreError::Unsupported { .. }) => {}
+                answer => return answer,
+            }
+        }
+        if self.exists(name).await? {
+            return Err(StoreError::AlreadyExists { name: self.full(name) });
+        }
+        self.put(name, bytes).await?;
+        self.refuses_conditions.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Writes `name` and replaces an existing object. Repeated after temporary errors.
     #[crate::boxed]
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
         self.check_writable(name)?;
-        let (path, objects) = (self.path(name), self.objects());
+        let (path, connection) = (self.path(name), self.connector.get());
         self.rate_limit.wait(bytes.len()).await;
-        self.retry(name, || objects.put(&path, PutPayload::from(bytes.clone()))).await.map(|_| ())
+        self.retry(name, || connection.put(&path, bytes.clone().into(), PutMode::Overwrite)).await
     }
 
     /// Begins an upload of unknown length to `name`, in parts of 8 MiB. All uploads of this store
@@ -334,7 +354,7 @@ impl Store {
         name: &str,
         range: Option<Range<u64>>,
     ) -> Result<GetResult, StoreError> {
-        let version = self.in_past(name)?.and_then(|info| info.version.clone());
+        let version = self.in_past(name).await?.and_then(|info| info.version);
         let options = GetOptions { version, range: range.map(Into::into), ..GetOptions::default() };
         let answer = self.objects().get_opts(&self.path(name), options).await;
         answer.map_err(|error| classify_read(&self.full(name), &error))
@@ -343,8 +363,8 @@ impl Store {
     /// Size and time of `name`.
     #[crate::boxed]
     pub async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
-        if let Some(info) = self.in_past(name)? {
-            return Ok(info.clone());
+        if let Some(info) = self.in_past(name).await? {
+            return Ok(info);
         }
         let (path, objects) = (self.path(name), self.objects());
         let meta = self.retry(name, || objects.head(&path)).await?;
@@ -370,8 +390,7 @@ impl Store {
         start_after: Option<&str>,
     ) -> BoxStream<'static, Result<ObjectInfo, StoreError>> {
         if let Some(past) = &self.past {
-            let listed: Vec<_> = past.list(prefix, start_after).cloned().map(Ok).collect();
-            return futures::stream::iter(listed).boxed();
+            return self.list_past(past, prefix, start_after);
         }
         let folder = self.path(prefix);
         let stream = match start_after {
@@ -429,27 +448,51 @@ impl Store {
         .await
     }
 
-    /// The first objects after `start_after`, at most [`PAGE_OBJECTS`], with one request. `None`:
-    /// this kind of store lists in no order, or cannot begin in the middle.
+    /// The first `most` objects whose names are above `start_after` and at most `last`, sorted. A
+    /// store that lists in order is read no further than that.
     #[crate::boxed]
-    pub async fn list_page(
+    pub async fn list_between(
         &self,
         prefix: &str,
-        start_after: Option<&str>,
-    ) -> Result<Option<Vec<ObjectInfo>>, StoreError> {
-        if self.local_file("").is_some() || self.service == Some(Service::Azure) {
-            return Ok(None);
+        (start_after, last): (&str, &str),
+        most: usize,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.retry_call(prefix, || async {
+            let mut stream = self.list(prefix, Some(start_after).filter(|name| !name.is_empty()));
+            let (mut found, mut previous, mut count) = (Vec::new(), String::new(), 0);
+            let mut is_sorted = self.directory.is_none();
+            while let Some(item) = stream.try_next().await? {
+                is_sorted &= previous < item.name;
+                previous.clone_from(&item.name);
+                count += 1;
+                found.extend((start_after < &*item.name && &*item.name <= last).then_some(item));
+                // A few names can be in order by chance.
+                let is_in_order = is_sorted && (self.service.is_some() || count >= PAGE_OBJECTS);
+                if is_in_order && (last <= &*previous || found.len() >= most) {
+                    break;
+                }
+            }
+            found.sort_by(|a, b| a.name.cmp(&b.name));
+            found.truncate(most);
+            Ok(found)
+        })
+        .await
+    }
+
+    /// How many objects one request lists. A directory is read whole, however few are wanted.
+    pub(crate) fn page_objects(&self) -> usize {
+        match self.service {
+            _ if self.directory.is_some() => MAX_LISTED,
+            Some(Service::Azure) => 5 * PAGE_OBJECTS,
+            _ => PAGE_OBJECTS,
         }
-        let page = || self.list(prefix, start_after).take(PAGE_OBJECTS).try_collect::<Vec<_>>();
-        let page = self.retry_call(prefix, page).await?;
-        Ok(page.is_sorted_by(|a, b| a.name < b.name).then_some(page))
     }
 
     /// The names of the folders directly below `prefix`, sorted.
     #[crate::boxed]
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         if let Some(past) = &self.past {
-            return Ok(past.folders(prefix));
+            return self.past_folders(past, prefix).await;
         }
         let (path, objects) = (self.path(prefix), self.objects());
         let answer = self.retry(prefix, || objects.list_with_delimiter(Some(&path))).await?;
@@ -490,8 +533,9 @@ impl Store {
         self.check_writable(name)?;
         let (path, connection) = (self.path(name), self.connector.get());
         match &connection.parts {
-            Some(store) => {
-                self.retry(name, || parts::Parts::begin(store, &path, &self.retry_policy)).await
+            Some(client) => {
+                let (bucket, retry_policy) = (connection.bucket.as_ref(), &self.retry_policy);
+                self.retry(name, || parts::Parts::begin(client, bucket, &path, retry_policy)).await
             }
             None => self.retry(name, || connection.objects.put_multipart(&path)).await,
         }

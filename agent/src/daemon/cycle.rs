@@ -54,6 +54,8 @@ pub enum Ending {
     Failed,
     /// It was stopped.
     Abandoned,
+    /// The drill stays due, but another agent may be running it.
+    Postponed,
 }
 
 /// What happened.
@@ -106,6 +108,8 @@ pub enum Cause {
 
 /// The time between two checks for drills elsewhere, after a failed one.
 pub const DRILL_CHECK_PAUSE: SignedDuration = SignedDuration::from_secs(20);
+/// The pause before a postponed drill is looked at again.
+const POSTPONED_DRILL_PAUSE: SignedDuration = SignedDuration::from_mins(5);
 /// The longest pause before a failed drill is tried again.
 const LONGEST_DRILL_PAUSE: SignedDuration = SignedDuration::from_hours(6);
 /// The pause is also at least this many times the drill's duration, because a drill costs processor
@@ -147,6 +151,7 @@ pub struct Cycle {
     round_requested: bool,
     drill_retry: Option<Retry>,
     drill_check: Option<Retry>,
+    postponed_drill: Option<Retry>,
     ending: Option<Shutdown>,
 }
 
@@ -210,6 +215,7 @@ impl Cycle {
             round_requested: false,
             drill_retry: (history.failed_drills > 0).then_some(at_once),
             drill_check: (history.failed_drills > 0).then_some(at_once),
+            postponed_drill: None,
             ending: None,
         }
     }
@@ -292,6 +298,9 @@ impl Cycle {
                 self.drill_retry = Some(Retry { since: now, pause });
                 self.drill_check = Some(Retry { since: now, pause: DRILL_CHECK_PAUSE });
             }
+            (Job::Drill, Ending::Postponed) => {
+                self.postponed_drill = Some(Retry { since: now, pause: POSTPONED_DRILL_PAUSE });
+            }
             (Job::DrillCheck, Ending::Done) => self.drill_passed(),
             (Job::DrillCheck, _) => {
                 self.drill_check = Some(Retry { since: now, pause: DRILL_CHECK_PAUSE });
@@ -301,7 +310,8 @@ impl Cycle {
                 let attempts = self.wraps.map_or(1, |missing| missing.attempts.saturating_add(1));
                 self.wraps = Some(MissingWraps { since: now, attempts });
             }
-            (Job::Prune, _) | (_, Ending::Abandoned | Ending::RecoveryKeyOnly) => {}
+            (Job::Prune, _)
+            | (_, Ending::Abandoned | Ending::RecoveryKeyOnly | Ending::Postponed) => {}
         }
     }
 
@@ -358,6 +368,9 @@ impl Cycle {
         if job == Job::Round {
             self.round_requested = false;
         }
+        if job == Job::Drill {
+            self.postponed_drill = None;
+        }
         vec![Action::Start(job, cause)]
     }
 
@@ -389,6 +402,9 @@ impl Cycle {
         let (Some(drills), Some(_)) = (&self.settings.drills, self.history.last_round) else {
             return Err(None);
         };
+        if let Some(at) = self.postponed_drill.map(|again| again.at(now)).filter(|at| *at > now) {
+            return Err(Some(at));
+        }
         match (due(drills, self.history.last_drill, now), self.drill_retry) {
             (Err(next), Some(again)) => match again.at(now) {
                 at if at == now => Ok(Cause::DrillFailed),

@@ -11,7 +11,7 @@ mod keyless;
 mod prune;
 mod reliefs;
 mod round;
-
+mod standby;
 mod unverified;
 
 use super::drill::Drill;
@@ -111,8 +111,12 @@ impl Worker {
         }
         let done = match job {
             Job::Round => self.round().await,
+            Job::Prune if self.is_pruned_elsewhere().await => left_to_others(job, Ending::Done),
             Job::Prune => self.prune().await,
-            Job::Drill => self.drill().await,
+            Job::Drill => match self.drill_elsewhere().await {
+                Some(ending) => left_to_others(job, ending),
+                None => self.drill().await,
+            },
             Job::Rewrap => self.add_missing_wraps().await,
             Job::DrillCheck => self.check_drills(),
         };
@@ -251,6 +255,14 @@ impl Worker {
             findings::look(&self.context, &mut self.vault).await;
         }
     }
+}
+
+fn left_to_others(job: Job, ending: Ending) -> JobResult {
+    match ending {
+        Ending::Postponed => tracing::info!(%job, "Waiting for another agent to do this job."),
+        _ => tracing::info!(%job, "Another agent has done this job."),
+    }
+    JobResult { job, ending, report: None, error: None }
 }
 
 fn job_label(job: Job) -> &'static str {

@@ -15,7 +15,7 @@ use holdfast_restore::control_plane::collect::{Wanted, collect};
 use holdfast_restore::control_plane::files::{FileSet, Files};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
-use holdfast_vault::store::doctor::{self, Verdict};
+use holdfast_vault::store::doctor::{self, Purpose, Verdict};
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, VaultError};
 use serde::{Deserialize, Serialize};
@@ -368,7 +368,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
         }
         Err(error) => return vec![Finding::fail("vault.url", error, "correct the address")],
     };
-    let mut findings = try_store("vault.url", &store, token).await;
+    let mut findings = try_store("vault.url", Purpose::Vault, &store, token).await;
     for replica in place.replicas(&config.vault).unwrap_or_default() {
         let field = "vault.replicas";
         match replica.store(false) {
@@ -377,7 +377,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
                 format!("{} has no vault", replica.address),
                 &replica.first_copy_advice(),
             )),
-            Ok(store) => findings.extend(try_store(field, &store, token).await),
+            Ok(store) => findings.extend(try_store(field, Purpose::Replica, &store, token).await),
             Err(error) => {
                 findings.push(Finding::fail(field, error, "correct the address or its variables"));
             }
@@ -431,8 +431,9 @@ async fn object_locks(config: &Config, vault: &VaultPlace) -> Vec<Finding> {
     findings
 }
 
-async fn try_store(field: &str, store: &Store, token: &str) -> Vec<Finding> {
-    let report = doctor::examine(store, token, jiff::Timestamp::now().as_millisecond()).await;
+async fn try_store(field: &str, purpose: Purpose, store: &Store, token: &str) -> Vec<Finding> {
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let report = doctor::examine_for(purpose, store, token, now_ms).await;
     let wrong = report.outcomes.iter().filter(|outcome| outcome.verdict != Verdict::Pass);
     let works = wrong.clone().all(|outcome| report.unchecked.contains(&outcome.check));
     let mut findings: Vec<Finding> = wrong

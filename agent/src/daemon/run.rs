@@ -290,7 +290,9 @@ async fn one_round(
         Ending::Done | Ending::RecoveryKeyOnly => {
             (history.last_round, history.failures) = (Some(started), 0);
         }
-        Ending::Failed | Ending::Abandoned => history.failures = history.failures.saturating_add(1),
+        Ending::Failed | Ending::Abandoned | Ending::Postponed => {
+            history.failures = history.failures.saturating_add(1)
+        }
     }
     let saved = context.save_state(&history);
     let Some(mut report) = done.report else {

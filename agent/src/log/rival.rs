@@ -174,7 +174,7 @@ async fn watch(
     if status.has_stopped && status.log_end.is_some_and(|end| end.epoch == epoch.epoch) {
         return Ok(None);
     }
-    let last = Log::list(vault.chain()).await?.newest().await?;
+    let last = Log::list_ends(vault.chain()).await?.newest().await?;
     let last = last.filter(|last| last.position.epoch == epoch.epoch);
     let (mut number, last_ms) =
         last.map_or((0, epoch.begun_ms), |last| (last.position.number, last.message.sealed_ms));

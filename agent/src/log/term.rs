@@ -69,7 +69,7 @@ impl Log<'_> {
     ) -> Result<Option<Recorder<'_>>, LogError> {
         vault.refresh().await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let stored = log::Log::list(vault.chain()).await?;
+        let stored = log::Log::list_ends(vault.chain()).await?;
         let served_revision = stored.newest().await?.map_or(0, |last| last.message.served_revision);
         let (end, last) = HistoryEnd::of(vault, &stored).await?;
         // The agent of another cluster has a lease of its own, and must not replace the right one.
@@ -189,7 +189,7 @@ impl Log<'_> {
         let mut outage = self.context.outage("cannot read the vault that the revision log goes to");
         let poll = self.context.config.timings.chain_poll;
         while !self.renew_keys(open).await {
-            if let Err(error) = open.vault.refresh().await {
+            if let Err(error) = open.vault.poll().await {
                 self.context.shared.lock().state.lose_contact();
                 // The upload reports a store that takes nothing.
                 if *self.link.is_store_away.borrow() {
@@ -238,6 +238,6 @@ async fn until_replaced(vault: &mut Vault, lineage: &[u8], poll: Duration) {
     while vault.head().lineage.as_ref().is_some_and(|now| now.lineage_id == lineage) {
         tokio::time::sleep(poll / 3).await;
         // The rounds report a store that is away.
-        let _ = vault.refresh().await;
+        let _ = vault.poll().await;
     }
 }

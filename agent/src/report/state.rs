@@ -15,6 +15,7 @@ use crate::vaults::damage::{self, DamagedObject};
 use holdfast_bolt::LockedFile;
 use holdfast_policies::health::{Check, Observation, Stamp, Subject};
 use holdfast_vault::chain::Witness;
+use holdfast_vault::copy::CopyMark;
 use holdfast_vault::format::hex;
 use holdfast_vault::ownership::{adopt_owner, create_private_folders, replace_file};
 use jiff::Timestamp;
@@ -72,6 +73,16 @@ pub enum StateError {
     },
 }
 
+/// The last copy of the vault to a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LastCopy {
+    /// How far it has come.
+    pub mark: CopyMark,
+    /// When all of the revision log was last compared, milliseconds since 1970.
+    pub last_whole_ms: i64,
+}
+
 /// The agent's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -103,6 +114,12 @@ pub struct AgentState {
     /// When the last search for orphans ran, milliseconds since 1970.
     #[serde(default)]
     pub last_orphans_ms: i64,
+    /// When all of the vault's revision log was last listed, milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub last_log_check_ms: i64,
+    /// The last copy to each replica, by its address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub replicas: BTreeMap<String, LastCopy>,
     /// The longest recovery that a drill measured. A prune's grace period is at least twice as
     /// long.
     #[serde(default)]

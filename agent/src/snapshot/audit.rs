@@ -88,7 +88,7 @@ impl History {
         (entry, base): (&CatalogueEntry, Arc<Checksums>),
         revision: i64,
     ) -> Result<History, AuditError> {
-        let log = Log::list(chain).await?;
+        let log = Log::list_ends(chain).await?;
         let mut cursor = LogCursor::new(&log, &log.route(chain, entry).await?);
         let (mut logged, mut values, mut leases) =
             (new_spool(config)?, new_spool(config)?, KnownLeases::new());

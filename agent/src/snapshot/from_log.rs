@@ -58,7 +58,7 @@ impl Round<'_> {
         }
         let asking = async {
             // The log is read first, since it may be ahead of an earlier answer of etcd.
-            let (end, _) = HistoryEnd::of(vault, &Log::list(vault.chain()).await?).await?;
+            let (end, _) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;
             if end.revision <= latest.revision && reported.is_none() {
                 return Ok(None);
             }

@@ -11,6 +11,7 @@ use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::control_plane::succession::{
     is_same_cluster, is_same_node, lost_files, overwritten_key,
 };
+use holdfast_vault::chain::Chain;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::files::FilesError;
 use holdfast_vault::proto::NodeFiles;
@@ -66,13 +67,15 @@ pub(crate) fn omissions(node: &NodeFiles) -> Option<String> {
 }
 
 /// `is_recognised`: a round has found this node's cluster to be the vault's since the files were
-/// read. Returns the commit, if there is one.
+/// read. `chain` is the one that the last call has read. Returns the commit, if there is one.
 async fn store(
     context: &Context,
+    chain: &mut Option<Chain>,
     node: &NodeFiles,
     is_recognised: bool,
 ) -> Result<Option<u64>, Failure> {
-    let mut vault = context.open_vault().await?;
+    let mut vault = context.reopen_vault(chain.take()).await?;
+    *chain = Some(vault.chain().clone());
     let stored = StoredNodes::usable(vault.chain()).await.map_err(FilesError::from)?.current;
     if !is_recognised && !stored.is_empty() && !stored.iter().any(|it| is_same_cluster(it, node)) {
         return Err(Failure::Foreign);
@@ -102,7 +105,7 @@ async fn store(
 /// For a process that ends after its round; a text for each problem.
 pub(crate) async fn store_once(context: &Context) -> Vec<String> {
     let Some(node) = read(context).await else { return Vec::new() };
-    let problem = store(context, &node, true).await.err().map(|error| error.to_string());
+    let problem = store(context, &mut None, &node, true).await.err().map(|error| error.to_string());
     let problem = problem.or_else(|| omissions(&node)).map(|text| format!("{PART}: {text}"));
     Vec::from_iter(context.checked(Check::Files, &node.node, problem))
 }
@@ -121,11 +124,12 @@ pub(crate) async fn wait_for_first(context: &Context) {
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
     let Some(mut known) = read(context).await else { return };
     let (mut outage, mut due, mut problem) = (context.outage(PART), Instant::now(), None);
+    let mut chain = None;
     loop {
         let round_ms = *link.last_round_ms.borrow();
         if Instant::now() >= due && round_ms != 0 && !link.is_outsider() {
             let is_recognised = round_ms >= known.taken_ms && link.role() != Role::Standby;
-            let stored = store(context, &known, is_recognised).await;
+            let stored = store(context, &mut chain, &known, is_recognised).await;
             due = Instant::now()
                 + if stored.is_ok() {
                     PROVE_EVERY

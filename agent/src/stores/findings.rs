@@ -144,7 +144,7 @@ pub(crate) async fn look(context: &Context, vault: &mut Option<Vault>) {
             Some(open) => open,
             None => context.open_vault().await?,
         };
-        open.refresh().await?;
+        open.poll().await?;
         let chain = vault.insert(open).chain();
         learn(context, chain).await?;
         context.shared.lock().update_damage(chain);

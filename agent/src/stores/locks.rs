@@ -161,7 +161,7 @@ impl LockedStore<'_> {
         // An earlier moment does not change, and finding it again lists the whole bucket.
         known.take_if(|vault| passed.is_none() && !is_whole(vault));
         if let Some(vault) = &mut known
-            && vault.refresh().await.is_err()
+            && vault.poll().await.is_err()
         {
             known = None;
         }

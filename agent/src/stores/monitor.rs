@@ -1,6 +1,10 @@
 //! Looks into a store as a restore would: opens it with today's key file, and asks what it can
 //! restore. What keeps its newest state from being restored is an alarm.
+//!
+//! A check that follows a sound one reads only what is new. Once a day the chain is read anew, and
+//! all of the vault's log is listed.
 
+use super::is_daily_check_due;
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::notes;
@@ -10,7 +14,8 @@ use holdfast_restore::evidence::object_name;
 use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::init::VaultError;
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::log::Log;
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::snapshot::SnapshotError;
@@ -40,6 +45,8 @@ pub(super) struct Monitor<'a> {
     store_number: usize,
     /// The log as the last check saw it, so that the next one reads little.
     log: Option<Log>,
+    /// The same for the chain, if that check has passed, and when it was last read whole.
+    chain: Option<(Chain, i64)>,
     recovery_key: Outage<'a>,
     /// A running agent has the chain in memory, so only its next start would fail.
     gap: Outage<'a>,
@@ -88,7 +95,16 @@ impl<'a> Monitor<'a> {
         let due = Instant::now() + interval(context);
         let recovery_key = context.outage(RECOVERY_KEY);
         let gap = context.outage("the vault has lost a part of its chain");
-        Monitor { context, store_number, log: None, recovery_key, gap, pause: FIRST_PAUSE, due }
+        Monitor {
+            context,
+            store_number,
+            log: None,
+            chain: None,
+            recovery_key,
+            gap,
+            pause: FIRST_PAUSE,
+            due,
+        }
     }
 
     /// Checks the store, which should have the log up to `newest` (an epoch and a revision), and
@@ -113,12 +129,16 @@ impl<'a> Monitor<'a> {
         else {
             return Ok(Verdict::Unknown);
         };
-        let mut vault = vaults::open_cluster(config, connect, (self.store_number, cluster)).await?;
-        let mut log = Log::list(vault.chain()).await?;
+        let now_ms = SystemClock.now_ms();
+        let known = self.chain.take().filter(|(_, read_ms)| !is_daily_check_due(*read_ms, now_ms));
+        let (known, read_ms) = known.unzip();
+        let place = vaults::cluster_place(config, connect, (self.store_number, cluster))?;
+        let mut vault = place.open(VaultOptions { known, ..place.options() }).await?;
+        let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
+        let mut log = Log::list_ends_after(vault.chain(), &latest).await?;
         if let Some(earlier) = &self.log {
             log = log.knowing(earlier);
         }
-
         self.log = Some(log.clone());
         let mut suspects = notes::suspects(&config.state_directory, vault.chain());
         let known = self.context.shared.lock().state.damaged.clone();
@@ -126,7 +146,7 @@ impl<'a> Monitor<'a> {
         suspects.sort();
         suspects.dedup();
         suspects.retain(|name| !is_only_of_older_snapshots(vault.chain(), name));
-        let found = Restorable::suspecting(vault.chain(), async { Ok(log) }, &suspects).await?;
+        let found = Restorable::newest_only(vault.chain(), async { Ok(log) }, &suspects).await?;
         found.check_keys(vault.chain()).await?;
         let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
         // The upload knows a newer time for the vault itself.
@@ -144,8 +164,32 @@ impl<'a> Monitor<'a> {
                 Some(text) => self.recovery_key.raise(&text),
                 None => self.recovery_key.ended(),
             }
+            if problem.is_none() {
+                self.check_whole_log(vault.chain(), now_ms).await?;
+            }
+        }
+        if problem.is_none() {
+            self.chain = Some((vault.into_chain(), read_ms.unwrap_or(now_ms)));
         }
         Ok(problem.map_or(Verdict::Sound, Verdict::Problem))
+    }
+
+    /// Records the holes in the older part of the log, so that commands know of them too.
+    async fn check_whole_log(&self, chain: &Chain, now_ms: i64) -> Result<(), ChainError> {
+        let last_ms = self.context.shared.lock().state.last_log_check_ms;
+        if chain.head().log_epochs().is_empty() || !is_daily_check_due(last_ms, now_ms) {
+            return Ok(());
+        }
+        let log = Log::list_ends(chain).await?;
+        log.list_rest().await?;
+        let holes = damage::holes_of_log(chain, &log);
+        for hole in &holes {
+            tracing::warn!(reason = hole.detail, "The revision log has lost older revisions.");
+        }
+        let state = &mut self.context.shared.lock().state;
+        damage::add(&mut state.damaged, holes);
+        state.last_log_check_ms = now_ms;
+        Ok(())
     }
 
     /// The next round then stores the content of the newest snapshot's lost objects again.
@@ -193,7 +237,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
         let is_eager = is_open || context.config.revision_log.is_some();
         tokio::select! {
             _ = commits.changed(), if is_eager => {}
-            _ = requests.changed() => is_asked = true,
+            _ = requests.changed() => (is_asked, monitor.chain) = (true, None),
             () = tokio::time::sleep_until(monitor.due) => {}
         }
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);

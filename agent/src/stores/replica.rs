@@ -4,16 +4,19 @@
 //! No store waits for another. Log objects come from the spool while it has them, so they reach a
 //! replica while the vault's own store is away.
 
+use super::is_daily_check_due;
 use super::monitor::{Monitor, Verdict};
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
 use crate::report::outage::Part;
+use crate::report::state::LastCopy;
 use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_policies::health::Check;
 use holdfast_restore::evidence;
 use holdfast_vault::agents::{self, AgentRecord};
+use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::{CopyError, CopyMode, newest_may_need};
 use holdfast_vault::log::store_verified;
 use holdfast_vault::{Store, StoreError, Vault};
@@ -53,6 +56,16 @@ struct Replica<'a> {
     ready: watch::Sender<Option<Copied>>,
     /// Asks for another copy of the chain, which brings what the replica has lost.
     lacks_objects: Notify,
+}
+
+/// Why the chain is copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Routine,
+    /// The replica cannot restore its newest state.
+    Loss,
+    /// A command on this node may have found damage, which no other agent knows.
+    Command,
 }
 
 /// The last copy of the chain to a replica's store.
@@ -100,7 +113,7 @@ pub(crate) async fn promote(vault: &Vault) {
 pub(crate) async fn copy_once(context: &Context) -> Vec<String> {
     let mut failed = Vec::new();
     for replica in all(context, &LogLink::default()) {
-        if let Err(error) = replica.copy(&mut None).await {
+        if let Err(error) = replica.copy(&mut None, false).await {
             let text = format!("{}: {error}", replica.part("the vault"));
             failed.extend(context.checked(Check::Replica, replica.address(), Some(text)));
         }
@@ -127,20 +140,19 @@ impl Replica<'_> {
         }
 
         let mut requests = link.check_wanted.subscribe();
-        // `true`: a command on this node may have found damage, which no other agent knows.
         let mut until_due = async |longest| {
             tokio::select! {
-                _ = requests.changed() => true,
-                _ = commits.changed() => false,
-                () = self.lacks_objects.notified() => false,
-                () = tokio::time::sleep(longest) => false,
+                _ = requests.changed() => Cause::Command,
+                _ = commits.changed() => Cause::Routine,
+                () = self.lacks_objects.notified() => Cause::Loss,
+                () = tokio::time::sleep(longest) => Cause::Routine,
             }
         };
         let mut outage = self.context.outage(self.part("the vault"));
         loop {
-            let is_asked = until_due(COPY_EVERY).await;
-            while (is_asked || link.role() != Role::Standby)
-                && let Err(error) = self.copy(&mut vault).await
+            let cause = until_due(COPY_EVERY).await;
+            while (cause == Cause::Command || link.role() != Role::Standby)
+                && let Err(error) = self.copy(&mut vault, cause != Cause::Routine).await
             {
                 outage.failed(&error).await;
                 if matches!(error, ReplicaError::Unavailable(_)) {
@@ -158,7 +170,12 @@ impl Replica<'_> {
         }
     }
 
-    async fn copy(&self, vault: &mut Option<Vault>) -> Result<(), ReplicaError> {
+    /// Compares all of the log once a day, and if the replica `may_have_loss`.
+    async fn copy(
+        &self,
+        vault: &mut Option<Vault>,
+        may_have_loss: bool,
+    ) -> Result<(), ReplicaError> {
         let config = &self.context.config.vault;
         let places = VaultPlace::configured(config, &self.context.connect)?.replicas(config)?;
         let place = &places[self.index];
@@ -181,7 +198,15 @@ impl Replica<'_> {
             vault.refresh().await.map_err(CopyError::from)?;
             suspects.extend(evidence::suspects(vault.chain(), &findings));
         }
-        let mut report = vault.copy_suspecting(&store, CopyMode::Mirror, &suspects).await?;
+        let now_ms = SystemClock.now_ms();
+        let last = self.context.shared.lock().state.replicas.get(self.address()).copied();
+        let last =
+            last.filter(|last| !may_have_loss && !is_daily_check_due(last.last_whole_ms, now_ms));
+        let last = last.unwrap_or(LastCopy { last_whole_ms: now_ms, ..LastCopy::default() });
+        let mut report = vault.copy_since(&store, CopyMode::Mirror, &suspects, last.mark).await?;
+        if let Some(error) = &report.denied {
+            tracing::warn!(%error, "Pruned objects stay in the replica until a `vault copy` may delete them.");
+        }
         if findings.iter().any(|record| record.content.is_err()) {
             // They may have named any object.
             report.unavailable = vault.copy_to(&store, CopyMode::Heal).await?.unavailable;
@@ -204,8 +229,15 @@ impl Replica<'_> {
             tracing::warn!(name, "Both stores have lost an object of an older state.");
         }
         delete_healed(vault, &store, &findings, &report.unavailable).await;
+        self.remember(LastCopy { mark: report.mark, ..last });
         self.context.checked(Check::Replica, self.address(), None);
         Ok(())
+    }
+
+    fn remember(&self, copy: LastCopy) {
+        let known = &mut self.context.shared.lock().state.replicas;
+        known.retain(|address, _| self.context.config.vault.replicas.contains(address));
+        known.insert(self.address().to_owned(), copy);
     }
 
     /// Copies the log. The recovery point moves with it only as long as every object since the last

@@ -10,11 +10,11 @@ use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::has_digest;
 use holdfast_vault::format::ObjectId;
-use holdfast_vault::log::Log;
+use holdfast_vault::log::{Log, Place};
 use holdfast_vault::restorable::KINDS;
 use holdfast_vault::vault::Vault;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of objects that are remembered at most.
 const MOST: usize = 1000;
@@ -87,13 +87,26 @@ pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObjec
 
 /// The damaged objects that reading `log` has met.
 pub fn of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
+    newest_of_log(chain, log.damaged())
+}
+
+/// Of each row of consecutive ones only the first, which is enough to end a route.
+pub(crate) fn holes_of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
+    let (mut damaged, mut previous) = (log.damaged(), None);
+    damaged.retain(|&(epoch, number), _| {
+        previous.replace((epoch, number + 1)) != Some((epoch, number))
+    });
+    newest_of_log(chain, damaged)
+}
+
+fn newest_of_log(chain: &Chain, damaged: BTreeMap<Place, String>) -> Vec<DamagedObject> {
     let object = |((epoch, number), detail)| DamagedObject {
         id: chain.access().names().log(epoch, number),
         detail,
         repaired: true,
         found: stamp(chain),
     };
-    log.damaged().into_iter().rev().take(MOST_OF_LOG).map(object).collect()
+    damaged.into_iter().rev().take(MOST_OF_LOG).map(object).collect()
 }
 
 /// The snapshot's number, if the drill failed at a level at which its objects can be the cause.

@@ -105,7 +105,7 @@ async fn select_known(chain: &Chain, selector: Option<Selector>) -> Result<Selec
         Some(snapshot @ (Selector::Latest | Selector::Number(_))) => {
             Ok(select_in(chain, snapshot)?)
         }
-        None => Points::find(chain).await?.newest().await,
+        None => Points::of_newest(chain).await?.newest().await,
         Some(Selector::Time(time_ms)) => Points::find(chain).await?.at_time(time_ms).await,
     }
 }
@@ -154,7 +154,7 @@ pub async fn open(vault: &mut Vault, selected: &Selected) -> Result<SnapshotRead
 pub async fn high_water(chain: &Chain, selected: &Selected) -> HighWater {
     let last = match &selected.log {
         Some(tail) => tail.log().newest().await,
-        None => async { Log::list(chain).await?.newest().await }.await,
+        None => async { Log::list_ends(chain).await?.newest().await }.await,
     };
     // A log that cannot be read must not prevent the restore of a snapshot.
     let last = last.unwrap_or_else(|error| {
@@ -175,9 +175,18 @@ impl<'a> Points<'a> {
     /// The store cannot be read.
     #[holdfast_vault::boxed]
     pub async fn find(chain: &'a Chain) -> Result<Points<'a>, PointError> {
-        let log = async { Ok(Log::list(chain).await?.caching()) };
+        let log = async { Ok(Log::list_ends(chain).await?.caching()) };
         let (found, ()) =
             futures::join!(Restorable::with_log(chain, log), open_newest_seeds(chain));
+        Ok(Points { chain, restorable: found? })
+    }
+
+    /// Like [`Points::find`], if only the newest state will be selected.
+    #[holdfast_vault::boxed]
+    async fn of_newest(chain: &'a Chain) -> Result<Points<'a>, PointError> {
+        let log = async { Ok(Log::list_ends(chain).await?.caching()) };
+        let (found, ()) =
+            futures::join!(Restorable::newest_only(chain, log, &[]), open_newest_seeds(chain));
         Ok(Points { chain, restorable: found? })
     }
 

@@ -109,7 +109,7 @@ impl Holdings {
     /// # Errors
     /// It cannot be read, or the keys do not open its newest state.
     pub async fn find(chain: &Chain, suspects: &[String]) -> Result<Holdings, SnapshotError> {
-        let found = Restorable::suspecting(chain, Log::list(chain), suspects).await?;
+        let found = Restorable::suspecting(chain, Log::list_ends(chain), suspects).await?;
         found.check_keys(chain).await?;
         let (point, intervals, log_bytes) =
             (found.recovery_point(), found.intervals(), found.log.bytes());

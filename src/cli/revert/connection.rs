@@ -36,7 +36,7 @@ impl Connection {
         let endpoints = Vec::from_iter(client.members().iter().map(|member| member.endpoint()));
         let endpoints = endpoints.join(", ");
         // The vault is read first, so etcd cannot be behind it.
-        let (end, _) = HistoryEnd::of(vault, &Log::list(vault.chain()).await?).await?;
+        let (end, _) = HistoryEnd::of(vault, &Log::list_ends(vault.chain()).await?).await?;
         let mut revision = None;
         let doubt = match async { end.ask(client.serving().await?.0).await }.await {
             Ok(Continuity::Continues { header, .. }) => {

@@ -42,6 +42,9 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
     for name in &report.unavailable {
         outln!("DAMAGED {name}: neither store has a sound copy");
     }
+    if let Some(denied) = &report.denied {
+        errln!("WARNING: pruned objects stay in the copy: {denied}");
+    }
     outln!(
         "Copied {} ({}) to {}, up to commit {}; deleted {} there",
         text::count(report.copied, "object"),

@@ -1,9 +1,9 @@
 //! The objects that a chain names, for copying, locking and searching them.
 
-use crate::chain::Chain;
 use crate::chain::names::RANDOM_KINDS;
+use crate::chain::{Chain, Names};
 use crate::format::ROOT_NAME;
-use crate::store::{ObjectVersion, StoreError};
+use crate::store::{MAX_LISTED, ObjectInfo, ObjectVersion, Store, StoreError};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
@@ -71,6 +71,21 @@ pub(crate) fn needed(chain: &Chain) -> Vec<Item> {
     all.filter(|item| item.needed).collect()
 }
 
+/// The objects in a cluster's folders, sorted by name, except for the log and the agents' findings.
+pub(crate) async fn list_outside_log(
+    names: &Names,
+    store: &Store,
+) -> Result<Vec<ObjectInfo>, StoreError> {
+    let mut folders = store.folders(&names.folder()).await?;
+    folders.iter_mut().for_each(|folder| *folder = format!("{}/{folder}", names.folder()));
+    folders.retain(|folder| ![names.logs(), names.agents()].contains(folder));
+    let listings: Vec<_> =
+        folders.iter().map(|folder| store.list_all(folder, MAX_LISTED)).collect();
+    let mut listed = try_join_all(listings).await?.concat();
+    listed.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(listed)
+}
+
 /// The versions of the root and of all objects outside of the log, by name and newest first. The
 /// log, the hint and the status are left out because they have many.
 pub(crate) async fn versions(chain: &Chain) -> Result<Vec<ObjectVersion>, StoreError> {
@@ -89,8 +104,7 @@ pub(crate) async fn log_versions(
     first: u64,
 ) -> Result<Vec<ObjectVersion>, StoreError> {
     let (store, names) = (chain.access().store(), chain.access().names());
-    let (folder, last) =
-        (format!("{}/{epoch}/", names.logs()), names.log(epoch, first.saturating_sub(1)));
+    let (folder, last) = (names.epoch(epoch) + "/", names.log(epoch, first.saturating_sub(1)));
     Ok(store.versions_after(&folder, &last).await?.unwrap_or_default())
 }
 

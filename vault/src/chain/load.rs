@@ -6,9 +6,10 @@ use super::rules::PROBE_LIMIT_MS;
 use super::state::StateError;
 use super::{Catalogue, Chain, ChainError, Digest, Names, State, StoredCommit};
 use crate::chain::access::{Access, AccessError, sha256};
-use crate::format::{ClusterId, MAX_COMMIT_BYTES, ObjectId};
-use crate::proto::{Commit, ObjectRef};
+use crate::format::{ClusterId, HEADER_BYTES, Header, MAX_COMMIT_BYTES, ObjectId, ObjectName};
+use crate::proto::{Commit, ObjectKind, ObjectRef};
 use crate::store::{Store, StoreError};
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,6 +66,52 @@ impl Chain {
             Err(error) if error.is_loss() => gap::open(access).await?.ok_or(error),
             loaded => loaded,
         }
+    }
+
+    /// This chain with other keys or another connection, read up to its head. Of the commits before
+    /// that, it only asks whether they still exist. `None`: it must be opened anew to tell.
+    #[crate::boxed]
+    pub(crate) async fn reopen(&self, access: &Arc<Access>) -> Option<Chain> {
+        let is_same =
+            (access.vault(), access.cluster()) == (self.access.vault(), self.access.cluster());
+        if !is_same || !self.gaps.is_empty() {
+            return None;
+        }
+        let (head, names) = (self.head(), access.names());
+        access.set_known_wraps(&head.seeds);
+        read(access, head.era, head.number).await.ok()?;
+        let mut chain = Chain { access: access.clone(), ..self.clone() };
+        chain.refresh().await.ok()?;
+        access.seal_under_newest(&chain.head().seeds).await;
+        let head = chain.head();
+        let first = head.ledger.as_ref().map_or(1, |ledger| ledger.number);
+        let commits = (first..head.number).map(|number| names.commit(head.era, number));
+        let ledger = head.ledger.iter().map(|ledger| &ledger.object);
+        let objects = ledger.chain(head.pages.iter().map(|page| &page.object));
+        let needed = commits.chain(objects.map(|object| named_object(access, object.as_ref())));
+        let ask = |name: String| async move { access.store().head(&name).await.ok() };
+        let asked: Vec<_> = needed.map(ask).collect();
+        let found: Vec<_> = futures::stream::iter(asked).buffered(WINDOW).collect().await;
+        let is_whole = found.iter().all(|one| one.as_ref().is_some_and(|one| one.size_bytes > 0));
+        is_whole.then_some(chain)
+    }
+
+    /// Like [`Chain::refresh`], for a loop that waits for commits: if there is no new one, it reads
+    /// only the header of the head, which can be large.
+    #[crate::boxed]
+    pub async fn poll(&mut self) -> Result<(), ChainError> {
+        let (head, store, names) = (self.head(), self.access.store(), self.access.names());
+        let age_ms = self.access.clock().boot_ms() - self.read_boot_ms;
+        let is_own = |bytes: Bytes| {
+            let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Commit, id: None });
+            header.is_ok_and(|header| header.object.to_bytes() == head.attempt_id)
+        };
+        let name = names.commit(head.era, head.number);
+        let is_unchanged = (0..PROBE_LIMIT_MS).contains(&age_ms)
+            && self.gaps.is_empty()
+            && !store.exists(&names.commit(head.era, head.number + 1)).await?
+            && store.get_range(&name, 0..HEADER_BYTES as u64).await.is_ok_and(is_own);
+        if is_unchanged { Ok(()) } else { self.refresh().await }
     }
 
     /// Reads the commits that were added since. On an error the chain is unchanged.

@@ -46,6 +46,11 @@ impl Names {
         format!("{}log", cluster_prefix(self.cluster))
     }
 
+    /// The folder of an epoch of the log.
+    pub fn epoch(&self, epoch: u64) -> String {
+        format!("{}/{epoch}", self.logs())
+    }
+
     /// The name of log object `number` of `epoch`.
     pub fn log(&self, epoch: u64, number: u64) -> String {
         format!("{}/{epoch}/{number:020}", self.logs())

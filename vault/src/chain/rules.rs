@@ -45,7 +45,7 @@ impl Default for ChainLimits {
     fn default() -> ChainLimits {
         ChainLimits {
             kept_commits: KEPT_COMMITS,
-            ledger_every: 256,
+            ledger_every: 8,
             page_entries: super::catalogue::PAGE_ENTRIES,
         }
     }

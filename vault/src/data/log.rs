@@ -10,15 +10,19 @@
 mod backward;
 mod cache;
 mod cursor;
+mod expired;
 mod listing;
 mod objects;
+mod presence;
 mod route;
+mod search;
 mod tail;
 mod times;
 mod writer;
 
 pub use backward::{KeyFilter, Writes};
 pub use cursor::LogCursor;
+pub(crate) use expired::ExpiredLog;
 pub use listing::Run;
 pub use objects::{Log, LogEnd, LogSummary};
 pub use route::{Obstacle, Route};

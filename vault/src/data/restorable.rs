@@ -1,26 +1,29 @@
 //! What can be restored from a store: the revisions and times of each history, and the gaps.
 //!
-//! Every command and the agent ask this one function. It lists the store, so it sees objects that
-//! are missing or have the wrong length, and it reads the few log objects at which routes begin and
-//! end. Wrong bytes in the others show only when they are read: by `vault check`, a drill or a
-//! restore. If that happened through the same [`Log`], they count here too.
+//! Every command and the agent ask this one function. It lists the snapshots' objects and the log
+//! after the newest snapshot, so it sees which of them are missing or have the wrong length. It reads
+//! the few log objects at which routes begin and end. Other losses show only to `vault check`, the
+//! agent's daily check, a drill or a restore. They count here too if the caller names them, or if
+//! they were met through the same [`Log`].
 
 use crate::chain::state::StoredObject;
 use crate::chain::{Chain, ChainError};
-use crate::data::log::{Log, Obstacle, Route};
+use crate::data::log::{Log, Obstacle, Place, Route};
 use crate::data::snapshot::SnapshotError;
-use crate::format::SeedId;
+use crate::format::{ObjectId, SeedId};
 use crate::proto::{CatalogueEntry, LogEpoch, ObjectKind};
 use crate::store::StoreError;
 use crate::store::digest::has_digest;
 use bytes::Bytes;
-use futures::future::{join_all, try_join_all};
+use futures::future::{OptionFuture, join_all, try_join_all};
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use std::collections::BTreeMap;
 
 const MAX_OBJECTS: usize = 4_000_000;
 /// After this many objects that are really lost, the listing is believed.
 const LOSSES_ASKED: usize = 16;
+/// Up to so many objects of a snapshot are asked for by name; for more, a listing is cheaper.
+const OBJECTS_ASKED: usize = 32;
 
 /// What a store holds.
 #[derive(Debug, Clone)]
@@ -101,7 +104,31 @@ impl Span {
 impl Restorable {
     /// Lists the store and finds out.
     pub async fn find(chain: &Chain) -> Result<Restorable, SnapshotError> {
-        Restorable::with_log(chain, async { Log::list(chain).await }).await
+        Restorable::with_log(chain, Log::list_ends(chain)).await
+    }
+
+    /// Like [`Restorable::suspecting`], for a caller who wants only the newest state. Unless
+    /// something is wrong with that, `spans` and `broken` say nothing of older snapshots.
+    pub async fn newest_only(
+        chain: &Chain,
+        log: impl Future<Output = Result<Log, ChainError>>,
+        suspects: &[String],
+    ) -> Result<Restorable, SnapshotError> {
+        let Some(latest) = latest(chain) else {
+            return Restorable::suspecting(chain, log, suspects).await;
+        };
+        let (log, is_whole) = futures::try_join!(log, has_objects(chain, latest.number))?;
+        if is_whole && let Some(span) = sound_span(chain, &log, latest, suspects).await {
+            let (spans, newest) = (vec![span.clone()], Some(span));
+            return Ok(Restorable { spans, newest, broken: BTreeMap::new(), problem: None, log });
+        }
+        let log = async {
+            match log.runs().len() == chain.head().log_epochs().len() {
+                true => Ok(log),
+                false => Ok(Log::list_ends(chain).await?.knowing(&log)),
+            }
+        };
+        Restorable::suspecting(chain, log, suspects).await
     }
 
     /// Like [`Restorable::find`], with a log that the caller lists.
@@ -119,7 +146,7 @@ impl Restorable {
         suspects: &[String],
     ) -> Result<Restorable, SnapshotError> {
         let (log, mut broken) = futures::try_join!(log, broken_snapshots(chain))?;
-        log.reread(suspects).await?;
+        log.reread(log_places(chain, suspects)).await?;
         reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
         Restorable::of(chain, log, broken).await
     }
@@ -130,11 +157,11 @@ impl Restorable {
         log: Log,
         mut broken: BTreeMap<u64, String>,
     ) -> Result<Restorable, SnapshotError> {
-        let horizon_ms = chain.access().clock().now_ms().saturating_add(RESTORE_FUTURE_MS);
         let entries: Vec<&CatalogueEntry> = chain.catalogue().entries().collect();
-        let latest = entries.iter().rev().find(|entry| entry.moment_ms() <= horizon_ms).copied();
+        let latest = latest(chain);
         if let Some(latest) = latest {
             warm_up(chain, &log, latest).await;
+            log.find_listed(latest).await?;
         }
         let mut spans: Vec<Span> = Vec::new();
         for base in entries {
@@ -181,6 +208,7 @@ impl Restorable {
                     && !self.broken.contains_key(&entry.number)
             });
             if let Some(base) = earlier {
+                self.log.find_listed(base).await?;
                 let span = Span { base: base.clone(), route: self.log.route(chain, base).await? };
                 let leads_on = span.route.through > base.revision;
                 newest =
@@ -236,6 +264,53 @@ impl Restorable {
         }
         intervals
     }
+}
+
+/// The newest snapshot that is not from the future.
+fn latest(chain: &Chain) -> Option<&CatalogueEntry> {
+    let horizon_ms = chain.access().clock().now_ms().saturating_add(RESTORE_FUTURE_MS);
+    chain.catalogue().entries().rfind(|entry| entry.moment_ms() <= horizon_ms)
+}
+
+fn log_places(chain: &Chain, names: &[String]) -> Vec<Place> {
+    names.iter().filter_map(|name| chain.access().names().parse_log(name)).collect()
+}
+
+/// Whether each object of a snapshot exists with its length.
+#[crate::boxed]
+async fn has_objects(chain: &Chain, number: u64) -> Result<bool, ChainError> {
+    let (store, names) = (chain.access().store(), chain.access().names());
+    let objects = chain.state().objects().iter().filter(|(_, one)| is_of_snapshot(one, number));
+    let ask = |(id, one): (&ObjectId, &StoredObject)| {
+        let (name, size_bytes) = (names.object(one.object.kind(), *id), one.object.size_bytes);
+        async move { store.head(&name).await.is_ok_and(|found| found.size_bytes == size_bytes) }
+    };
+    let asked: Vec<_> = objects.map(ask).collect();
+    Ok(match asked.len() <= OBJECTS_ASKED {
+        true => join_all(asked).await.into_iter().all(|is_there| is_there),
+        false => !broken_snapshots(chain).await?.contains_key(&number),
+    })
+}
+
+/// The span of a snapshot; `None`: something is wrong with it, or cannot be read.
+#[crate::boxed]
+async fn sound_span(
+    chain: &Chain,
+    log: &Log,
+    base: &CatalogueEntry,
+    suspects: &[String],
+) -> Option<Span> {
+    let has_log = log.runs().iter().any(|run| run.listed.lineage_id == base.lineage_id);
+    // Only read ahead; the route asks for it again.
+    let digest = OptionFuture::from(has_log.then(|| log.last_record_digest(chain, base)));
+    let listed = futures::join!(log.find_listed(base), digest).0.ok()?;
+    let (mut places, mut broken) = (log_places(chain, suspects), BTreeMap::new());
+    places.retain(|place| listed.has(*place));
+    log.reread(places).await.ok()?;
+    reread(chain, suspects, &mut broken).await.ok()?;
+    let route = log.route(chain, base).await.ok()?;
+    let is_sound = route.obstacle.is_none() && !broken.contains_key(&base.number);
+    is_sound.then(|| Span { base: base.clone(), route })
 }
 
 /// Reads those of `suspects` that a snapshot needs which is not known to be broken yet.

@@ -92,6 +92,13 @@ impl Vault {
         Ok(())
     }
 
+    /// The same for a loop that waits for commits; see [`Chain::poll`].
+    pub async fn poll(&mut self) -> Result<(), ChainError> {
+        self.chain.poll().await?;
+        self.access().adopt_recipient(self.head());
+        Ok(())
+    }
+
     /// Takes a snapshot. The first call of a process tests whether the store refuses an existing
     /// name, restores missing copies of wraps, and creates this writer's own data seed.
     #[crate::boxed]

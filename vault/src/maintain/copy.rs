@@ -3,26 +3,27 @@
 //! Objects come first, then the commits that name them, and deletions last, so the target's head
 //! can be restored at any moment. A new target gets its root at the end. Nothing damaged is copied,
 //! and everything that is written is read back. A target with commits of its own is left alone.
+//!
+//! The log has by far the most objects, so a copy can go on where an earlier one has ended.
 
+mod deletion;
+mod log;
 mod transfer;
 
-use crate::chain::inventory::{Item, commits, objects};
+use crate::chain::inventory::{commits, list_outside_log, objects};
 use crate::chain::{Chain, ChainError};
-use crate::data::log::Log;
+use crate::data::log::{Log, Place};
 use crate::data::restorable::{KINDS, Restorable};
 use crate::data::status;
 use crate::data::vault::Vault;
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
-use crate::maintain::prune::unnamed;
 use crate::open::relief::Relief;
 pub use crate::store::digest::has_digest;
-use crate::store::{Deletions, ObjectInfo, Store, StoreError};
+use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use transfer::Transferred;
-
-const MAX_NAMES: usize = 8_000_000;
 
 /// What a copy is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +47,19 @@ pub struct CopyReport {
     pub deleted: usize,
     /// Objects that the target needs, and that are lost or damaged in the source.
     pub unavailable: Vec<String>,
+    /// Why pruned objects stay in the target: these credentials may not delete there.
+    pub denied: Option<StoreError>,
+    /// Where the next copy can go on.
+    pub mark: CopyMark,
+}
+
+/// How far a copy has come. The default stands before everything.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct CopyMark {
+    /// The head that it has copied.
+    pub commit: u64,
+    /// The last log object that it has compared.
+    pub log: Place,
 }
 
 /// Why a copy failed.
@@ -85,17 +99,28 @@ impl Vault {
     }
 
     /// Like [`Vault::copy_to`], but reads the named objects in the target in any mode.
-    #[crate::boxed(?Send)]
     pub async fn copy_suspecting(
         &mut self,
         target: &Store,
         mode: CopyMode,
         suspects: &[String],
     ) -> Result<CopyReport, CopyError> {
+        self.copy_since(target, mode, suspects, CopyMark::default()).await
+    }
+
+    /// Like [`Vault::copy_suspecting`], but takes the log before the mark of an earlier copy to be
+    /// in the target, unless the object at that mark is gone.
+    #[crate::boxed(?Send)]
+    pub async fn copy_since(
+        &mut self,
+        target: &Store,
+        mode: CopyMode,
+        suspects: &[String],
+        earlier: CopyMark,
+    ) -> Result<CopyReport, CopyError> {
         // Listed first, so that the head knows all that another copy has put there.
-        let listed = target.list_all(&self.access().names().folder(), MAX_NAMES).await?;
+        let listed = list_outside_log(self.access().names(), target).await?;
         // Read before the chain and the log, so that it names nothing that the target lacks.
-        let status_name = self.access().names().status();
         let status = status::read_bytes(self.access()).await;
         self.refresh().await?;
         let (chain, source) = (self.chain(), self.store());
@@ -105,12 +130,14 @@ impl Vault {
         if let Some(stands_for) = self.relief_of() {
             Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
-        let present: BTreeMap<&str, u64> =
-            listed.iter().map(|item| (item.name.as_str(), item.size_bytes)).collect();
+        let log = log::compare(chain, target, earlier.log, suspects).await?;
+        let present = listed.iter().chain(&log.present);
+        let present = BTreeMap::from_iter(present.map(|item| (&*item.name, item.size_bytes)));
         let sizes = small_sizes(chain).await?;
-        let mut report = CopyReport::default();
+        let mark = CopyMark { commit: chain.head().number, log: log.last };
+        let mut report = CopyReport { mark, ..CopyReport::default() };
         for (items, at_once) in
-            [(objects(chain, &sizes), 1), (log(chain).await?, 4), (commits(chain, &sizes), 1)]
+            [(objects(chain, &sizes), 1), (log.items, 4), (commits(chain, &sizes), 1)]
         {
             let wanted = items.iter().filter(|item| {
                 mode == CopyMode::Heal || !item.is_in(&present) || suspects.contains(&item.name)
@@ -138,10 +165,17 @@ impl Vault {
             // In the vault an agent may be writing. A replica knows neither its uploads nor its
             // newest status.
             let marker = chain.access().names().replica();
-            let is_copy_back =
-                !present.contains_key(marker.as_str()) && source.exists(&marker).await?;
-            report.deleted = delete_pruned(chain, target, &listed, is_copy_back).await?;
-            let keeps_own = is_copy_back && present.contains_key(status_name.as_str());
+            let is_copy_back = source.exists(&marker).await? && !target.exists(&marker).await?;
+            // Only a commit lets anything go.
+            if earlier.commit != mark.commit {
+                match deletion::delete_pruned(chain, target, &listed, is_copy_back, &mut report)
+                    .await
+                {
+                    Err(denied @ StoreError::Denied { .. }) => report.denied = Some(denied),
+                    done => done?,
+                }
+            }
+            let keeps_own = is_copy_back && target.exists(&chain.access().names().status()).await?;
             if let (Ok(bytes), false) = (status, keeps_own) {
                 status::store_bytes(chain.access(), target, bytes).await?;
             }
@@ -161,7 +195,7 @@ pub async fn newest_may_need(chain: &Chain, lost: &[String]) -> bool {
     if lost.is_empty() {
         return false;
     }
-    let found = Restorable::suspecting(chain, Log::list(chain), lost).await;
+    let found = Restorable::newest_only(chain, Log::list_ends(chain), lost).await;
     !(lost.iter().all(is_data) && found.is_ok_and(|found| found.problem.is_none()))
 }
 
@@ -213,50 +247,8 @@ async fn check_same_chain(
 async fn small_sizes(chain: &Chain) -> Result<BTreeMap<String, u64>, StoreError> {
     let (access, mut sizes) = (chain.access(), BTreeMap::new());
     for folder in access.names().keys().into_iter().chain([access.names().commits()]) {
-        let listed = access.store().list_all(&folder, MAX_NAMES).await?;
+        let listed = access.store().list_all(&folder, MAX_LISTED).await?;
         sizes.extend(listed.into_iter().map(|item| (item.name, item.size_bytes)));
     }
     Ok(sizes)
-}
-
-async fn log(chain: &Chain) -> Result<Vec<Item>, ChainError> {
-    let (log, names, mut items) = (Log::list(chain).await?, chain.access().names(), Vec::new());
-    for run in log.runs() {
-        let item =
-            |number| Item::sealed(names.log(run.epoch(), number), run.sizes.get(&number).copied());
-        items.extend(run.numbers.clone().map(item));
-    }
-    let lost = log.lost_ends(chain).await?.into_iter();
-    items.extend(lost.map(|((epoch, number), _)| Item::sealed(names.log(epoch, number), None)));
-    Ok(items)
-}
-
-/// Deletes what the chain has let go of. What is merely missing in the source stays.
-async fn delete_pruned(
-    chain: &Chain,
-    target: &Store,
-    listed: &[ObjectInfo],
-    keeps_unnamed: bool,
-) -> Result<usize, StoreError> {
-    let (head, names, is_unnamed) = (chain.head(), chain.access().names(), unnamed(chain));
-    // Commits go from the lowest number up, and only if the hint names the head.
-    let mut deletes_commits = match target.put(&names.hint(), head.number.to_string().into()).await
-    {
-        Err(StoreError::Retained { .. }) => false,
-        written => written.map(|()| true)?,
-    };
-    let (mut deleted, mut deletions) = (0, Deletions::default());
-    for item in listed {
-        let commit = names.parse_commit(&item.name);
-        let is_pruned = !keeps_unnamed && is_unnamed(item)
-            || names.parse_log(&item.name).is_some_and(|place| head.has_expired(place))
-            || deletes_commits && commit.is_some_and(|(_, number)| number < head.floor);
-        // The target may be the source under another address, with uploads of a running round.
-        if is_pruned && !chain.access().store().exists(&item.name).await? {
-            let is_gone = deletions.delete_listed(target, item).await?;
-            deleted += usize::from(is_gone);
-            deletes_commits &= is_gone || commit.is_none();
-        }
-    }
-    Ok(deleted)
 }

@@ -62,7 +62,7 @@ impl std::fmt::Display for Hidden {
 /// How much of the revision log is searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogSearch {
-    /// From the first object that is missing.
+    /// The end of each epoch, from the first object that is missing there.
     Missing,
     /// Also for replaced objects.
     Whole,
@@ -157,10 +157,12 @@ impl Chain {
 
     async fn log_versions(&self, search: LogSearch) -> Result<Vec<ObjectVersion>, ChainError> {
         let mut versions = Vec::new();
-        for run in Log::list(self).await?.runs() {
-            let is_skipped =
-                |number: &u64| search == LogSearch::Missing && run.sizes.contains_key(number);
-            let first = run.numbers.clone().find(|number| !is_skipped(number));
+        for run in Log::list_ends(self).await?.runs() {
+            let first = match search {
+                LogSearch::Missing => (run.listed_from..run.numbers.end)
+                    .find(|number| !run.sizes.contains_key(number)),
+                LogSearch::Whole => run.numbers.clone().next(),
+            };
             // The one before it shows whether the rest is left from an earlier use of the epoch.
             let before = first.unwrap_or(run.numbers.end).saturating_sub(1);
             versions.extend(inventory::log_versions(self, run.epoch(), before).await?);

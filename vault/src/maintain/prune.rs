@@ -83,7 +83,7 @@ pub struct Plan {
     pub objects: PrunePlan,
     /// This machine's and the store's clock.
     pub clocks: Clocks,
-    /// The number and the bytes of the revision log's objects.
+    /// The number and the bytes of the revision log's objects; see [`Log::bytes`].
     pub log: (usize, u64),
     /// The same for those that expire.
     pub expiring_log: (usize, u64),
@@ -156,7 +156,7 @@ impl Vault {
         let all: Vec<u64> = self.chain().catalogue().numbers().into_iter().collect();
         let pinned = pinned_bytes(&all, &facts.objects);
         let objects = plan(facts.chain(self.chain(), &kept, &commits), options.grace, clocks);
-        let log = Log::list(self.chain()).await?;
+        let log = Log::list_ends(self.chain()).await?;
         let expiring = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?.objects;
         let expiring_log = (expiring.len(), expiring.iter().map(|(_, size)| size).sum());
         Ok(Plan {
@@ -188,7 +188,7 @@ impl Vault {
             return Ok(report);
         }
         let options = &self.knowing_losses(options).await?;
-        let log = Log::list(self.chain()).await?;
+        let log = Log::list_ends(self.chain()).await?;
         let expiry = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?;
         // Before anything is deleted: a newer version may forbid this one to write.
         let full = match self.prepare_to_write().await {

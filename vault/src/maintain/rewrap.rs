@@ -139,9 +139,9 @@ impl Vault {
                 entry.1 += extant.object.size_bytes;
             }
         }
-        for run in Log::list(self.chain()).await?.runs() {
+        for run in Log::list_ends(self.chain()).await?.runs() {
             let entry = sealed.entry(run.listed.data_seed_id.clone()).or_default();
-            *entry = (entry.0 + run.sizes.len(), entry.1 + run.bytes());
+            *entry = (entry.0 + run.objects(), entry.1 + run.bytes());
         }
         let mut uses: BTreeMap<(String, String, String), KeyUse> = BTreeMap::new();
         for seed in &self.head().seeds {

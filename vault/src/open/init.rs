@@ -23,6 +23,7 @@ use crate::store::clock::{Clock, SystemClock};
 use crate::store::doctor::probe_collision;
 pub use error::VaultError;
 pub(crate) use first_commit::begin_chain;
+use futures::future::OptionFuture;
 use std::sync::Arc;
 
 /// What is needed to open or create a vault.
@@ -51,6 +52,8 @@ pub struct VaultOptions {
     pub agent_policy: Option<AgentPolicy>,
     /// The parts of that policy that give way to what the vault records.
     pub inherited: Inherited,
+    /// The chain as it was read from this store before. Its commits are then not read again.
+    pub known: Option<Chain>,
 }
 
 impl VaultOptions {
@@ -68,6 +71,7 @@ impl VaultOptions {
             limits: ChainLimits::default(),
             agent_policy: None,
             inherited: Inherited::default(),
+            known: None,
         }
     }
 }
@@ -116,7 +120,7 @@ impl Vault {
     /// Opens a vault: root, cluster, and the chain up to its head. This opens only the index seed;
     /// data seeds are opened when something is read.
     #[crate::boxed]
-    pub async fn open(store: Store, options: VaultOptions) -> Result<Vault, VaultError> {
+    pub async fn open(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
         let (wanted, is_named) = (options.cluster, options.cluster_text.is_some());
         let choosing = async {
             match wanted {
@@ -138,9 +142,13 @@ impl Vault {
             }
             Some(chosen) => chosen?,
         };
-        let witness = options.witness.clone();
-        let access = make_access(store, &root, cluster, options)?;
-        let chain = Chain::open(Arc::new(access)).await?;
+        let (witness, known) = (options.witness.clone(), options.known.take());
+        let access = Arc::new(make_access(store, &root, cluster, options)?);
+        let reopened = OptionFuture::from(known.as_ref().map(|known| known.reopen(&access))).await;
+        let chain = match reopened.flatten() {
+            Some(chain) => chain,
+            None => Chain::open(access).await?,
+        };
         if !matches_sealed_root(&root, chain.head()) {
             let detail =
                 "the sealed chain names another vault than the unencrypted root".to_owned();

@@ -4,8 +4,9 @@
 //! settings are unusable: their file may be half written.
 
 use super::{Environment, Service, StoreError, azure, google, http, s3};
-use object_store::ObjectStore;
 use object_store::multipart::MultipartStore;
+use object_store::path::Path;
+use object_store::{ObjectStore, PutMode, PutPayload};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -35,6 +36,20 @@ impl Connection {
         server: Option<String>,
     ) -> Connection {
         Connection { objects: client.clone(), parts: Some(client), bucket: None, server }
+    }
+
+    /// Writes a whole object.
+    pub(super) async fn put(
+        &self,
+        path: &Path,
+        bytes: PutPayload,
+        mode: PutMode,
+    ) -> object_store::Result<()> {
+        let answer = match &self.bucket {
+            Some(bucket) => bucket.checksums.put(path, bytes, mode.into()).await,
+            None => self.objects.put_opts(path, bytes, mode.into()).await,
+        };
+        answer.map(drop)
     }
 
     fn open(

@@ -18,8 +18,17 @@ pub enum Verdict {
     Pass,
     /// Safe, but the operator should know about it.
     Warn,
-    /// This store must not be a vault's authority.
+    /// This store is not fit for its purpose.
     Fail,
+}
+
+/// What a store is to hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A vault. Its store decides between the commits of two writers.
+    Vault,
+    /// A replica, which only gets copies.
+    Replica,
 }
 
 /// One check and its result.
@@ -55,16 +64,32 @@ impl DoctorReport {
         self.outcomes.iter().all(|outcome| outcome.verdict != Verdict::Fail)
     }
 
+    /// Whether no check failed that matters to a replica.
+    pub fn is_fit_for_replica(&self) -> bool {
+        let mut outcomes = self.outcomes.iter();
+        outcomes.all(|outcome| outcome.verdict != Verdict::Fail || outcome.advice == UNSAFE)
+    }
+
     /// The result of the check named `check`.
     pub fn outcome(&self, check: &str) -> Option<&CheckOutcome> {
         self.outcomes.iter().find(|outcome| outcome.check == check)
     }
 }
 
+/// [`examine_for`] a vault.
+pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
+    examine_for(Purpose::Vault, store, token, now_ms).await
+}
+
 /// Runs all checks below `doctor/<token>/`. `token` is random, `now_ms` is this machine's time.
 /// Errors of the store become failed checks, so the report is always complete.
 #[crate::boxed]
-pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
+pub async fn examine_for(
+    purpose: Purpose,
+    store: &Store,
+    token: &str,
+    now_ms: i64,
+) -> DoctorReport {
     let mut doctor = Doctor {
         store,
         folder: format!("doctor/{token}"),
@@ -75,7 +100,10 @@ pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
     doctor.check_write_and_read(now_ms).await;
     // If the first write and read fail, all other checks would report the same.
     if doctor.outcomes.iter().all(|outcome| outcome.verdict != Verdict::Fail) {
-        doctor.check_creates().await;
+        match purpose {
+            Purpose::Vault => doctor.check_creates().await,
+            Purpose::Replica => doctor.check_copy().await,
+        }
         doctor.overwrite().await;
         doctor.ranges().await;
         doctor.missing().await;
@@ -84,6 +112,7 @@ pub async fn examine(store: &Store, token: &str, now_ms: i64) -> DoctorReport {
         doctor.delete().await;
         doctor.hidden().await;
         doctor.unfinished(now_ms).await;
+        doctor.withdraw_replica_advice();
     }
     doctor.clean().await;
     DoctorReport {
@@ -127,7 +156,7 @@ struct Doctor<'a> {
     unchecked: Vec<&'static str>,
 }
 
-const UNSAFE: &str = "use another store as the authority; this one can only have a replica";
+const UNSAFE: &str = "use another store for the vault; this one can only have a replica";
 const BROKEN: &str = "do not store a vault here; report this to the operator of the store";
 
 impl Doctor<'_> {
@@ -241,6 +270,35 @@ impl Doctor<'_> {
         self.record("put if absent", answer, UNSAFE);
         let race = self.race().await;
         self.record("concurrent creates", race, UNSAFE);
+        if self.outcomes.iter().any(|outcome| outcome.advice == UNSAFE) {
+            self.check_copy().await;
+        }
+    }
+
+    /// Writes an object as a copy to a replica does.
+    async fn check_copy(&mut self) {
+        let (name, bytes) = (self.name("copy"), Bytes::from_static(b"holdfast"));
+        let answer = async {
+            match self.store.put_new(&name, bytes.clone()).await {
+                // The response to the first request was lost.
+                Err(StoreError::AlreadyExists { .. }) => {}
+                answer => answer?,
+            }
+            let found = self.store.get(&name, 64).await?;
+            Ok((found == bytes, "wrote an object as for a replica".to_owned()))
+        }
+        .await;
+        self.record("copy", answer, BROKEN);
+    }
+
+    /// A store can have a replica only if it lacks nothing but put-if-absent.
+    fn withdraw_replica_advice(&mut self) {
+        let is_broken =
+            |outcome: &CheckOutcome| outcome.verdict == Verdict::Fail && outcome.advice != UNSAFE;
+        if self.outcomes.iter().any(is_broken) {
+            let advised = self.outcomes.iter_mut().filter(|outcome| outcome.advice == UNSAFE);
+            advised.for_each(|outcome| outcome.advice = BROKEN);
+        }
     }
 
     /// Eight concurrent creates of one name: at most one may succeed, and if one does, the object

@@ -65,7 +65,7 @@ impl Store {
 
     /// The version of `name` that this store shows, with its lock.
     pub(crate) async fn locked_version(&self, name: &str) -> Result<LockedVersion, StoreError> {
-        if let Some(info) = self.in_past(name)? {
+        if let Some(info) = self.in_past(name).await? {
             let (id, modified_ms) = (info.version.clone().unwrap_or_default(), info.modified_ms);
             let lock = self.lock_of(name, &id).await?;
             return Ok(LockedVersion { id, lock, modified_ms, store_ms: None });

@@ -1,23 +1,40 @@
 //! A versioned bucket as it was at an earlier moment, for reading.
 //!
-//! One listing of all versions decides which of them each name stands for. Reads then ask for that
-//! version, and listings are answered from memory.
+//! A listing of versions decides which of them each name stands for, and reads ask for that version.
+//! All names outside of the revision log are listed once. Those of the log are listed when a reader
+//! asks for them.
 //!
 //! It shows the vault as its writers had left it by then: objects that others had deleted or
 //! replaced are read in their originals. So one early loss does not cost the later backups. Only
 //! what the writers went on without stays away: the commits and log objects that a rollback gave
 //! up, and a deleted cluster once another one has committed.
 
+use super::log_versions::numbered;
 use super::originals::Usage;
-use super::{ObjectInfo, ObjectVersion, Store, StoreError};
+use super::versions::{Extent, Listed, log_folder};
+use super::{ObjectInfo, ObjectVersion, PAGE_OBJECTS, Store, StoreError};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Above this number, log objects are listed again instead of being remembered.
+const KNOWN_LOG_OBJECTS: usize = 100_000;
 
 /// The objects of that moment, by name.
 #[derive(Debug)]
 pub(super) struct Past {
     time_ms: i64,
     objects: BTreeMap<String, ObjectInfo>,
+    log: Mutex<KnownLog>,
+}
+
+/// What was listed of the log so far.
+#[derive(Debug, Default)]
+struct KnownLog {
+    objects: BTreeMap<String, ObjectInfo>,
+    /// The originals of each epoch's first object. They show whether the epoch was used again.
+    beginnings: BTreeMap<String, Vec<ObjectVersion>>,
 }
 
 /// The last version of a name that has bytes, and when it was deleted.
@@ -84,15 +101,16 @@ impl Past {
             modified_ms: one.modified_ms,
             version: Some(one.id.clone()),
         };
-        Past { time_ms, objects: shown.map(|one| (one.name.clone(), info(one))).collect() }
+        let objects = shown.map(|one| (one.name.clone(), info(one))).collect();
+        Past { time_ms, objects, log: Mutex::default() }
+    }
+
+    fn known_log(&self) -> MutexGuard<'_, KnownLog> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The objects below a folder, in order.
-    pub(super) fn list(
-        &self,
-        folder: &str,
-        after: Option<&str>,
-    ) -> impl Iterator<Item = &ObjectInfo> {
+    fn list(&self, folder: &str, after: Option<&str>) -> impl Iterator<Item = &ObjectInfo> {
         let start = format!("{}/", folder.trim_end_matches('/')).trim_start_matches('/').to_owned();
         let first = after.map(|name| format!("{name}\0")).unwrap_or_default().max(start.clone());
         self.objects
@@ -102,7 +120,7 @@ impl Past {
     }
 
     /// The folders directly below one.
-    pub(super) fn folders(&self, folder: &str) -> Vec<String> {
+    fn folders(&self, folder: &str) -> Vec<String> {
         let depth = folder.split('/').filter(|part| !part.is_empty()).count();
         let all = self.list(folder, None);
         let mut names: Vec<&str> =
@@ -120,7 +138,8 @@ impl Store {
     pub async fn as_of(&self, time_ms: i64) -> Result<Store, StoreError> {
         let is_versioned =
             |all: &Vec<ObjectVersion>| all.is_empty() || all.iter().any(ObjectVersion::has_id);
-        let Some(mut versions) = self.versions("").await?.filter(is_versioned) else {
+        let listed = self.list_versions("", "", Extent::WithoutLog).await?;
+        let Some(mut versions) = listed.map(|listed| listed.versions).filter(is_versioned) else {
             let detail = "--as-of needs an S3 bucket that keeps versions; --time chooses an \
                           earlier state of etcd in any vault";
             return Err(StoreError::Unsupported {
@@ -154,9 +173,97 @@ impl Store {
     }
 
     /// The version that `name` had then; `None`: this store shows the present.
-    pub(super) fn in_past(&self, name: &str) -> Result<Option<&ObjectInfo>, StoreError> {
-        let missing = || StoreError::NotFound { name: self.full(name) };
-        self.past.as_ref().map(|past| past.objects.get(name).ok_or_else(missing)).transpose()
+    #[crate::boxed]
+    pub(super) async fn in_past(&self, name: &str) -> Result<Option<ObjectInfo>, StoreError> {
+        let Some(past) = &self.past else { return Ok(None) };
+        let mut found = past.objects.get(name).cloned();
+        if found.is_none() && Usage::of(name) == Usage::Log {
+            found = past.known_log().objects.get(name).cloned();
+            if found.is_none() {
+                found = self.log_then(past, &self.versions_of(name).await?).await?.pop();
+            }
+        }
+        found.map(Some).ok_or_else(|| StoreError::NotFound { name: self.full(name) })
+    }
+
+    /// The objects below a folder. Those of a log are listed only by the folder of their epoch.
+    pub(super) fn list_past(
+        &self,
+        past: &Arc<Past>,
+        folder: &str,
+        after: Option<&str>,
+    ) -> BoxStream<'static, Result<ObjectInfo, StoreError>> {
+        if log_folder(folder).is_none_or(|log| log == folder) {
+            return stream::iter(Vec::from_iter(past.list(folder, after).cloned().map(Ok))).boxed();
+        }
+        let (store, past, folder) = (self.clone(), past.clone(), folder.to_owned());
+        let page = move |last: Option<String>| {
+            let (store, past, folder) = (store.clone(), past.clone(), folder.clone());
+            async move {
+                let Some(last) = last else { return Ok::<_, StoreError>(None) };
+                let Listed { versions, has_more } =
+                    store.first_versions(&folder, &last, Extent::First(PAGE_OBJECTS)).await?;
+                // A writer stores its objects in the order of their numbers.
+                let goes_on =
+                    has_more && versions.iter().any(|one| one.modified_ms <= past.time_ms);
+                let next = versions.last().filter(|_| goes_on).map(|one| one.name.clone());
+                let objects = store.log_then(&past, &versions).await?;
+                Ok(Some((stream::iter(objects).map(Ok), next)))
+            }
+        };
+        stream::try_unfold(Some(after.unwrap_or_default().to_owned()), page).try_flatten().boxed()
+    }
+
+    /// The folders directly below one. Those of a log include the epochs that began later.
+    pub(super) async fn past_folders(
+        &self,
+        past: &Past,
+        folder: &str,
+    ) -> Result<Vec<String>, StoreError> {
+        match log_folder(folder) == Some(folder) {
+            true => self.versioned_epochs(folder).await,
+            false => Ok(past.folders(folder)),
+        }
+    }
+
+    /// The objects that these versions of one epoch stand for.
+    async fn log_then(
+        &self,
+        past: &Past,
+        versions: &[ObjectVersion],
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
+        let originals = async |versions: &[ObjectVersion]| {
+            let then = versions.iter().filter(|one| one.modified_ms <= past.time_ms);
+            self.originals(&Vec::from_iter(then.cloned())).await
+        };
+        let own = originals(versions).await?;
+        let Some(lowest) = own.first().map(|one| one.name.clone()) else { return Ok(Vec::new()) };
+        let first = numbered(lowest.rsplit_once('/').map_or("", |(epoch, _)| epoch), 1);
+        let known = past.known_log().beginnings.get(&first).cloned();
+        let beginning = match known {
+            // Only what was deleted can have been given up.
+            _ if lowest <= first || own.iter().all(|one| !one.is_marker) => Vec::new(),
+            Some(beginning) => beginning,
+            None => {
+                let beginning = originals(&self.versions_of(&first).await?).await?;
+                past.known_log().beginnings.insert(first, beginning.clone());
+                beginning
+            }
+        };
+        let shown = Past::at(&[beginning, own].concat(), past.time_ms).objects.split_off(&lowest);
+        let known = &mut past.known_log().objects;
+        if known.len() > KNOWN_LOG_OBJECTS {
+            known.clear();
+        }
+        known.extend(shown.clone());
+        Ok(shown.into_values().collect())
+    }
+
+    /// All versions of one name.
+    async fn versions_of(&self, name: &str) -> Result<Vec<ObjectVersion>, StoreError> {
+        let mut listed = self.list_versions(name, "", Extent::All).await?.unwrap_or_default();
+        listed.versions.retain(|one| one.name == name);
+        Ok(listed.versions)
     }
 
     pub(super) fn check_writable(&self, name: &str) -> Result<(), StoreError> {

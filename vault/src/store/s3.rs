@@ -2,21 +2,22 @@
 //! not have.
 //!
 //! All settings come from the environment, or from ~/.aws in the format of Amazon's own tools. An
-//! empty variable counts as not set. Deletes are single requests, since some stores support no
-//! others, and a successful response to a bulk delete may contain errors. Messages never contain
-//! credentials.
+//! empty variable counts as not set. Messages never contain credentials.
 
+mod bulk_delete;
+pub(super) mod checksums;
 mod profile;
 
 use super::error::{classify, shorten};
 use super::error_response::ErrorResponse;
 use super::{Environment, StoreError, error, http};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, Checksum};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer};
 use object_store::client::{
     HttpClient, HttpConnector, HttpRequest, HttpResponse, ReqwestConnector,
 };
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use checksums::Checksums;
 use md5::{Digest, Md5};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use profile::Profile;
@@ -54,6 +55,7 @@ pub(super) struct Call<'a> {
 /// A bucket.
 pub(super) struct Bucket {
     pub(super) s3: AmazonS3,
+    pub(super) checksums: Checksums,
     pub(super) endpoint: Option<String>,
     client: HttpClient,
     url: Url,
@@ -71,7 +73,9 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let wrong = |detail: String| StoreError::Configuration { detail };
     let mut builder = AmazonS3Builder::new();
     for (key, value) in environment.settings("AWS_") {
-        builder = builder.with_config(key, value);
+        if key != AmazonS3ConfigKey::Checksum {
+            builder = builder.with_config(key, value);
+        }
     }
     let mut endpoint = ENDPOINTS
         .into_iter()
@@ -90,7 +94,6 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let options = http::client_options(environment, endpoint.as_deref(), Some("AWS_CA_BUNDLE"))?;
     let mut builder = builder
         .with_bucket_name(bucket)
-        .with_checksum_algorithm(Checksum::SHA256)
         .with_client_options(options.clone())
         .with_virtual_hosted_style_request(hosted)
         .with_disable_bulk_delete(true)
@@ -105,8 +108,9 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
         .map_err(|error| wrong(format!("the bucket's URL is not valid: {error}")))?;
     let client = ReqwestConnector::default().connect(&options);
     let client = client.map_err(|error| wrong(error::brief(&error)))?;
-    let s3 = builder.build().map_err(|error| wrong(client_error(environment, &error)))?;
-    Ok(Bucket { s3, endpoint, client, url, region })
+    let (checksums, s3) =
+        Checksums::new(builder).map_err(|error| wrong(client_error(environment, &error)))?;
+    Ok(Bucket { s3, checksums, endpoint, client, url, region })
 }
 
 /// The bucket's URL, by the same rule as in object_store.

@@ -4,7 +4,7 @@
 //! Read only. The number of pages and their size are bounded.
 
 use super::s3::Bucket;
-use super::{Store, StoreError};
+use super::{PAGE_OBJECTS, Store, StoreError, Usage};
 use object_store::path::Path;
 use serde::Deserialize;
 
@@ -42,6 +42,29 @@ impl ObjectVersion {
 /// The most versions that are listed.
 const MAX_VERSIONS: usize = 4_000_000;
 
+/// How much is listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    All,
+    /// All but the revision logs, which have by far the most versions.
+    WithoutLog,
+    /// The first names, in pages of so many versions.
+    First(usize),
+}
+
+/// All versions of some names: by name, and newest first.
+#[derive(Debug, Default)]
+pub(super) struct Listed {
+    pub(super) versions: Vec<ObjectVersion>,
+    pub(super) has_more: bool,
+}
+
+/// The folder of the revision log that has this name.
+pub(super) fn log_folder(name: &str) -> Option<&str> {
+    let end = name.find("/log").filter(|_| Usage::of(name) == Usage::Log)?;
+    Some(&name[..end + "/log".len()])
+}
+
 impl Store {
     /// Lists every version of every object whose name begins with `start`, by name, newest first.
     /// `None` if the store is not S3.
@@ -54,36 +77,67 @@ impl Store {
     }
 
     /// Only those of the names after `last`. An earlier moment has only the versions up to it.
-    #[crate::boxed]
     pub(crate) async fn versions_after(
         &self,
         start: &str,
         last: &str,
     ) -> Result<Option<Vec<ObjectVersion>>, StoreError> {
+        let until_ms = self.past_ms().unwrap_or(i64::MAX);
+        let Some(mut listed) = self.list_versions(start, last, Extent::All).await? else {
+            return Ok(None);
+        };
+        listed.versions.retain(|one| one.modified_ms <= until_ms);
+        Ok(Some(listed.versions))
+    }
+
+    /// Lists the versions of the names after `last` that begin with `start`, of any time.
+    #[crate::boxed]
+    pub(super) async fn list_versions(
+        &self,
+        start: &str,
+        last: &str,
+        extent: Extent,
+    ) -> Result<Option<Listed>, StoreError> {
         let Some(bucket) = &self.connector.get().bucket else { return Ok(None) };
         let prefix = format!("{}/{start}", self.prefix).trim_start_matches('/').to_owned();
-        let first = || Marker { key: self.path(last).to_string(), version: String::new() };
-        let mut after = (!last.is_empty()).then(first);
-        let (mut found, name) = (Vec::new(), self.full(start));
-        loop {
-            let page =
-                self.retry_call(start, || page(bucket, &name, &prefix, after.as_ref())).await?;
-            found.extend(page.versions.into_iter().map(|one| self.version(one, false)));
-            found.extend(page.markers.into_iter().map(|one| self.version(one, true)));
+        let behind =
+            |name: &str| Marker { key: self.path(name).to_string(), version: String::new() };
+        let mut after = (!last.is_empty()).then(|| behind(last));
+        let (mut found, name) = (Vec::<ObjectVersion>::new(), self.full(start));
+        let size = if let Extent::First(size) = extent { size } else { PAGE_OBJECTS };
+        let has_more = loop {
+            let ask = || page(bucket, &name, (&prefix, size), after.as_ref());
+            let page = self.retry_call(start, ask).await?;
+            let versions = page.versions.into_iter().map(|one| self.version(one, false));
+            let markers = page.markers.into_iter().map(|one| self.version(one, true));
+            let mut new = Vec::from_iter(versions.chain(markers));
+            new.retain(|one| one.name.as_str() > last);
+            let mut next = Marker { key: page.next_key, version: page.next_version };
+            let end = new.iter().map(|one| one.name.clone()).max().unwrap_or_default();
+            if extent == Extent::WithoutLog {
+                new.retain(|one| Usage::of(&one.name) != Usage::Log);
+                // `0` follows the slash.
+                next = log_folder(&end).map_or(next, |folder| behind(&format!("{folder}0")));
+            }
+            found.extend(new);
             if found.len() > MAX_VERSIONS {
                 let detail = format!("more than {MAX_VERSIONS} versions");
                 return Err(StoreError::Size { name, detail });
             }
-            let next = Marker { key: page.next_key, version: page.next_version };
             if !page.is_truncated {
-                break;
+                break false;
+            }
+            // The last name may have further versions.
+            if matches!(extent, Extent::First(_)) && found.iter().any(|one| one.name < end) {
+                found.retain(|one| one.name < end);
+                break true;
             }
             if next.key.is_empty() || after.as_ref() == Some(&next) {
                 let detail = "its listing of versions does not advance".to_owned();
                 return Err(StoreError::Unsupported { name, detail });
             }
             after = Some(next);
-        }
+        };
         // versitygw does not tell when it wrote a version from before the bucket kept them.
         if found.iter().any(|one| time_of_ulid(&one.id).is_some()) {
             found
@@ -94,9 +148,7 @@ impl Store {
         let age = |one: &ObjectVersion| std::cmp::Reverse((one.is_latest, one.modified_ms));
         found.sort_by(|a, b| a.name.cmp(&b.name).then(age(a).cmp(&age(b))));
         found.dedup_by(|a, b| a.name == b.name && a.id == b.id);
-        let until_ms = self.past_ms().unwrap_or(i64::MAX);
-        found.retain(|one| one.name.as_str() > last && one.modified_ms <= until_ms);
-        Ok(Some(found))
+        Ok(Some(Listed { versions: found, has_more }))
     }
 
     fn version(&self, entry: Entry, is_marker: bool) -> ObjectVersion {
@@ -129,10 +181,11 @@ fn time_of_ulid(id: &str) -> Option<i64> {
 async fn page(
     bucket: &Bucket,
     name: &str,
-    prefix: &str,
+    (prefix, size): (&str, usize),
     after: Option<&Marker>,
 ) -> Result<Page, StoreError> {
-    let mut query = vec![("max-keys", "1000"), ("prefix", prefix), ("versions", "")];
+    let size = size.to_string();
+    let mut query = vec![("max-keys", size.as_str()), ("prefix", prefix), ("versions", "")];
     if let Some(marker) = after {
         query.push(("key-marker", &marker.key));
         query.extend(

@@ -73,7 +73,7 @@ async fn diff_in_log(
     }
     let log = match sides.iter().find_map(|side| side.log.as_ref()) {
         Some(tail) => tail.log().clone(),
-        None => Log::list(chain).await?,
+        None => Log::list_ends(chain).await?,
     };
     let mut cursor = LogCursor::new(&log, &log.route(chain, base).await?);
     // Whether a key exists before its first change and after its last one.

@@ -75,6 +75,10 @@ impl Log {
         parts: Vec<Part>,
         wanted: KeyFilter,
     ) -> Result<BoxStream<'static, Result<Object, ChainError>>, ChainError> {
+        for parts in parts.chunk_by(|a, b| a.epoch == b.epoch).filter(|_| self.is_remote()) {
+            let numbers = parts[0].numbers.start..parts[parts.len() - 1].numbers.end;
+            self.list_part(parts[0].epoch, numbers).await?;
+        }
         let mut indexes: Vec<Place> = parts.iter().map(Part::index).collect();
         indexes.retain(|place| self.fault(*place).is_none());
         let (mut reads, mut changed) = (self.read_ahead(indexes.into_iter()), BTreeMap::new());

@@ -1,4 +1,7 @@
-//! Which log objects a store has, from one listing.
+//! Which log objects a store has.
+//!
+//! A log can have millions of objects, so usually only the end of each epoch is listed. The objects
+//! before it are taken to exist until a reader comes to them.
 //!
 //! A listing may be out of date, so the names after its end and in its holes are asked for one by
 //! one. The agent's status names the last object that it stored, which shows a lost end.
@@ -8,7 +11,7 @@ use crate::chain::access::Access;
 use crate::chain::{Chain, ChainError};
 use crate::data::status;
 use crate::proto::{LogEpoch, LogPosition};
-use crate::store::{ObjectInfo, PAGE_OBJECTS, StoreError};
+use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
@@ -16,10 +19,15 @@ use std::ops::Range;
 
 /// Numbers from here on belong to no epoch: one lasts 30 days at most.
 const MAX_NUMBER: u64 = 1 << 23;
-const MAX_OBJECTS: usize = 4_000_000;
+/// How many objects at the end of an epoch are listed. That is usually all since the last snapshot,
+/// and fits into one page together with those that are newer than the status.
+const END_OBJECTS: u64 = 800;
 const PAGES_AT_ONCE: usize = 20;
-/// After this many holes that are real, the listing of an epoch is believed.
+/// After this many holes that are real, a listing is believed.
 const HOLES_ASKED: usize = 8;
+
+/// The lengths of objects of one epoch, by number.
+pub(super) type Sizes = BTreeMap<u64, u64>;
 
 /// The objects of one epoch, as far as they were stored when it was listed.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,7 +36,9 @@ pub struct Run {
     pub listed: LogEpoch,
     /// The numbers that must exist.
     pub numbers: Range<u64>,
-    /// The sizes of those that do, by number.
+    /// Lower numbers were not listed.
+    pub listed_from: u64,
+    /// The sizes of the listed objects, by number.
     pub sizes: BTreeMap<u64, u64>,
     /// The store has no wrap of its data seed, so its records cannot be opened.
     pub(super) lacks_seed: bool,
@@ -36,10 +46,19 @@ pub struct Run {
     pub(super) reached: i64,
 }
 
+/// How much of the log is listed. Earlier epochs are left out altogether.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Extent {
+    /// All objects from this place on.
+    From(Place),
+    /// The ends of this epoch and of all later ones.
+    Ends(u64),
+}
+
 /// What a store has of the log.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Listing {
-    /// All epochs that the head lists, oldest first.
+    /// The epochs that the head lists, oldest first.
     pub(super) runs: Vec<Run>,
     /// The end of a later epoch, whose commit is lost.
     pub(super) unlisted_end: Option<LogPosition>,
@@ -51,82 +70,161 @@ impl Run {
         self.listed.epoch
     }
 
-    /// The bytes of its objects.
+    /// The number of its objects.
+    pub fn objects(&self) -> usize {
+        self.sizes.len() + (self.numbers.start..self.listed_from).count()
+    }
+
+    /// Their bytes. An object that was not listed counts as an average one.
     pub fn bytes(&self) -> u64 {
-        self.sizes.values().sum()
+        let listed: u64 = self.sizes.values().sum();
+        let average = listed.checked_div(self.sizes.len() as u64).unwrap_or(0);
+        listed + average * (self.listed_from - self.numbers.start)
     }
 
-    /// Adds the objects that the listing has missed. `stored`: the agent has stored this number.
-    async fn complete(mut self, access: &Access, stored: u64) -> Result<Run, StoreError> {
-        let known = self.sizes.last_key_value().map_or(0, |(number, _)| *number).max(stored);
-        let (mut number, mut holes) = (self.numbers.start, 0);
-        while number < MAX_NUMBER {
-            if !self.sizes.contains_key(&number) {
-                match access.store().head(&access.names().log(self.epoch(), number)).await {
-                    Ok(found) => drop(self.sizes.insert(number, found.size_bytes)),
-                    Err(error) if !error.is_loss() => return Err(error),
-                    Err(_) if number > known => break,
-                    Err(_) => holes += 1,
-                }
-            }
-            number = if holes < HOLES_ASKED { number } else { number.max(known) } + 1;
-        }
-        self.numbers.end = number;
-        // The messages are sealed under the index seed.
-        if let Some((last, _)) = self.sizes.last_key_value().filter(|_| self.lacks_seed)
-            && let Ok(last) = access.read_log(self.epoch(), *last).await
+    /// `end`: the last object that the agent's status names.
+    async fn list(
+        chain: &Chain,
+        listed: &LogEpoch,
+        extent: Extent,
+        end: &LogPosition,
+    ) -> Result<Run, StoreError> {
+        let (access, epoch) = (chain.access(), listed.epoch);
+        let end = Some(end).filter(|end| end.epoch == epoch).cloned().unwrap_or_default();
+        let (first, stored) =
+            (listed.first_number.clamp(1, MAX_NUMBER), end.number.min(MAX_NUMBER - 1));
+        let lowest = match extent {
+            Extent::From((own, number)) if own == epoch => number.clamp(first, MAX_NUMBER),
+            _ => first,
+        };
+        let (lacks_seed, listed_end) =
+            futures::join!(chain.lacks_log_seed(epoch), list_end(access, (epoch, lowest), stored));
+        let (mut listed_from, mut sizes) = listed_end?;
+        let known = sizes.last_key_value().map_or(0, |(number, _)| *number).max(stored);
+        let mut next = listed_from.max(known + 1);
+        fill_holes(access, epoch, listed_from..next, &mut sizes).await?;
+        while next < MAX_NUMBER
+            && let Some(size) = size_of(access, (epoch, next)).await?
         {
-            self.reached = self.reached.max(last.through());
+            sizes.insert(next, size);
+            next += 1;
         }
-        Ok(self)
+        if matches!(extent, Extent::From(_)) {
+            sizes.append(&mut list_numbers(access, epoch, lowest..listed_from).await?);
+            listed_from = lowest;
+        }
+        let mut reached = end.through_revision;
+        // The messages are sealed under the index seed.
+        if let Some((last, _)) = sizes.last_key_value().filter(|_| lacks_seed)
+            && let Ok(last) = access.read_log(epoch, *last).await
+        {
+            reached = reached.max(last.through());
+        }
+        let (listed, numbers) = (listed.clone(), first..next);
+        Ok(Run { listed, numbers, listed_from, sizes, lacks_seed, reached })
     }
 }
 
-/// Lists the objects of these epochs, and perhaps others. A day of log has 18 pages, which are
-/// asked for at the same time.
-async fn list(access: &Access, epochs: &[LogEpoch]) -> Result<Vec<ObjectInfo>, StoreError> {
-    let (store, folder) = (access.store(), access.names().logs());
-    match store.list_page(&folder, None).await? {
-        Some(all) if all.len() < PAGE_OBJECTS => return Ok(all),
-        Some(_) => {}
-        None => return store.list_all(&folder, MAX_OBJECTS).await,
+async fn size_of(access: &Access, (epoch, number): Place) -> Result<Option<u64>, StoreError> {
+    match access.store().head(&access.names().log(epoch, number)).await {
+        Err(error) if error.is_loss() => Ok(None),
+        found => Ok(Some(found?.size_bytes)),
     }
-    let next = epochs.last().map(|last| LogEpoch { epoch: last.epoch + 1, ..LogEpoch::default() });
-    let listings: Vec<_> =
-        epochs.iter().chain(&next).map(|listed| list_epoch(access, listed)).collect();
-    let mut listings = futures::stream::iter(listings).buffer_unordered(16);
-    let mut all = Vec::new();
-    while let Some(listed) = listings.try_next().await? {
-        all.extend(listed);
-        if all.len() > MAX_OBJECTS {
-            return Err(StoreError::Size {
-                name: folder,
-                detail: format!("more than {MAX_OBJECTS} objects"),
-            });
-        }
-    }
-    Ok(all)
 }
 
-async fn list_epoch(access: &Access, listed: &LogEpoch) -> Result<Vec<ObjectInfo>, StoreError> {
-    let (names, mut found) = (access.names(), Vec::new());
-    let folder = format!("{}/{}", names.logs(), listed.epoch);
-    let page = async |after: u64| {
-        let page = access.store().list_page(&folder, Some(&names.log(listed.epoch, after))).await?;
-        Ok::<_, StoreError>(page.unwrap_or_default())
+/// Lists an epoch from a number near its end on, but not below `lowest`, and returns that number
+/// too. The agent has `stored` this number; 0: unknown.
+async fn list_end(
+    access: &Access,
+    (epoch, lowest): Place,
+    stored: u64,
+) -> Result<(u64, Sizes), StoreError> {
+    let list = async |from: u64| {
+        let (folder, after) = (access.names().epoch(epoch), access.names().log(epoch, from - 1));
+        let objects = access.store().list_after(&folder, Some(&after), MAX_LISTED).await?;
+        Ok::<_, StoreError>((from, sizes_among(access, &objects, from..MAX_NUMBER)))
     };
-    let (mut after, mut width) = (listed.first_number.clamp(1, MAX_NUMBER) - 1, 1);
-    while after < MAX_NUMBER && found.len() <= MAX_OBJECTS {
-        let starts = (after..).step_by(PAGE_OBJECTS).take(width);
-        let pages = try_join_all(starts.map(&page).collect::<Vec<_>>()).await?;
-        let is_last = pages.last().is_none_or(|last| last.len() < PAGE_OBJECTS);
-        found.extend(pages.into_iter().flatten());
-        if is_last {
+    if stored > 0 {
+        let (from, sizes) = list(lowest.max(stored.saturating_sub(END_OBJECTS))).await?;
+        if from == lowest || !sizes.is_empty() {
+            return Ok((from, sizes));
+        }
+    }
+    list(near_end(access, (epoch, lowest)).await?).await
+}
+
+/// Asks for single names until it is near the last one. A hole only makes the result lower.
+async fn near_end(access: &Access, (epoch, lowest): Place) -> Result<u64, StoreError> {
+    let (mut low, mut high) = (lowest, MAX_NUMBER);
+    let mut probes = vec![low + END_OBJECTS];
+    loop {
+        probes.retain(|number| *number < high);
+        let asked: Vec<_> = probes.iter().map(|number| size_of(access, (epoch, *number))).collect();
+        let found = try_join_all(asked).await?.iter().rposition(Option::is_some);
+        low = found.map_or(low, |last| probes[last]);
+        high = probes.get(found.map_or(0, |last| last + 1)).copied().unwrap_or(high);
+        probes = match high - low {
+            ..=END_OBJECTS => return Ok(low),
+            _ if low == lowest + END_OBJECTS && high == MAX_NUMBER => {
+                (1..=4).map(|power| low + END_OBJECTS * 8u64.pow(power - 1)).collect()
+            }
+            distance => (1..4).map(|quarter| low + distance * quarter / 4).collect(),
+        };
+    }
+}
+
+/// Lists these numbers of an epoch, with many pages at the same time.
+pub(super) async fn list_numbers(
+    access: &Access,
+    epoch: u64,
+    numbers: Range<u64>,
+) -> Result<Sizes, StoreError> {
+    let (store, names) = (access.store(), access.names());
+    let page = |first: u64| {
+        let end = numbers.end.min(first + store.page_objects() as u64);
+        async move {
+            let (after, last) = (names.log(epoch, first - 1), names.log(epoch, end - 1));
+            let objects =
+                store.list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED).await?;
+            Ok::<_, StoreError>(sizes_among(access, &objects, first..end))
+        }
+    };
+    let pages: Vec<_> = numbers.clone().step_by(store.page_objects()).map(page).collect();
+    let (mut pages, mut sizes) =
+        (futures::stream::iter(pages).buffered(PAGES_AT_ONCE), Sizes::new());
+    while let Some(page) = pages.try_next().await? {
+        sizes.extend(page);
+    }
+    fill_holes(access, epoch, numbers.clone(), &mut sizes).await?;
+    Ok(sizes)
+}
+
+fn sizes_among(access: &Access, objects: &[ObjectInfo], numbers: Range<u64>) -> Sizes {
+    let size =
+        |object: &ObjectInfo| Some((access.names().parse_log(&object.name)?.1, object.size_bytes));
+    objects.iter().filter_map(size).filter(|(number, _)| numbers.contains(number)).collect()
+}
+
+/// Adds the objects that a listing has missed.
+async fn fill_holes(
+    access: &Access,
+    epoch: u64,
+    numbers: Range<u64>,
+    sizes: &mut Sizes,
+) -> Result<(), StoreError> {
+    let mut holes = 0;
+    for number in numbers {
+        if holes == HOLES_ASKED {
             break;
         }
-        (after, width) = (after + (width * PAGE_OBJECTS) as u64, PAGES_AT_ONCE);
+        if !sizes.contains_key(&number) {
+            match size_of(access, (epoch, number)).await? {
+                Some(size) => drop(sizes.insert(number, size)),
+                None => holes += 1,
+            }
+        }
     }
-    Ok(found)
+    Ok(())
 }
 
 impl Chain {
@@ -144,59 +242,63 @@ impl Chain {
 }
 
 impl Listing {
-    pub(super) async fn of(chain: &Chain) -> Result<Listing, ChainError> {
-        let (access, head) = (chain.access(), chain.head());
-        let epochs = head.log_epochs();
+    pub(super) async fn of(chain: &Chain, extent: Extent) -> Result<Listing, ChainError> {
+        let (access, epochs) = (chain.access(), chain.head().log_epochs());
         if epochs.is_empty() {
             return Ok(Listing::default());
         }
-        let empty = async |listed: &LogEpoch| {
-            let first = listed.first_number.clamp(1, MAX_NUMBER);
-            let lacks_seed = chain.lacks_log_seed(listed.epoch).await;
-            let (numbers, sizes) = (first..first, BTreeMap::new());
-            (listed.epoch, Run { listed: listed.clone(), numbers, sizes, lacks_seed, reached: 0 })
+        let (Extent::From((first, _)) | Extent::Ends(first)) = extent;
+        let runs = async {
+            let status = status::read(access).await;
+            let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
+            let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
+            let runs: Vec<_> =
+                wanted.map(|listed| Run::list(chain, listed, extent, &end)).collect();
+            futures::stream::iter(runs).buffered(16).try_collect().await
         };
-        let empties: Vec<_> = epochs.iter().map(empty).collect();
-        let empties = futures::stream::iter(empties).buffered(32).collect::<BTreeMap<u64, Run>>();
-        let (objects, status, mut runs) =
-            futures::join!(list(access, epochs), status::read(access), empties);
-        let mut unlisted = None;
-        for object in objects? {
-            let Some(place @ (epoch, number)) = access.names().parse_log(&object.name) else {
-                continue;
-            };
-            match runs.get_mut(&epoch) {
-                Some(run) if (run.numbers.start..MAX_NUMBER).contains(&number) => {
-                    run.sizes.insert(number, object.size_bytes);
-                }
-                None if epoch > head.epoch => unlisted = unlisted.max(Some(place)),
-                _ => {}
-            }
-        }
-        let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
-        let complete = |run: Run| match run.epoch() == end.epoch {
-            true => Run { reached: end.through_revision, ..run }
-                .complete(access, end.number.min(MAX_NUMBER - 1)),
-            false => run.complete(access, 0),
-        };
-        let completed: Vec<_> = runs.into_values().map(complete).collect();
-        let runs = futures::stream::iter(completed).buffered(32).try_collect().await?;
-        Ok(Listing { runs, unlisted_end: unlisted_end(chain, unlisted).await? })
+        let (runs, unlisted_end) = futures::try_join!(runs, unlisted_end(chain))?;
+        Ok(Listing { runs, unlisted_end })
     }
 }
 
-/// Opens an object of an epoch above the head's, unless its commit is only on the way: the chain
-/// was read before it, or a replica is being updated.
-async fn unlisted_end(
-    chain: &Chain,
-    last: Option<Place>,
-) -> Result<Option<LogPosition>, StoreError> {
-    let Some((epoch, number)) = last else { return Ok(None) };
+/// Opens the last object of an epoch above the head's, unless its commit is only on the way: the
+/// chain was read before it, or a replica is being updated.
+async fn unlisted_end(chain: &Chain) -> Result<Option<LogPosition>, StoreError> {
     let (access, head) = (chain.access(), chain.head());
-    for name in [access.names().commit(head.era, head.number + 1), access.names().replica()] {
-        if access.store().exists(&name).await? {
-            return Ok(None);
+    let mut later = access.epoch_folders(access.store()).await?;
+    later.retain(|epoch| *epoch > head.epoch);
+    for epoch in later.into_iter().rev() {
+        let Some((number, _)) = list_end(access, (epoch, 1), 0).await?.1.pop_last() else {
+            continue;
+        };
+        for name in [access.names().commit(head.era, head.number + 1), access.names().replica()] {
+            if access.store().exists(&name).await? {
+                return Ok(None);
+            }
         }
+        return Ok(access.read_log(epoch, number).await.ok().map(|object| object.position));
     }
-    Ok(access.read_log(epoch, number).await.ok().map(|object| object.position))
+    Ok(None)
+}
+
+impl Access {
+    /// The epochs that have a folder in a store, ascending.
+    pub(crate) async fn epoch_folders(&self, store: &Store) -> Result<Vec<u64>, StoreError> {
+        let folders = store.folders(&self.names().logs()).await?;
+        let epoch =
+            |name: &String| name.parse().ok().filter(|epoch: &u64| epoch.to_string() == *name);
+        let mut epochs = Vec::from_iter(folders.iter().filter_map(epoch));
+        epochs.sort_unstable();
+        Ok(epochs)
+    }
+
+    /// The objects that a store has of an epoch, from a number on.
+    pub(crate) async fn list_epoch(
+        &self,
+        store: &Store,
+        (epoch, first): Place,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
+        let after = self.names().log(epoch, first.saturating_sub(1));
+        store.list_after(&self.names().epoch(epoch), Some(&after), MAX_LISTED).await
+    }
 }

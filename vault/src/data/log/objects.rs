@@ -1,4 +1,4 @@
-//! Reads log objects: single ones, many ahead of their consumer, and few to find a revision.
+//! Reads log objects: single ones, and many ahead of their consumer.
 
 use super::Place;
 use super::cache::Cache;
@@ -11,11 +11,10 @@ use crate::format::{
 use crate::proto::{LogObject, LogPosition, ObjectKind};
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use futures::future::{RemoteHandle, try_join_all};
+use futures::future::RemoteHandle;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How often an object is read before it counts as damaged in the store and not on the way.
@@ -24,8 +23,6 @@ const READS: usize = 3;
 const AHEAD_BYTES: u64 = 16 << 20;
 /// Each request to a remote store takes a connection.
 const AHEAD_REQUESTS: usize = 128;
-/// Objects that one step of a search asks a remote store for.
-const SEARCH_WIDTH: usize = 12;
 /// Above this number, summaries are read again instead of being remembered.
 const SUMMARIES: usize = 8192;
 
@@ -42,11 +39,24 @@ pub struct Log {
 
 #[derive(Default)]
 pub(super) struct Learned {
-    summaries: BTreeMap<Place, Arc<LogSummary>>,
-    /// Objects that are listed but cannot be read, with the reason.
+    pub(super) summaries: BTreeMap<Place, Arc<LogSummary>>,
+    /// The pages that were listed later, by epoch and index.
+    pub(super) pages: BTreeSet<(u64, u64)>,
+    /// The lengths of their objects.
+    pub(super) sizes: BTreeMap<Place, u64>,
+    /// Objects that cannot be read, although the first listing does not show that, with the reason.
     pub(super) damaged: BTreeMap<Place, String>,
     /// The digest of each snapshot's last record, by the snapshot's number.
     pub(super) snapshots: BTreeMap<u64, Bytes>,
+}
+
+impl Learned {
+    /// Forgets what was read of an object that has another length by now.
+    pub(super) fn forget_other_summary(&mut self, place: Place, size: Option<u64>) {
+        if self.summaries.get(&place).is_some_and(|known| Some(known.size_bytes) != size) {
+            self.summaries.remove(&place);
+        }
+    }
 }
 
 /// A log object without its records, times, leases and key index.
@@ -92,11 +102,9 @@ impl LogSummary {
 }
 
 impl Log {
-    /// Lists the log. Without one, the store is not asked.
-    #[crate::boxed]
-    pub async fn list(chain: &Chain) -> Result<Log, ChainError> {
-        let (access, listing) = (chain.access().clone(), Listing::of(chain).await?.into());
-        Ok(Log { access, listing, learned: Arc::default(), cache: None, first_requests: 8 })
+    pub(super) fn new(chain: &Chain, listing: Listing) -> Log {
+        let (access, listing) = (chain.access().clone(), listing.into());
+        Log { access, listing, learned: Arc::default(), cache: None, first_requests: 8 }
     }
 
     /// Makes it keep what it fetches from a remote store.
@@ -109,7 +117,9 @@ impl Log {
     #[must_use]
     pub fn knowing(self, earlier: &Log) -> Log {
         let mut summaries = earlier.learned().summaries.clone();
-        summaries.retain(|place, summary| self.size(*place) == Some(summary.size_bytes));
+        summaries.retain(|place, summary| {
+            self.is_early(*place) || self.size(*place) == Some(summary.size_bytes)
+        });
         let snapshots =
             earlier.learned().snapshots.iter().next_back().map(|(n, d)| (*n, d.clone()));
         *self.learned() =
@@ -118,12 +128,9 @@ impl Log {
     }
 
     /// Reads these objects, so that routes avoid those that are damaged. No listing shows that.
-    pub(crate) async fn reread(&self, names: &[String]) -> Result<(), ChainError> {
-        let listed = names
-            .iter()
-            .filter_map(|name| self.access.names().parse_log(name))
-            .filter(|place| self.size(*place).is_some());
-        let mut reads = self.read_ahead(Vec::from_iter(listed).into_iter());
+    pub(crate) async fn reread(&self, mut places: Vec<Place>) -> Result<(), ChainError> {
+        places.retain(|place| self.is_early(*place) || self.size(*place).is_some());
+        let mut reads = self.read_ahead(places.into_iter());
         while let Some((_, read)) = reads.next().await {
             read.err().filter(|error| !error.is_loss()).map_or(Ok(()), Err)?;
         }
@@ -142,10 +149,10 @@ impl Log {
 
     /// The number of its objects.
     pub fn objects(&self) -> usize {
-        self.runs().iter().map(|run| run.sizes.len()).sum()
+        self.runs().iter().map(Run::objects).sum()
     }
 
-    /// Their bytes.
+    /// Their bytes; see [`Run::bytes`].
     pub fn bytes(&self) -> u64 {
         self.runs().iter().map(Run::bytes).sum()
     }
@@ -170,16 +177,11 @@ impl Log {
         lock(&self.learned)
     }
 
-    fn is_remote(&self) -> bool {
+    pub(super) fn is_remote(&self) -> bool {
         self.access.store().local_file("").is_none()
     }
 
-    /// The length of an object; `None`: the store lacks it.
-    pub fn size(&self, (epoch, number): Place) -> Option<u64> {
-        self.run(epoch)?.sizes.get(&number).copied()
-    }
-
-    fn run(&self, epoch: u64) -> Option<&Run> {
+    pub(super) fn run(&self, epoch: u64) -> Option<&Run> {
         self.runs().binary_search_by_key(&epoch, Run::epoch).ok().map(|at| &self.runs()[at])
     }
 
@@ -193,19 +195,6 @@ impl Log {
                  it is missing"
             )
         })
-    }
-
-    /// Why an object cannot be read, as far as that is known.
-    pub(super) fn fault(&self, place: Place) -> Option<String> {
-        let name = || self.access.names().log(place.0, place.1);
-        match self.size(place) {
-            None => Some(format!("{} is missing", name())),
-            Some(0) => Some(format!("{} is empty", name())),
-            Some(_) if self.run(place.0).is_some_and(|run| run.lacks_seed) => {
-                Some(format!("the wrapped keys of {} are missing", name()))
-            }
-            Some(_) => self.learned().damaged.get(&place).cloned(),
-        }
     }
 
     /// Remembers the loss of an object, so that later routes avoid it.
@@ -230,7 +219,12 @@ impl Log {
         {
             return Ok(log);
         }
-        let log = self.note(place, self.access.read_log(place.0, place.1).await)?;
+        let read = self.note(place, self.access.read_log(place.0, place.1).await);
+        if read.as_ref().is_err_and(ChainError::is_loss) {
+            // Its neighbours may be lost too.
+            self.list_part(place.0, place.1..place.1 + 1).await?;
+        }
+        let log = read?;
         if let Some(cache) = &self.cache {
             lock(cache).put(place, log.bytes());
         }
@@ -242,7 +236,7 @@ impl Log {
         &self,
         places: impl Iterator<Item = Place> + Send + 'static,
     ) -> BoxStream<'static, (Place, Result<OpenedLog, ChainError>)> {
-        type Request = (Place, RemoteHandle<Result<OpenedLog, ChainError>>);
+        type Request = (Place, u64, RemoteHandle<Result<OpenedLog, ChainError>>);
         let most = if self.is_remote() { AHEAD_REQUESTS } else { 4 };
         // Many readers stop early, so the number of requests grows with what was consumed.
         let width = self.first_requests.min(most);
@@ -254,12 +248,22 @@ impl Log {
                     && bytes < AHEAD_BYTES
                     && let Some(place) = places.next()
                 {
-                    let reader = log.clone();
-                    bytes += log.size(place).unwrap_or(0);
-                    ahead.push_back((place, spawn(async move { reader.read(place).await })));
+                    // The lengths limit how much is on its way.
+                    let listed = match log.is_remote() {
+                        true => log.list_part(place.0, place.1..place.1 + 1).await,
+                        false => Ok(false),
+                    };
+                    let size = if listed.is_ok() { log.size(place) } else { Some(AHEAD_BYTES) };
+                    let (reader, size) = (log.clone(), size.unwrap_or(0));
+                    bytes += size;
+                    let request = spawn(async move {
+                        listed?;
+                        reader.read(place).await
+                    });
+                    ahead.push_back((place, size, request));
                 }
-                let (place, request) = ahead.pop_front()?;
-                bytes -= log.size(place).unwrap_or(0);
+                let (place, size, request) = ahead.pop_front()?;
+                bytes -= size;
                 Some(((place, request.await), (log, places, ahead, bytes, most.min(width + 7))))
             },
         )
@@ -304,51 +308,6 @@ impl Log {
         }
         summaries.insert(place, summary.clone());
         Ok(Some(summary))
-    }
-
-    /// The last of these objects that is neither lost nor damaged.
-    pub(crate) async fn last_readable(
-        &self,
-        run: &Run,
-        numbers: Range<u64>,
-    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
-        for (number, _) in run.sizes.range(numbers).rev() {
-            if let Some(last) = self.summary((run.epoch(), *number)).await? {
-                return Ok(Some(last));
-            }
-        }
-        Ok(None)
-    }
-
-    /// The first readable one of these objects for which `holds` is true. It must be true for all
-    /// later ones too.
-    pub(crate) async fn first_where(
-        &self,
-        run: &Run,
-        numbers: Range<u64>,
-        holds: &(dyn Fn(&LogSummary) -> bool + Sync),
-    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
-        let (epoch, width) = (run.epoch(), if self.is_remote() { SEARCH_WIDTH } else { 2 });
-        let mut left: Vec<u64> = run.sizes.range(numbers.clone()).map(|(at, _)| *at).collect();
-        let range = (epoch, numbers.start)..(epoch, numbers.end);
-        let mut probed: Vec<_> =
-            self.learned().summaries.range(range).map(|(_, known)| known.clone()).collect();
-        let mut found: Option<Arc<LogSummary>> = None;
-        loop {
-            let at = probed.partition_point(|summary| !holds(summary));
-            let after = at.checked_sub(1).map_or(0, |before| probed[before].number());
-            found = probed.get(at).cloned().or(found);
-            let before = found.as_ref().map_or(u64::MAX, |found| found.number());
-            left.retain(|number| (after + 1..before).contains(number));
-            left.retain(|number| self.fault((epoch, *number)).is_none());
-            if left.is_empty() {
-                return Ok(found);
-            }
-            // The first one is among them, since an epoch often begins with what is looked for.
-            let probes = left.iter().step_by(left.len().div_ceil(width));
-            let reads: Vec<_> = probes.map(|number| self.summary((epoch, *number))).collect();
-            probed = try_join_all(reads).await?.into_iter().flatten().collect();
-        }
     }
 }
 

@@ -93,6 +93,11 @@ impl Route {
         self.legs.iter().map(|leg| leg.epoch)
     }
 
+    /// Whether it has this object.
+    pub(crate) fn has(&self, (epoch, number): Place) -> bool {
+        self.legs.iter().any(|leg| leg.epoch == epoch && leg.numbers.contains(&number))
+    }
+
     pub(super) fn places(&self) -> impl Iterator<Item = Place> + Send + use<> {
         let legs = self.legs.clone().into_iter();
         legs.flat_map(|leg| leg.numbers.map(move |number| (leg.epoch, number)))
@@ -129,6 +134,20 @@ impl Log {
     pub(crate) async fn find(&self, base: &CatalogueEntry) -> Result<Route, ChainError> {
         let (lineage, revision) = (base.lineage_id.clone(), base.revision);
         self.route_from(Position { lineage, revision, digest: Bytes::new() }).await
+    }
+
+    /// Like [`Log::find`], and lists all objects of the route, so that it avoids the missing ones.
+    #[crate::boxed]
+    pub(crate) async fn find_listed(&self, base: &CatalogueEntry) -> Result<Route, ChainError> {
+        loop {
+            let (route, mut has_learned) = (self.find(base).await?, false);
+            for leg in &route.legs {
+                has_learned |= self.list_part(leg.epoch, leg.numbers.clone()).await?;
+            }
+            if !has_learned {
+                return Ok(route);
+            }
+        }
     }
 
     /// Empty if the snapshot has no record of its own revision, or only the one that raises it.
@@ -237,8 +256,7 @@ impl Log {
         if !at.digest.is_empty() && !agree(&self.digest_at(&first, reached).await?, &at.digest) {
             return Ok(Step::Blocked(Obstacle::OtherHistory(reached)));
         }
-        let mut later = first.number() + 1..run.numbers.end;
-        let hole = later.find(|number| self.fault((epoch, *number)).is_some());
+        let hole = self.first_fault(run, first.number() + 1..run.numbers.end);
         let mut numbers = first.number()..hole.unwrap_or(run.numbers.end);
         let mut last = self.last_readable(run, numbers.clone()).await?;
         let is_after_gap = |object: &LogSummary| object.message.unbroken_after > reached;

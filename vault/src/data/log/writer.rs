@@ -210,7 +210,7 @@ pub async fn store_verified(store: &Store, name: &str, bytes: &Bytes) -> Result<
         detail: "it does not return what was written".to_owned(),
     };
     for attempt in 1..=4 {
-        match store.put_if_absent(name, bytes.clone()).await {
+        match store.put_new(name, bytes.clone()).await {
             Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
             Err(error) if error.is_temporary() => failure = error,
             Err(error) => return Err(error),

@@ -38,7 +38,7 @@ pub(super) async fn search_beside(
     if !lists_versions(store).await? {
         return Ok(None);
     }
-    let versions = store.versions("").await?.unwrap_or_default();
+    let versions = store.versions_with_log_ends().await?;
     let all = by_name(&versions);
     let is_changed = |name: &str, own: &[ObjectVersion]| {
         Usage::of(name) != Usage::Changing

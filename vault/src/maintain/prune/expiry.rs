@@ -138,8 +138,9 @@ impl Expiry {
                 }
             };
             expiry.first_numbers.insert(epoch.epoch, first);
-            let expired = run.sizes.range(..first);
-            expiry.objects.extend(expired.map(|(number, size)| ((epoch.epoch, *number), *size)));
+            log.list_part(epoch.epoch, run.numbers.start..first).await?;
+            let expired = (run.numbers.start..first).map(|number| (epoch.epoch, number));
+            expiry.objects.extend(expired.filter_map(|place| Some((place, log.size(place)?))));
         }
         Ok(expiry)
     }

@@ -9,8 +9,10 @@ use super::expiry::Expiry;
 use super::facts::object_kind;
 use super::{PruneOptions, PruneReport};
 use crate::chain::draft::Draft;
+use crate::chain::inventory::list_outside_log;
 use crate::chain::rules::{FIRST_EPOCH, ORPHAN_AGE_MS};
 use crate::chain::{Chain, ChainError};
+use crate::data::log::ExpiredLog;
 use crate::data::vault::Vault;
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
@@ -106,15 +108,14 @@ impl Sweeper {
     ) -> Result<(), ChainError> {
         let until_ms =
             options.precautions.window_ms.map_or(i64::MAX, |ms| now_ms.saturating_sub(ms));
-        let (head, names) = (vault.head(), vault.access().names());
-        if head.epoch <= FIRST_EPOCH {
+        if vault.head().epoch <= FIRST_EPOCH {
             return Ok(());
         }
-        for item in vault.store().list_all(&names.logs(), 4_000_000).await? {
-            let has_expired =
-                names.parse_log(&item.name).is_some_and(|place| head.has_expired(place));
-            if has_expired && item.modified_ms <= until_ms {
-                self.delete_listed(vault, &item).await?;
+        let mut expired = ExpiredLog::of(vault.chain(), vault.store()).await?;
+        while let Some(mut items) = expired.next().await? {
+            items.retain(|item| item.modified_ms <= until_ms);
+            for item in self.deletions.delete_all(vault.store(), &items).await? {
+                self.count(true, item.size_bytes);
             }
         }
         Ok(())
@@ -217,8 +218,7 @@ impl Vault {
         sweeper.swept += files;
         sweeper.orphans += files;
         sweeper.freed_bytes += bytes;
-        let listed = self.store().list_all(&folder, 8_000_000).await?;
-        let mut orphans = listed;
+        let mut orphans = list_outside_log(self.access().names(), self.store()).await?;
         orphans.retain(|item| store_ms.saturating_sub(item.modified_ms) >= ORPHAN_AGE_MS);
         orphans.retain(unnamed(self.chain()));
         if orphans.is_empty() {

@@ -1,0 +1,74 @@
+//! Finds an object in an epoch by reading few of them.
+
+use super::listing::Run;
+use super::objects::{Log, LogSummary};
+use crate::chain::ChainError;
+use futures::future::try_join_all;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Objects that one step of a search asks a remote store for.
+const SEARCH_WIDTH: usize = 12;
+
+impl Log {
+    /// The last of these objects that is neither lost nor damaged.
+    pub(crate) async fn last_readable(
+        &self,
+        run: &Run,
+        numbers: Range<u64>,
+    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
+        for number in numbers.rev() {
+            if self.may_be_sound(run, number)
+                && let Some(last) = self.summary((run.epoch(), number)).await?
+            {
+                return Ok(Some(last));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first readable one of these objects for which `holds` is true. It must be true for all
+    /// later ones too.
+    pub(crate) async fn first_where(
+        &self,
+        run: &Run,
+        mut left: Range<u64>,
+        holds: &(dyn Fn(&LogSummary) -> bool + Sync),
+    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
+        let epoch = run.epoch();
+        let range = (epoch, left.start)..(epoch, left.end);
+        let mut probed: Vec<_> =
+            self.learned().summaries.range(range).map(|(_, known)| known.clone()).collect();
+        let mut found: Option<Arc<LogSummary>> = None;
+        loop {
+            let at = probed.partition_point(|summary| !holds(summary));
+            left.start = at.checked_sub(1).map_or(left.start, |before| probed[before].number() + 1);
+            found = probed.get(at).cloned().or(found);
+            left.end = found.as_ref().map_or(left.end, |found| found.number());
+            let probes = self.probes(run, left.clone());
+            if probes.is_empty() {
+                return Ok(found);
+            }
+            let reads: Vec<_> =
+                probes.iter().map(|number| self.summary((epoch, *number))).collect();
+            probed = try_join_all(reads).await?.into_iter().flatten().collect();
+        }
+    }
+
+    /// The objects to read next. What is looked for is often the first one, or in the listed end.
+    fn probes(&self, run: &Run, left: Range<u64>) -> Vec<u64> {
+        let first_of = |mut part: Range<u64>| part.find(|number| self.may_be_sound(run, *number));
+        let (early, late) = (left.start..run.listed_from, run.listed_from..left.end);
+        if !early.is_empty()
+            && let Some(late) = first_of(late)
+            && let Some(early) = first_of(early)
+        {
+            return vec![early, late];
+        }
+        let Some(start) = first_of(left.clone()) else { return Vec::new() };
+        let width = if self.is_remote() { SEARCH_WIDTH } else { 2 };
+        let step = (start..left.end).count().div_ceil(width);
+        let parts = (start..left.end).step_by(step);
+        parts.filter_map(|first| first_of(first..left.end.min(first + step as u64))).collect()
+    }
+}
