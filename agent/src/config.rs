@@ -44,6 +44,7 @@ use holdfast_policies::schedule::Schedule;
 use holdfast_policies::zone::Zone;
 use holdfast_vault::Vault;
 use holdfast_vault::access::Inherited;
+use holdfast_vault::log::LONGEST_UNPACKED_WINDOW;
 use holdfast_vault::prune::AgentPolicy;
 use sections::defaults;
 use serde::Deserialize;
@@ -233,7 +234,19 @@ impl Config {
     /// it is longer than the default, because a single `vault prune --keep-log` records one too.
     pub fn log_window_ms_for(&self, vault: &Vault) -> Option<i64> {
         let recorded = vault.head().revision_log.as_ref().filter(|_| self.inherits_window);
-        Some(self.log_window_ms()?.max(recorded.map_or(0, |log| log.window_ms)))
+        let own_ms = match self.window_problem(vault) {
+            Some(_) => holdfast_policies::duration::millis(LONGEST_UNPACKED_WINDOW),
+            None => self.log_window_ms()?,
+        };
+        Some(own_ms.max(recorded.map_or(0, |log| log.window_ms)))
+    }
+
+    /// Says so if `vault` cannot keep the configured window.
+    pub fn window_problem(&self, vault: &Vault) -> Option<&'static str> {
+        (!vault.head().packs_log && self.revision_log?.window > LONGEST_UNPACKED_WINDOW).then_some(
+            "revisionLog.window is above 35d, but the vault does not pack its log and keeps only \
+             35 days; run `holdfast vault pack`, or shorten the window",
+        )
     }
 
     /// The retention policy for a vault that records none.

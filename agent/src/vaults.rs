@@ -8,6 +8,7 @@ pub mod damage;
 pub mod findings;
 pub mod keys;
 pub mod manual_prune;
+pub mod packing;
 pub mod verify;
 
 pub use findings as drills;

@@ -44,6 +44,8 @@ pub const KEPT_SEEDS_MS: i64 = 7 * 86_400_000;
 pub enum ObjectKind {
     /// `log/`.
     Log,
+    /// `pack/`: merged log objects, needed by the log's window and not by a snapshot.
+    Pack,
     /// `seg/`.
     Segment,
     /// `spill/`.
@@ -294,7 +296,7 @@ impl NeededSnapshots {
 
     /// The first snapshot that needs the object.
     fn by(&self, object: &ObjectFact) -> Option<u64> {
-        if matches!(object.kind, ObjectKind::Page | ObjectKind::Ledger) {
+        if matches!(object.kind, ObjectKind::Page | ObjectKind::Ledger | ObjectKind::Pack) {
             return None;
         }
         let at = self.numbers.partition_point(|number| *number < object.added);

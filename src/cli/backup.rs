@@ -10,7 +10,7 @@ use holdfast_agent::Config;
 use holdfast_agent::config::LogConfig;
 use holdfast_agent::vaults::{self, OpenError, VaultPlace};
 use holdfast_vault::ownership::create_private_folders;
-use holdfast_vault::{Vault, VaultError, VaultOptions};
+use holdfast_vault::{Vault, VaultError};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -31,6 +31,8 @@ pub(crate) struct BackupArguments {
     /// With --init: a name for the cluster
     #[arg(long, requires = "init", value_parser = creation::parse_name)]
     name: Option<String>,
+    #[command(flatten)]
+    packs: creation::PacksArgument,
     /// Back up this cluster although the vault holds the history of another one. The old history
     /// stays restorable
     #[arg(long)]
@@ -148,7 +150,7 @@ impl BackupArguments {
         }
         let place = VaultPlace::configured(&config.vault, &connect())?;
         place.providers.check_wraps(place.providers.unsealed())?;
-        let vault = creation::create(&place, VaultOptions { name, ..place.options() }).await?;
+        let vault = creation::create(&place, self.packs.options(&place, name)).await?;
         outln!("Created a vault at {}", place.address);
         match vault.is_unsealed() {
             true => outln!("This vault is NOT ENCRYPTED."),

@@ -14,6 +14,22 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use zeroize::Zeroizing;
 
+/// Whether a new vault packs its log.
+#[derive(clap::Args)]
+pub(super) struct PacksArgument {
+    /// Create a vault without packs, which older agents can use; its revision log is larger and
+    /// lasts 35 days at most
+    #[arg(long)]
+    no_packs: bool,
+}
+
+impl PacksArgument {
+    /// The options that create a cluster of this name.
+    pub(super) fn options(&self, place: &VaultPlace, name: Option<String>) -> VaultOptions {
+        VaultOptions { name, packs_log: !self.no_packs, ..place.options() }
+    }
+}
+
 pub(super) fn parse_name(name: &str) -> Result<String, String> {
     Vault::check_cluster_name(name).map(|()| name.to_owned())
 }

@@ -12,7 +12,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::detect::{detect, quoted};
-use holdfast_agent::config::{machine, sandbox};
+use holdfast_agent::config::{draft, machine, sandbox};
 use holdfast_agent::daemon::preflight::{on_this_machine, over_the_network};
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::vaults::VaultPlace;
@@ -23,11 +23,11 @@ use holdfast_restore::point;
 use holdfast_restore::recover::installation::Agent;
 use holdfast_restore::recover::journal::{self, destination};
 use holdfast_restore::server::ServerProgram;
+use holdfast_vault::Vault;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
 use holdfast_vault::store::Address;
 use holdfast_vault::store::doctor::Verdict;
-use holdfast_vault::{Vault, VaultOptions};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -60,6 +60,8 @@ pub(crate) struct SetupArguments {
     /// existing vault]
     #[arg(long, value_name = "FILE")]
     sheet: Option<PathBuf>,
+    #[command(flatten)]
+    packs: creation::PacksArgument,
     #[command(flatten)]
     credentials: CredentialsArgument,
 }
@@ -161,13 +163,29 @@ impl SetupArguments {
         let vault = match is_new {
             true => {
                 let name = creation::cluster_name(self.name.as_deref(), config)?;
-                creation::create(&place, VaultOptions { name, ..place.options() }).await?
+                creation::create(&place, self.packs.options(&place, name)).await?
             }
             false => Vault::open(place.store(false)?, place.options()).await?,
         };
         outln!("{} the vault at {}", if is_new { "Created" } else { "Opened" }, place.address);
         Ok((vault, is_new))
     }
+}
+
+/// Gives a new configuration the long window, if the vault packs its log and has no window yet.
+/// Further nodes take the window from the vault.
+fn set_window(config: &mut Config, vault: &Vault, files: &mut Planned) -> anyhow::Result<()> {
+    let is_first = vault.head().packs_log && vault.head().revision_log.is_none();
+    let planned =
+        files.content(DEFAULT_CONFIG).filter(|_| is_first && files.writes.has(DEFAULT_CONFIG));
+    if let Some(text) = planned.map(|text| draft::with_long_window(&String::from_utf8_lossy(&text)))
+    {
+        files.put(private_file(DEFAULT_CONFIG, text.as_str()));
+        let credentials = config.vault.credentials.clone();
+        *config = Config::parse(text, Path::new(DEFAULT_CONFIG))?;
+        config.vault.credentials = credentials;
+    }
+    Ok(())
 }
 
 async fn check(config: &Config) -> anyhow::Result<()> {
@@ -247,6 +265,7 @@ pub(crate) fn run(arguments: &SetupArguments) -> anyhow::Result<ExitCode> {
         );
     }
     let (mut vault, is_new) = runtime.block_on(arguments.open(&mut config.clone(), &mut files))?;
+    set_window(&mut config, &vault, &mut files)?;
     let has_new_proxy = variables::provide(&config, &mut files)?;
     write(&mut files)?;
     if let Some(path) = &agent.binary {

@@ -144,6 +144,7 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
         })).collect::<Vec<_>>(),
         "control_plane": findings.control_plane,
         "snapshots": findings.snapshots,
+        "packs_log": vault.head().packs_log,
         "space_bytes": findings.space_bytes,
         "keys_open_everything": findings.locked.is_empty(),
         "newest_commit": {"era": witness.era, "number": witness.number, "sha256": witness.sha256},
@@ -219,6 +220,9 @@ fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> St
     let log =
         log.map(|bytes| format!(" and {} of revision log", text::bytes(bytes))).unwrap_or_default();
     out.field("Space used", &format!("{space} for {}{log}", text::count(count, "snapshot")));
+    if !vault.head().packs_log && !vault.head().log_epochs().is_empty() {
+        out.field("", super::vault::PACK_ADVICE);
+    }
     let keys =
         if findings.locked.is_empty() { "open everything" } else { "do not open everything" };
     out.field("Keys at hand", keys);

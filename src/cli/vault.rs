@@ -4,10 +4,12 @@ pub(super) mod check;
 mod copy;
 mod export;
 mod keys;
+mod pack;
 mod prune;
+mod stats;
 
 use super::access::{KeyArguments, VaultArguments, VaultPlace};
-use super::creation::create;
+use super::creation::{PacksArgument, create};
 use super::runtime;
 use clap::{Args, Subcommand};
 
@@ -19,6 +21,10 @@ use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+/// For a vault with a log that is not packed.
+pub(super) const PACK_ADVICE: &str = "The revision log is not packed. Once all agents are \
+    upgraded, `holdfast vault pack` makes it smaller and allows a window of up to 400 days.";
+
 /// Commands for a vault.
 #[derive(Subcommand)]
 pub(crate) enum VaultCommand {
@@ -28,6 +34,10 @@ pub(crate) enum VaultCommand {
     Check(check::CheckArguments),
     /// Remove the snapshots that the retention policy does not keep, and delete unneeded objects
     Prune(prune::PruneArguments),
+    /// Switch the vault to packs, which hold the revision log in fewer and smaller objects
+    Pack(pack::PackArguments),
+    /// Show what is stored, by kind, and how much was added in the last day
+    Stats(stats::StatsArguments),
     /// Keep a snapshot regardless of the retention policy
     Pin(PinArguments),
     /// Remove a pin
@@ -51,6 +61,8 @@ pub(crate) fn run(command: VaultCommand) -> anyhow::Result<ExitCode> {
             VaultCommand::Init(arguments) => init(&arguments).await,
             VaultCommand::Check(arguments) => check::check(&arguments).await,
             VaultCommand::Prune(arguments) => prune::prune(&arguments).await,
+            VaultCommand::Pack(arguments) => pack::pack(&arguments).await,
+            VaultCommand::Stats(arguments) => stats::stats(&arguments).await,
             VaultCommand::Pin(arguments) => pin(&arguments).await,
             VaultCommand::Unpin(arguments) => unpin(&arguments).await,
             VaultCommand::RecoveryKey => {
@@ -89,6 +101,8 @@ pub(crate) struct InitArguments {
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
+    packs: PacksArgument,
+    #[command(flatten)]
     keys: KeyArguments,
 }
 
@@ -116,8 +130,7 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     // behind.
     let unsealed = place.providers.unsealed();
     place.providers.check_wraps(unsealed)?;
-    let mut options = place.options();
-    options.name.clone_from(&arguments.name);
+    let options = arguments.packs.options(&place, arguments.name.clone());
     let vault = if arguments.add_cluster {
         let vault = Vault::add_cluster(place.store(false)?, options).await?;
         outln!("Added a cluster to the vault at {}", vault.store().address());

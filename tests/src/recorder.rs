@@ -35,16 +35,20 @@ pub struct Recorder {
     next: LogObject,
 }
 
+/// Opens the vault in `folder`, or panics.
+pub async fn open(folder: &Path, keys: &Path) -> Vault {
+    let keys = std::fs::read_to_string(keys).expect("the key file");
+    let keys = parse_encryption_config(&keys).expect("an EncryptionConfiguration");
+    let providers =
+        Providers::from_config(&keys, Sealing::Required, &mut |_| panic!("a KMS plugin"));
+    let store = Store::open(&folder.to_string_lossy(), StoreOptions::default());
+    Vault::open(store.expect("a store"), VaultOptions::new(providers)).await.expect("a vault")
+}
+
 impl Recorder {
     /// Begins an epoch after the newest snapshot of the vault in `folder`.
     pub async fn begin(folder: &Path, keys: &Path, client: Client, window: Duration) -> Recorder {
-        let keys = std::fs::read_to_string(keys).expect("the key file");
-        let keys = parse_encryption_config(&keys).expect("an EncryptionConfiguration");
-        let providers =
-            Providers::from_config(&keys, Sealing::Required, &mut |_| panic!("a KMS plugin"));
-        let store = Store::open(&folder.to_string_lossy(), StoreOptions::default());
-        let vault = Vault::open(store.expect("a store"), VaultOptions::new(providers)).await;
-        let mut vault = vault.expect("a vault");
+        let mut vault = open(folder, keys).await;
         let base = vault.snapshots().pop().expect("a snapshot");
         let epoch = NewEpoch {
             lineage_id: base.lineage_id,

@@ -8,6 +8,7 @@
 mod writes;
 
 use crate::daemon::logged::*;
+use crate::daemon::packs::pack_and_prune;
 use crate::daemon::running::Agent;
 use holdfast_api::etcdserverpb::DefragmentRequest;
 use holdfast_tests::contents;
@@ -73,7 +74,11 @@ async fn soak(version: &str) {
                 drop(agents.remove(at));
                 agents.insert(at, Agent::start(sites[at], &[]));
             }
-            1 => drop(client.maintenance().defragment(DefragmentRequest {}).await),
+            1 => {
+                drop(client.maintenance().defragment(DefragmentRequest {}).await);
+                // The agents wait half an hour before they pack.
+                site.run(&site.on_vault(&["vault", "pack"])).await;
+            }
             2 => {
                 etcd.kill().await;
                 etcd.boot().await;
@@ -99,6 +104,7 @@ async fn soak(version: &str) {
     drop(agents);
     println!("{version}: {last} revisions in {seconds} s");
     report(version, open(&site, &google).await, &acknowledged, calm).await;
+    pack_and_prune(&site).await;
     let mut random = Random::new(seed);
     let revisions = (0..setting("HOLDFAST_SOAK_RESTORES", 3))
         .map(|_| 3 + random.below(last.unsigned_abs() - 2).cast_signed());

@@ -22,6 +22,7 @@ mod log_space;
 pub(crate) mod logged;
 mod monitor;
 pub(crate) mod node_files;
+pub(crate) mod packs;
 mod points;
 mod process;
 pub(crate) mod quota;

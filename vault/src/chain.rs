@@ -159,7 +159,7 @@ pub enum ChainError {
     },
     /// The revision log has as many epochs as a commit may list.
     #[error(
-        "agents have taken over the revision log 1,024 times within its window; find out why \
+        "agents have taken over the revision log too many times within its window; find out why \
          they restart. It continues when the oldest part has expired"
     )]
     TooManyEpochs,

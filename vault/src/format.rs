@@ -24,6 +24,7 @@ pub mod keys;
 mod log;
 mod names;
 mod open;
+mod pack;
 mod padding;
 mod record;
 
@@ -64,6 +65,7 @@ pub use open::{
     Expected, IndexSlice, OpenedObject, TRAILER_BYTES, Trailer, has_sound_trailer, open_message,
     open_object,
 };
+pub use pack::{OpenedPack, PackBuilder, PackedKey, PackedRecord, open_pack, open_pack_index};
 pub use padding::padme;
 pub use record::{FrameRecords, LiveHash, OwnedRecord, Record, RecordError, TagKey};
 

@@ -42,7 +42,7 @@ pub mod store;
 pub use chain::access;
 pub use data::{agents, files, log, restorable, snapshot, status, vault};
 pub use format::keys;
-pub use maintain::{check, copy, hidden, locks, prune, rewrap};
+pub use maintain::{check, copy, hidden, locks, prune, rewrap, stats};
 pub use open::{init, relief};
 pub use store::{clock, ownership};
 

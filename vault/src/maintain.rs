@@ -6,3 +6,4 @@ pub mod hidden;
 pub mod locks;
 pub mod prune;
 pub mod rewrap;
+pub mod stats;

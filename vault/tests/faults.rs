@@ -131,7 +131,7 @@ async fn a_store_that_ignores_put_if_absent_is_refused() {
 }
 
 /// The configuration after a rotation: a new key comes before the old one.
-const NEW: &str = "
+pub const NEW: &str = "
 apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
 resources:
@@ -141,7 +141,7 @@ resources:
       - aesgcm: {keys: [{name: key1, secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=}]}
 ";
 
-fn only_new() -> String {
+pub fn only_new() -> String {
     NEW.lines().filter(|line| !line.contains("aesgcm")).collect::<Vec<_>>().join("\n")
 }
 

@@ -88,6 +88,9 @@ async fn describe(vault: &mut Vault) -> String {
     for version in crate::node_files::kept(vault).await {
         writeln!(text, "files {version}").unwrap();
     }
+    if vault.head().packs_log {
+        writeln!(text, "packs {}", vault.chain().packs().iter().count()).unwrap();
+    }
     text + &describe_log(vault).await
 }
 

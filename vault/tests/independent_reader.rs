@@ -40,6 +40,13 @@ struct Cluster {
 /// A record: main, sub, flags, value.
 type Record = (i64, i64, u8, Vec<u8>);
 
+/// An object and its interval.
+struct Life {
+    object: Message,
+    added: u64,
+    removed: u64,
+}
+
 impl Cluster {
     fn read(&self, folder: &str, id: &[u8]) -> Vec<u8> {
         std::fs::read(self.folder.join(folder).join(hex(id))).unwrap()
@@ -48,7 +55,8 @@ impl Cluster {
     /// An object that an ObjectRef names.
     fn object(&self, reference: &Message) -> Object {
         let kind = u8::try_from(reference.number(1)).unwrap();
-        let folder = ["", "seg", "body", "", "page", "ledger", "spill", "report", "", "", "files"];
+        let folder =
+            ["", "seg", "body", "", "page", "ledger", "spill", "report", "", "", "files", "pack"];
         let bytes = self.read(folder[usize::from(kind)], &reference.bytes(2));
         assert_eq!(bytes.len() as u64, reference.number(3));
         assert_eq!(sha256(&bytes)[..], reference.bytes(4));
@@ -85,15 +93,16 @@ impl Cluster {
     }
 
     /// The intervals of all objects, from the ledger or the first commit on (sections 4 and 6).
-    fn intervals(&self, head: &Message) -> BTreeMap<Vec<u8>, (u64, u64)> {
+    fn intervals(&self, head: &Message) -> BTreeMap<Vec<u8>, Life> {
         let mut lives = BTreeMap::new();
         let mut start = 1;
         if head.has(24) {
             let object = self.object(&head.message(24).message(1));
             let ledger = Message::parse(&object.payload);
             for entry in ledger.messages(3) {
-                let end = if entry.number(3) == 0 { u64::MAX } else { entry.number(3) };
-                lives.insert(entry.message(1).bytes(2), (entry.number(2), end));
+                let removed = if entry.number(3) == 0 { u64::MAX } else { entry.number(3) };
+                let object = entry.message(1);
+                lives.insert(object.bytes(2), Life { object, added: entry.number(2), removed });
             }
             start = ledger.number(2) + 1;
             assert_eq!(head.message(24).number(2), ledger.number(2));
@@ -104,11 +113,11 @@ impl Cluster {
                 lives.remove(&id);
             }
             for id in commit.list(17) {
-                lives.get_mut(&id).unwrap().1 = number;
+                lives.get_mut(&id).unwrap().removed = number;
             }
             for object in commit.messages(16) {
-                let end = if object.number(1) == 2 { number + 1 } else { u64::MAX };
-                lives.insert(object.bytes(2), (number, end));
+                let removed = if object.number(1) == 2 { number + 1 } else { u64::MAX };
+                lives.insert(object.bytes(2), Life { object, added: number, removed });
             }
         }
         lives
@@ -184,7 +193,7 @@ impl Cluster {
     }
 
     /// The description of a snapshot, in the form that golden_vaults.rs writes.
-    fn snapshot(&self, entry: &Message, lives: &BTreeMap<Vec<u8>, (u64, u64)>) -> String {
+    fn snapshot(&self, entry: &Message, lives: &BTreeMap<Vec<u8>, Life>) -> String {
         let bytes = self.read("body", &entry.bytes(2));
         assert_eq!(
             (bytes.len() as u64, &sha256(&bytes)[..]),
@@ -197,7 +206,7 @@ impl Cluster {
         let (mut records, mut classes) = (Vec::new(), BTreeSet::new());
         for segment in body.messages(6) {
             classes.insert(segment.number(2));
-            let (added, removed) = lives[&segment.message(1).bytes(2)];
+            let Life { added, removed, .. } = lives[&segment.message(1).bytes(2)];
             assert!(added <= number && number < removed, "its interval holds the snapshot");
             let alive = self.segment(&segment);
             if segment.number(2) != 4 {
@@ -279,8 +288,13 @@ fn read_vault(folder: &Path, name: &str) -> String {
         let [name, content] = [node.bytes(1), node.message(3).bytes(7)];
         writeln!(text, "files {} {}", name.escape_ascii(), content.escape_ascii()).unwrap();
     }
+    let is_live_pack = |life: &&Life| life.removed == u64::MAX && life.object.number(1) == 11;
+    let packs = Vec::from_iter(lives.values().filter(is_live_pack).map(|life| &life.object));
+    if head.number(37) == 1 {
+        writeln!(text, "packs {}", packs.len()).unwrap();
+    }
     if head.has(35) {
-        text += &log::describe(&cluster, &head.message(35), &cluster.catalogue(&head)[0]);
+        text += &log::describe(&cluster, (&head.message(35), &packs), &cluster.catalogue(&head)[0]);
     }
     text
 }

@@ -44,7 +44,7 @@ pub async fn append(
     append_with(vault, writer, etcd, through, LogObject::default()).await
 }
 
-async fn append_with(
+pub async fn append_with(
     vault: &Vault,
     writer: &mut LogWriter,
     etcd: &Etcd,

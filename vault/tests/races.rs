@@ -22,7 +22,7 @@ mod world;
 
 use actors::{operator, pruner, reader, writer};
 use checker::Seen;
-use holdfast_vault::vault::Vault;
+use holdfast_vault::{Vault, VaultOptions};
 use settled::settled;
 use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
@@ -31,17 +31,24 @@ use world::{OPERATOR, Rounds, World};
 
 type ScheduleResult = (Vec<u64>, Seen, Rounds);
 
+/// From this seed on, two more processes record the log and pack it.
+const WITH_PACKS: u64 = 1 << 32;
+
 async fn schedule(seed: u64) -> ScheduleResult {
     let world = World::new(seed);
     let store = world.reliable_store(&world.inner, 900);
-    drop(Vault::init(store, world.options(900)).await.unwrap());
-    let actors = [
+    let packs_log = seed >= WITH_PACKS;
+    drop(Vault::init(store, VaultOptions { packs_log, ..world.options(900) }).await.unwrap());
+    let mut actors = vec![
         tokio::spawn(writer(world.clone(), 1)),
         tokio::spawn(writer(world.clone(), 2)),
         tokio::spawn(pruner(world.clone(), 3)),
         tokio::spawn(reader(world.clone(), 4)),
         tokio::spawn(operator(world.clone(), OPERATOR)),
     ];
+    if packs_log {
+        actors.extend([8, 9].map(|actor| tokio::spawn(actors::recorder(world.clone(), actor))));
+    }
     for actor in actors {
         if let Err(error) = actor.await {
             std::panic::resume_unwind(error.into_panic());
@@ -148,6 +155,20 @@ fn random_schedules_of_writers_and_prunes_keep_all_invariants() {
         let missing: Vec<_> = NAMES.iter().zip(total).filter(|(_, sum)| *sum == 0).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
     }
+}
+
+#[test]
+fn random_schedules_with_packs_lose_no_revision() {
+    let first = WITH_PACKS + setting("HOLDFAST_RACES_SEED", 1);
+    let count = setting("HOLDFAST_RACES", 3000).div_ceil(6);
+    let one = |seed| {
+        let done = std::panic::catch_unwind(|| run(seed));
+        done.unwrap_or_else(|_| {
+            panic!("HOLDFAST_RACES=1 HOLDFAST_RACES_SEED={}", seed - WITH_PACKS)
+        })
+    };
+    let replaced: u64 = (first..first + count).map(|seed| one(seed).1.originals_deleted).sum();
+    assert!(count < 100 || replaced > count / 4, "only {replaced} log objects gave way to packs");
 }
 
 /// Rare schedules that once failed. In the first, a commit is created late, under a number that was

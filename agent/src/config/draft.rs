@@ -48,6 +48,11 @@ pub struct Draft {
     pub has_control_plane: bool,
 }
 
+/// A file of [`Draft::for_daemon`], for a vault that packs its log.
+pub fn with_long_window(text: &str) -> String {
+    text.replace("\nrevisionLog: {}\n", "\nrevisionLog:\n  window: 35d\n")
+}
+
 impl Draft {
     fn text(&self) -> String {
         let Draft { etcd, vault, top, .. } = self;

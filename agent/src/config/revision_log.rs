@@ -44,8 +44,11 @@ impl RevisionLogConfig {
         if !(1..=600).contains(&self.recovery_point.as_secs()) {
             return Err(("revisionLog.recoveryPoint", "1s to 10m".to_owned()));
         }
-        if !(60..=35 * 86_400).contains(&self.window.as_secs()) {
-            return Err(("revisionLog.window", "1m to 35d".to_owned()));
+        if !(60..=400 * 86_400).contains(&self.window.as_secs()) {
+            return Err((
+                "revisionLog.window",
+                "1m to 400d; above 35d the vault must pack its log".to_owned(),
+            ));
         }
         Ok(())
     }

@@ -124,6 +124,15 @@ impl VaultConfig {
         self.sensitive_prefixes.iter().map(|prefix| prefix.clone().into_bytes()).collect()
     }
 
+    /// The sensitive prefixes and the level of a configuration, or their defaults.
+    pub(crate) fn compression(config: Option<&VaultConfig>) -> (Vec<Vec<u8>>, i32) {
+        let usual = || defaults::sensitive().into_iter().map(String::into_bytes).collect();
+        config.map_or_else(
+            || (usual(), defaults::level()),
+            |own| (own.sensitive_prefixes(), own.compression_level),
+        )
+    }
+
     /// The addresses of the replicas.
     ///
     /// # Errors

@@ -17,6 +17,8 @@ pub struct Timings {
     pub chain_poll: Duration,
     /// How often the log's writer lists the findings of other agents.
     pub findings_poll: Duration,
+    /// Log objects are packed when the first of them is this old.
+    pub pack_after: Duration,
 }
 
 impl Timings {
@@ -25,6 +27,7 @@ impl Timings {
         handover_after: Duration::from_secs(10),
         chain_poll: Duration::from_secs(15),
         findings_poll: Duration::from_secs(60),
+        pack_after: Duration::from_mins(30),
     };
 
     const SHORT: Timings = Timings {
@@ -32,6 +35,7 @@ impl Timings {
         handover_after: Duration::from_secs(1),
         chain_poll: Duration::from_millis(1500),
         findings_poll: Duration::from_secs(1),
+        pack_after: Duration::ZERO,
     };
 
     pub(super) fn from_environment() -> Timings {

@@ -34,6 +34,8 @@ pub enum Job {
     Round,
     /// Delete old snapshots by the retention policy.
     Prune,
+    /// Merge the revision log into packs.
+    Pack,
     /// Prove the newest snapshot by restoring it.
     Drill,
     /// Add the wrapped keys that could not be made while the key service was away.
@@ -147,6 +149,7 @@ pub struct Cycle {
     history: RunHistory,
     running: Option<(Job, Timestamp)>,
     prune_due: bool,
+    pack_due: bool,
     wraps: Option<MissingWraps>,
     round_requested: bool,
     drill_retry: Option<Retry>,
@@ -211,6 +214,7 @@ impl Cycle {
             history,
             running: None,
             prune_due: false,
+            pack_due: false,
             wraps: None,
             round_requested: false,
             drill_retry: (history.failed_drills > 0).then_some(at_once),
@@ -228,6 +232,11 @@ impl Cycle {
     /// The job that runs, and since when.
     pub fn running(&self) -> Option<(Job, Timestamp)> {
         self.running
+    }
+
+    /// Has the log packed after the round that is ending, and after its prune.
+    pub fn pack_next(&mut self) {
+        self.pack_due = true;
     }
 
     /// Handles an event.
@@ -310,7 +319,7 @@ impl Cycle {
                 let attempts = self.wraps.map_or(1, |missing| missing.attempts.saturating_add(1));
                 self.wraps = Some(MissingWraps { since: now, attempts });
             }
-            (Job::Prune, _)
+            (Job::Prune | Job::Pack, _)
             | (_, Ending::Abandoned | Ending::RecoveryKeyOnly | Ending::Postponed) => {}
         }
     }
@@ -347,6 +356,9 @@ impl Cycle {
         }
         if std::mem::take(&mut self.prune_due) {
             return self.start(Job::Prune, Cause::AfterRound, now);
+        }
+        if std::mem::take(&mut self.pack_due) {
+            return self.start(Job::Pack, Cause::AfterRound, now);
         }
         let drill_check = self.drill_check.map(|again| again.at(now));
         if drill_check == Some(now) {
@@ -480,6 +492,7 @@ impl fmt::Display for Job {
         f.write_str(match self {
             Job::Round => "round",
             Job::Prune => "prune",
+            Job::Pack => "pack",
             Job::Drill => "drill",
             Job::Rewrap => "rewrap",
             Job::DrillCheck => "drill check",

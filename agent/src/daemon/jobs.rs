@@ -8,6 +8,7 @@
 mod catalogue;
 mod drill;
 mod keyless;
+mod pack;
 mod prune;
 mod reliefs;
 mod round;
@@ -117,6 +118,7 @@ impl Worker {
                 Some(ending) => left_to_others(job, ending),
                 None => self.drill().await,
             },
+            Job::Pack => self.pack().await,
             Job::Rewrap => self.add_missing_wraps().await,
             Job::DrillCheck => self.check_drills(),
         };
@@ -269,6 +271,7 @@ fn job_label(job: Job) -> &'static str {
     match job {
         Job::Round => "round",
         Job::Prune => "prune",
+        Job::Pack => "pack",
         Job::Drill => "drill",
         Job::Rewrap => "wraps",
         Job::DrillCheck => "proofs",

@@ -372,6 +372,11 @@ impl Daemon {
         let (ending, answer) = match ended {
             Some(Ended::Done(both)) => {
                 let (worker, done) = *both;
+                if let Some(report) = done.report.as_ref().filter(|_| done.ending == Ending::Done)
+                    && worker.packs_after(report.stored)
+                {
+                    self.cycle.pack_next();
+                }
                 self.worker = Some(worker);
                 assert_eq!(done.job, job, "the job that ran is the one that ended");
                 (done.ending, self.answer_of(&done))

@@ -391,6 +391,12 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
         findings.push(Finding::fail("vault", hidden, "revoke the store's credentials"));
         return findings;
     }
+    let too_long = opened.as_ref().ok().and_then(|vault| config.window_problem(vault));
+    findings.extend(
+        too_long
+            .and_then(|text| text.split_once("; "))
+            .map(|(detail, advice)| Finding::fail("revisionLog.window", detail, advice)),
+    );
     findings.push(match opened {
         Ok(vault) => {
             let count = vault.snapshots().len();

@@ -310,6 +310,12 @@ async fn one_round(
             Some(()) = terminate.recv() => interrupted = true,
         }
     }
+    if !interrupted && done.ending == Ending::Done && worker.packs_after(report.stored) {
+        tokio::select! {
+            _ = worker.run(Job::Pack) => {}
+            Some(()) = terminate.recv() => interrupted = true,
+        }
+    }
     report.warnings = context.shared.lock().state.warnings();
     if !interrupted {
         tokio::select! {

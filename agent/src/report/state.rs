@@ -168,6 +168,9 @@ pub struct AgentState {
     /// Why the last prune failed; empty if it did not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub prune_failure: String,
+    /// Why the log could not be packed the last time; empty if it could.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub pack_failure: String,
     /// Warnings of the last completed round, such as a wrong clock.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub round_warnings: Vec<String>,
@@ -517,6 +520,9 @@ impl AgentState {
         let mut warnings = self.round_warnings.clone();
         if !self.prune_failure.is_empty() {
             warnings.push(format!("the last prune failed: {}", self.prune_failure));
+        }
+        if !self.pack_failure.is_empty() {
+            warnings.push(format!("cannot pack the revision log: {}", self.pack_failure));
         }
         warnings
     }

@@ -204,6 +204,10 @@ impl Replica<'_> {
             last.filter(|last| !may_have_loss && !is_daily_check_due(last.last_whole_ms, now_ms));
         let last = last.unwrap_or(LastCopy { last_whole_ms: now_ms, ..LastCopy::default() });
         let mut report = vault.copy_since(&store, CopyMode::Mirror, &suspects, last.mark).await?;
+        if !report.unsound_packs.is_empty() {
+            tracing::warn!(packs = ?report.unsound_packs, "Copying damaged packs to the replica again.");
+            vault.copy_since(&store, CopyMode::Mirror, &report.unsound_packs, report.mark).await?;
+        }
         if let Some(error) = &report.denied {
             tracing::warn!(%error, "Pruned objects stay in the replica until a `vault copy` may delete them.");
         }

@@ -11,6 +11,7 @@ use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::has_digest;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::{Log, Place};
+use holdfast_vault::proto::ObjectKind;
 use holdfast_vault::restorable::KINDS;
 use holdfast_vault::vault::Vault;
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,7 @@ const MOST_OF_LOG: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DamagedObject {
-    /// Its id, 32 hex digits; for a log object, its name.
+    /// Its id, 32 hex digits; for a log object or a pack, its name.
     pub id: String,
     /// What is wrong with it.
     pub detail: String,
@@ -73,10 +74,13 @@ pub fn stamp(chain: &Chain) -> Stamp {
     Stamp { commit: chain.head().number, time_ms: chain.access().clock().now_ms() }
 }
 
-/// The findings of a check that concern objects which a round can store again.
+/// The findings of a check that concern packs, or objects which a round can store again.
 pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObject> {
     let object = |finding: &CheckFinding| {
         let (kind, id) = chain.access().names().parse_object(&finding.object)?;
+        if kind == ObjectKind::Pack {
+            return Some(of_name(chain, finding.object.clone(), finding.detail.clone()));
+        }
         KINDS.contains(&kind).then(|| DamagedObject {
             found: stamp(chain),
             ..DamagedObject::new(id, &finding.detail)
@@ -87,7 +91,7 @@ pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObjec
 
 /// The damaged objects that reading `log` has met.
 pub fn of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
-    newest_of_log(chain, log.damaged())
+    newest_of_log(chain, log, log.damaged())
 }
 
 /// Of each row of consecutive ones only the first, which is enough to end a route.
@@ -96,17 +100,21 @@ pub(crate) fn holes_of_log(chain: &Chain, log: &Log) -> Vec<DamagedObject> {
     damaged.retain(|&(epoch, number), _| {
         previous.replace((epoch, number + 1)) != Some((epoch, number))
     });
-    newest_of_log(chain, damaged)
+    newest_of_log(chain, log, damaged)
 }
 
-fn newest_of_log(chain: &Chain, damaged: BTreeMap<Place, String>) -> Vec<DamagedObject> {
-    let object = |((epoch, number), detail)| DamagedObject {
-        id: chain.access().names().log(epoch, number),
-        detail,
-        repaired: true,
-        found: stamp(chain),
-    };
-    damaged.into_iter().rev().take(MOST_OF_LOG).map(object).collect()
+/// A lost pack stands for its log objects.
+fn newest_of_log(chain: &Chain, log: &Log, damaged: BTreeMap<Place, String>) -> Vec<DamagedObject> {
+    let own = damaged.into_iter().rev().filter(|(place, _)| log.packs().of(*place).is_none());
+    let own =
+        own.map(|((epoch, number), detail)| (chain.access().names().log(epoch, number), detail));
+    let all = own.take(MOST_OF_LOG).chain(log.lost_packs().into_iter().take(MOST_OF_LOG));
+    all.map(|(name, detail)| of_name(chain, name, detail)).collect()
+}
+
+/// An object that no snapshot needs.
+fn of_name(chain: &Chain, id: String, detail: String) -> DamagedObject {
+    DamagedObject { id, detail, repaired: true, found: stamp(chain) }
 }
 
 /// The snapshot's number, if the drill failed at a level at which its objects can be the cause.

@@ -5,7 +5,7 @@ use holdfast_policies::health::{Check, Inventory, Observation, Outcome, Stamp, S
 use holdfast_vault::access::AccessError;
 use holdfast_vault::agents::{self, AgentRecord};
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::proto::{Problem, Status};
+use holdfast_vault::proto::{ObjectKind, Problem, Status};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::status;
@@ -163,6 +163,15 @@ pub fn inventory(chain: &Chain, observations: &[Observation]) -> Inventory {
         let Subject::Object(id) = &seen.subject else { return None };
         if let Some(place) = chain.access().names().parse_log(id) {
             return (!chain.head().has_expired(place)).then(|| (id.clone(), 0..0));
+        }
+        if let Some((ObjectKind::Pack, pack)) = chain.access().names().parse_object(id) {
+            return chain
+                .state()
+                .objects()
+                .get(&pack)?
+                .removed
+                .is_none()
+                .then(|| (id.clone(), 0..0));
         }
         let stored = chain.state().objects().get(&id.parse().ok()?)?;
         Some((id.clone(), stored.added..stored.removed.unwrap_or(u64::MAX)))

@@ -111,8 +111,9 @@ impl Holdings {
     pub async fn find(chain: &Chain, suspects: &[String]) -> Result<Holdings, SnapshotError> {
         let found = Restorable::suspecting(chain, Log::list_ends(chain), suspects).await?;
         found.check_keys(chain).await?;
-        let (point, intervals, log_bytes) =
-            (found.recovery_point(), found.intervals(), found.log.bytes());
+        let packs = chain.state().objects().values().filter(|one| one.object.pack.is_some());
+        let log_bytes = found.log.bytes() + packs.map(|one| one.object.size_bytes).sum::<u64>();
+        let (point, intervals) = (found.recovery_point(), found.intervals());
         let locks = chain.weakest_locks(found.newest.as_ref().map(|span| &span.route)).await?;
         let broken = found.broken.into_keys().collect();
         Ok(Holdings { point, problem: found.problem, intervals, log_bytes, locks, broken })
@@ -207,7 +208,11 @@ impl Findings {
         let objects = chain.state().objects();
         let mut findings = Findings {
             snapshots: chain.catalogue().len(),
-            space_bytes: objects.values().map(|extant| extant.object.size_bytes).sum(),
+            space_bytes: objects
+                .values()
+                .filter(|one| one.object.pack.is_none())
+                .map(|one| one.object.size_bytes)
+                .sum(),
             gaps: chain.gaps().iter().map(ToString::to_string).collect(),
             recovery_key_problem: vault.recovery_key_problem(None).await,
             ..Findings::default()
@@ -293,7 +298,7 @@ impl Findings {
         for extant in vault.chain().state().objects().values() {
             for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
                 used.insert(seed.clone());
-                if extant.removed.is_none() {
+                if extant.removed.is_none() && extant.object.pack.is_none() {
                     live.insert(seed.clone());
                 }
             }

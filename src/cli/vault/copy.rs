@@ -42,6 +42,9 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
     for name in &report.unavailable {
         outln!("DAMAGED {name}: neither store has a sound copy");
     }
+    for name in &report.unsound_packs {
+        outln!("DAMAGED {name} in the copy, so its log objects stay there; use --heal");
+    }
     if let Some(denied) = &report.denied {
         errln!("WARNING: pruned objects stay in the copy: {denied}");
     }
@@ -53,5 +56,6 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
         vault.head().number,
         text::count(report.deleted, "object")
     );
-    Ok(if report.unavailable.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let is_sound = report.unavailable.is_empty() && report.unsound_packs.is_empty();
+    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

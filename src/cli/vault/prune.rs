@@ -142,13 +142,14 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         // Orphans were already searched for.
         options.orphans = false;
         let swept = vault.prune(&options).await?;
-        report.retained = swept.retained;
+        (report.retained, report.unsound_packs) = (swept.retained, swept.unsound_packs);
         report.swept += swept.swept;
         report.freed_bytes += swept.freed_bytes;
         report.hidden_bytes += swept.hidden_bytes;
     }
     print_report(&report);
-    Ok(if report.stopped.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    let is_done = report.stopped.is_none() && report.unsound_packs.is_empty();
+    Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Snapshots that drills, checks or this machine's agent found to be broken. They do not count for
@@ -252,6 +253,9 @@ fn print_report(report: &PruneReport) {
         report.orphans,
         text::bytes(report.freed_bytes),
     );
+    for reason in &report.unsound_packs {
+        outln!("DAMAGED pack, so its log objects stay: {reason}");
+    }
     if report.retained > 0 {
         outln!(
             "The store's retention policy still protects {}; a later prune tries again",

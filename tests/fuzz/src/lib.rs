@@ -23,7 +23,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
     Target { name: "bolt", run: bolt::run, seeds: seeds::bolt },
     Target { name: "envelope", run: vault::envelope, seeds: seeds::envelope },
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },
@@ -35,6 +35,7 @@ pub const TARGETS: [Target; 18] = [
     Target { name: "page", run: vault::page, seeds: seeds::page },
     Target { name: "ledger", run: vault::ledger, seeds: seeds::ledger },
     Target { name: "log", run: vault::log, seeds: seeds::log },
+    Target { name: "pack", run: vault::pack, seeds: seeds::pack },
     Target { name: "wal", run: member::wal, seeds: seeds::wal },
     Target { name: "snap", run: member::snap, seeds: seeds::snap },
     Target { name: "peer_stream", run: member::peer_stream, seeds: seeds::peer_stream },

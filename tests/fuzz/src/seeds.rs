@@ -16,8 +16,8 @@ use holdfast_vault::format::{
 };
 use holdfast_vault::proto::segment_ref::Class;
 use holdfast_vault::proto::{
-    Body, CatalogueEntry, CataloguePage, Commit, Facts, Ledger, LedgerEntry, Lineage, NodeFile,
-    NodeFiles, ObjectKind, ObjectRef, PageRef, SmallBucket,
+    Body, CatalogueEntry, CataloguePage, Commit, Facts, Ledger, LedgerEntry, Lineage, LogObject,
+    LogPosition, NodeFile, NodeFiles, ObjectKind, ObjectRef, PackIndex, PageRef, SmallBucket,
 };
 use prost::Message;
 use std::path::Path;
@@ -365,15 +365,25 @@ pub fn peer_stream() -> Seeds {
     vec![stream(StreamKind::Messages), stream(StreamKind::Appends)]
 }
 
-/// A log object with revisions 2 and 3.
-pub fn log() -> Seeds {
-    use holdfast_vault::proto::{LogObject, LogPosition};
-    let message = LogObject {
+/// The message of a log object with revisions 2 and 3.
+fn log_message() -> LogObject {
+    LogObject {
         position: Some(LogPosition { through_revision: 3, ..LogPosition::default() }),
         after_revision: 1,
         time_deltas_ms: vec![1_000, 1],
         record_count: 2,
         ..LogObject::default()
-    };
-    vec![join(&[&message.encode_to_vec(), &[0, 2, 0, 0, 1, b'a', 1, 0, 1, 1, b'a']])]
+    }
+}
+
+/// That log object.
+pub fn log() -> Seeds {
+    vec![join(&[&log_message().encode_to_vec(), &[0, 2, 0, 0, 1, b'a', 1, 0, 1, 1, b'a']])]
+}
+
+/// A pack of it, with a normal key and a sensitive one.
+pub fn pack() -> Seeds {
+    let index = PackIndex { objects: vec![log_message()] }.encode_to_vec();
+    let table = [1, b'a', 1, 1, 1, 0, 0, 1, 1, b'b', 2, 1, 2, 0, 1, 1];
+    vec![join(&[&index, &table, b"a", b"b"])]
 }

@@ -9,7 +9,7 @@ use holdfast_vault::format::{
     Bound, ClusterId, Compression, Expected, FinishedObject, FrameBuffer, FrameClass, NewObject,
     ObjectContext, ObjectId, ObjectWriter, SeededEntropy, SegmentIndex, VaultId, check_entries,
     decode_root, decode_wrap, live_of, open_body, open_commit, open_files, open_log, open_message,
-    open_object, open_spill,
+    open_object, open_pack, open_spill,
 };
 use holdfast_vault::keys::{DataSeed, IndexSeed, Keyring};
 use holdfast_vault::proto::{
@@ -124,6 +124,35 @@ pub fn log(data: &[u8]) {
     let firsts =
         records.iter().filter(|record| record.revision.1 == 0).map(|record| record.revision.0);
     assert!(firsts.eq(log.times().map(|(revision, _)| revision)), "each revision is there once");
+}
+
+/// A pack. Pieces: its index before compression, its table, and its two streams of values.
+pub fn pack(data: &[u8]) {
+    let (mut fixture, mut pieces, mut payload) = (Fixture::new(), Pieces(data), Vec::new());
+    let index = pieces.next();
+    prost::encoding::encode_varint(index.len() as u64, &mut payload);
+    payload.extend(zstd::bulk::compress(index, 1).unwrap_or_default());
+    let classes = [FrameClass::Bucket, FrameClass::Normal, FrameClass::Sensitive];
+    let mut frames = Vec::from(classes.map(|class| (class, pieces.next())));
+    frames.retain(|(_, plain)| !plain.is_empty());
+    for payload in [index, &payload] {
+        let Some((_, bytes)) = fixture.seal(ObjectKind::Pack, None, payload, &frames) else {
+            continue;
+        };
+        let Ok(pack) = open_pack(&bytes, &fixture.expected(ObjectKind::Pack), &fixture.keyring)
+        else {
+            continue;
+        };
+        let Ok(records) = pack.records(&bytes, &fixture.keyring) else { continue };
+        let objects = pack.numbers().filter_map(|number| pack.log_object(number));
+        let revisions =
+            objects.flat_map(|object| Vec::from_iter(object.times().map(|time| time.0)));
+        let firsts = records.iter().filter(|record| record.revision.1 == 0);
+        assert!(
+            firsts.map(|record| record.revision.0).eq(revisions),
+            "each revision is there once"
+        );
+    }
 }
 
 /// A segment. Pieces: the reference to it in a body, its index, then frames, each with a byte for

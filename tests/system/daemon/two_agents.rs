@@ -1,7 +1,7 @@
 //! What one agent of a cluster must not undo of the other's work.
 
 use super::logged::*;
-use super::recorded::configured;
+use super::recorded::{configured, files};
 use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
@@ -70,4 +70,22 @@ async fn a_rewrap_does_not_give_the_recovery_key_to_another_vault() {
     set_new_recovery_key(&site).await;
     let refused = configured(&site, &format!("vault rewrap --from {}", other.url())).await;
     assert!(!refused.succeeded && refused.err.contains("to another cluster"), "{}", refused.err);
+}
+
+#[tokio::test]
+async fn a_standby_prunes_only_if_the_active_agent_does_not() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let (_active, other) = (active(&site).await, site.neighbour());
+    let mut standby = Agent::start(&other, &[]);
+    standby.logged("Standby").await;
+    let hint = files(&site.path("vault"), "/hint").pop_first().unwrap().0;
+    write(&etcd.client(), [put("key", "1", 0)]).await;
+    other.back_up().await;
+    standby.logged("Another agent has done this job").await;
+    // A prune begins with the hint.
+    std::fs::remove_file(&hint).unwrap();
+    write(&etcd.client(), [put("key", "2", 0)]).await;
+    other.back_up().await;
+    standby.wait("its own prune", |_| hint.exists()).await;
 }

@@ -15,6 +15,7 @@ use holdfast_tests::contents::Contents;
 use holdfast_tests::etcd::{Etcd, run};
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
+use holdfast_vault::log::{Log, LogTail, Until};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -169,6 +170,40 @@ async fn assert_files_are_stored(site: &Site) {
 #[tokio::test]
 async fn a_vault_with_node_files_and_a_drill_restores() {
     restores_within_its_quota("d1d8821-files").await;
+}
+
+#[tokio::test]
+async fn every_revision_of_a_released_vault_reads_the_same_from_packs() {
+    let site = unpack("d1d8821-files");
+    let newest = states(&site, "stored").pop().unwrap();
+    let etcd = Etcd::start_with(with_quota().with_data_dir(&site.path("data"))).await;
+    site.configure_agent(&etcd, Login::default());
+    configure(&site, &format!("{QUICK}prune: {{enabled: false}}\nrevisionLog: {{}}\n"), "");
+    site.back_up().await;
+    let (before, objects) = (revisions(&site).await, files(&site.path("vault"), "/log/").len());
+    assert!(before.len() > 10 && files(&site.path("vault"), "/pack/").is_empty());
+    assert!(on_vault(&site, "vault pack --yes").await.succeeded);
+    // A prune would let the old log expire.
+    let mut packed = files(&site.path("vault"), "/log/");
+    packed.pop_last();
+    packed.keys().for_each(|file| std::fs::remove_file(file).unwrap());
+    assert!(objects > 2 && revisions(&site).await == before);
+    states(&site, "stored")[0].assert_restored_by_revision(&site).await;
+    newest.assert_restored_by_revision(&site).await;
+    assert!(on_vault(&site, "vault check --level 3").await.succeeded);
+}
+
+/// The records and the times of all revisions in the log after the oldest snapshot.
+async fn revisions(site: &Site) -> Vec<String> {
+    let vault = holdfast_tests::recorder::open(&site.path("vault"), &site.keys()).await;
+    let (log, oldest) = (Log::list(vault.chain()).await.unwrap(), &vault.snapshots()[0]);
+    let tail = LogTail::find(&log, vault.chain(), oldest, Until::End).await.unwrap();
+    let (mut cursor, mut all) = (tail.cursor(), Vec::new());
+    while let Some((object, records)) = cursor.next_records(tail.through).await.unwrap() {
+        all.extend(object.times().map(|time| format!("{time:?}")));
+        all.extend(records.iter().map(|record| format!("{record:?}")));
+    }
+    all
 }
 
 #[tokio::test]

@@ -51,6 +51,8 @@ pub struct Draft {
     pub revision_log: Option<RevisionLog>,
     /// The files of nodes after this commit; `None`: as in the head.
     pub node_files: Option<NodeIndex>,
+    /// Whether the log is packed from this commit on. Nothing ends that.
+    pub begins_packs: bool,
     /// The new floor; 0: as in the head.
     pub floor: u64,
     /// The epoch with which this writer takes over.
@@ -128,6 +130,7 @@ impl Draft {
                 .filter(|log| !log.epochs.is_empty())
                 .cloned(),
             node_files: self.node_files.clone().or_else(|| head.node_files.clone()),
+            packs_log: head.packs_log || self.begins_packs,
             ..head.clone()
         }
     }

@@ -207,6 +207,7 @@ async fn bodies(
             sha256: entry.body_sha256,
             data_seed_id,
             index_seed_id,
+            pack: None,
         };
         (entry.number, reference)
     };

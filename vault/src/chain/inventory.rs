@@ -3,6 +3,7 @@
 use crate::chain::names::RANDOM_KINDS;
 use crate::chain::{Chain, Names};
 use crate::format::ROOT_NAME;
+use crate::proto::ObjectKind;
 use crate::store::{MAX_LISTED, ObjectInfo, ObjectVersion, Store, StoreError};
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -75,10 +76,12 @@ pub(crate) fn needed(chain: &Chain) -> Vec<Item> {
 pub(crate) async fn list_outside_log(
     names: &Names,
     store: &Store,
+    with_packs: bool,
 ) -> Result<Vec<ObjectInfo>, StoreError> {
     let mut folders = store.folders(&names.folder()).await?;
     folders.iter_mut().for_each(|folder| *folder = format!("{}/{folder}", names.folder()));
     folders.retain(|folder| ![names.logs(), names.agents()].contains(folder));
+    folders.retain(|folder| with_packs || *folder != names.objects(ObjectKind::Pack));
     let listings: Vec<_> =
         folders.iter().map(|folder| store.list_all(folder, MAX_LISTED)).collect();
     let mut listed = try_join_all(listings).await?.concat();

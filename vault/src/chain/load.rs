@@ -68,8 +68,9 @@ impl Chain {
         }
     }
 
-    /// This chain with other keys or another connection, read up to its head. Of the commits before
-    /// that, it only asks whether they still exist. `None`: it must be opened anew to tell.
+    /// This chain with other keys or another connection, read up to its head. The ledger and the
+    /// pages are large, so it only asks whether they still exist. `None`: it must be opened anew to
+    /// tell.
     #[crate::boxed]
     pub(crate) async fn reopen(&self, access: &Arc<Access>) -> Option<Chain> {
         let is_same =
@@ -77,7 +78,7 @@ impl Chain {
         if !is_same || !self.gaps.is_empty() {
             return None;
         }
-        let (head, names) = (self.head(), access.names());
+        let head = self.head();
         access.set_known_wraps(&head.seeds);
         read(access, head.era, head.number).await.ok()?;
         let mut chain = Chain { access: access.clone(), ..self.clone() };
@@ -85,10 +86,16 @@ impl Chain {
         access.seal_under_newest(&chain.head().seeds).await;
         let head = chain.head();
         let first = head.ledger.as_ref().map_or(1, |ledger| ledger.number);
-        let commits = (first..head.number).map(|number| names.commit(head.era, number));
+        let commits: Vec<_> =
+            (first..head.number).map(|number| read(access, head.era, number)).collect();
+        futures::stream::iter(commits)
+            .buffered(WINDOW)
+            .try_for_each(|_| std::future::ready(Ok(())))
+            .await
+            .ok()?;
         let ledger = head.ledger.iter().map(|ledger| &ledger.object);
         let objects = ledger.chain(head.pages.iter().map(|page| &page.object));
-        let needed = commits.chain(objects.map(|object| named_object(access, object.as_ref())));
+        let needed = objects.map(|object| named_object(access, object.as_ref()));
         let ask = |name: String| async move { access.store().head(&name).await.ok() };
         let asked: Vec<_> = needed.map(ask).collect();
         let found: Vec<_> = futures::stream::iter(asked).buffered(WINDOW).collect().await;

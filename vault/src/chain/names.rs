@@ -140,7 +140,7 @@ impl Names {
 }
 
 /// The kinds of objects that have random names.
-pub const RANDOM_KINDS: [ObjectKind; 7] = [
+pub const RANDOM_KINDS: [ObjectKind; 8] = [
     ObjectKind::Segment,
     ObjectKind::Body,
     ObjectKind::Spill,
@@ -148,6 +148,7 @@ pub const RANDOM_KINDS: [ObjectKind; 7] = [
     ObjectKind::Ledger,
     ObjectKind::Report,
     ObjectKind::Files,
+    ObjectKind::Pack,
 ];
 
 #[cfg(test)]

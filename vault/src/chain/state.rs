@@ -10,8 +10,8 @@
 //!   floor never falls.
 //!
 //! A body belongs to its own snapshot: it is live in that commit only, so its interval is
-//! `[n, n + 1)`, and it is not listed as removed. Pages, ledgers and reports serve the head: no
-//! snapshot needs them once they are removed.
+//! `[n, n + 1)`, and it is not listed as removed. Pages, ledgers, reports and packs serve the
+//! head: no snapshot needs them once they are removed.
 
 use super::rules;
 use crate::format::ObjectId;
@@ -48,7 +48,10 @@ impl StoredObject {
     pub fn is_needed(&self, kept: &BTreeSet<u64>) -> bool {
         match (self.removed, self.object.kind()) {
             (None, _) => true,
-            (Some(_), ObjectKind::Page | ObjectKind::Ledger | ObjectKind::Report) => false,
+            (
+                Some(_),
+                ObjectKind::Page | ObjectKind::Ledger | ObjectKind::Report | ObjectKind::Pack,
+            ) => false,
             (Some(removed), _) => kept.range(self.added..removed).next().is_some(),
         }
     }

@@ -4,6 +4,9 @@
 //! that epoch without further commits. No two writers share a name. Epochs may overlap, so what a
 //! replaced writer stores late does no harm, and may fill a gap.
 //!
+//! In a chain that packs its log, older objects are merged into packs, which commits name. A reader
+//! still sees single objects, and takes them from their pack if there is one.
+//!
 //! Equal revision numbers do not make one history: etcd may have been rolled back. So a reader
 //! enters an epoch only if that has the same last record as the state which it continues.
 
@@ -13,19 +16,28 @@ mod cursor;
 mod expired;
 mod listing;
 mod objects;
+mod packed;
+mod packing;
+mod packs;
 mod presence;
 mod route;
 mod search;
+mod stream;
 mod tail;
 mod times;
 mod writer;
 
 pub use backward::{KeyFilter, Writes};
 pub use cursor::LogCursor;
-pub(crate) use expired::ExpiredLog;
+pub(crate) use expired::OldObjects;
 pub use listing::Run;
 pub use objects::{Log, LogEnd, LogSummary};
+pub(crate) use packed::PackReader;
+pub(crate) use packing::fingerprint;
+pub use packing::{Describe, PackOptions, PackReport};
+pub use packs::{Pack, Packs};
 pub use route::{Obstacle, Route};
+pub(crate) use search::Mark;
 pub(crate) use tail::TailRecords;
 pub use tail::{LogTail, Until};
 pub use times::TimeDoubt;
@@ -33,6 +45,12 @@ pub use writer::{LogWriter, NewEpoch, SealedLog, store_verified};
 
 /// After this time a writer begins a new epoch, which brings a new data seed.
 pub const LONGEST_EPOCH: std::time::Duration = std::time::Duration::from_secs(30 * 86_400);
+
+/// The longest window of a log that is not packed.
+pub const LONGEST_UNPACKED_WINDOW: std::time::Duration =
+    std::time::Duration::from_secs(35 * 86_400);
+/// Log objects stay this long beside their pack, or for a prune's grace if that is shorter.
+pub(crate) const ORIGINALS_KEPT_MS: i64 = 86_400_000;
 
 use crate::chain::access::sha256;
 use crate::proto::{Commit, Facts, LogEpoch};

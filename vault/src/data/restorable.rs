@@ -89,7 +89,8 @@ impl CatalogueEntry {
 impl StoredObject {
     /// Whether a snapshot needs it.
     pub fn is_needed_by(&self, snapshot: u64) -> bool {
-        (self.added..self.removed.unwrap_or(u64::MAX)).contains(&snapshot)
+        let interval = self.added..self.removed.unwrap_or(u64::MAX);
+        self.object.kind() != ObjectKind::Pack && interval.contains(&snapshot)
     }
 }
 
@@ -146,6 +147,7 @@ impl Restorable {
         suspects: &[String],
     ) -> Result<Restorable, SnapshotError> {
         let (log, mut broken) = futures::try_join!(log, broken_snapshots(chain))?;
+        log.reread_packs(suspects).await?;
         log.reread(log_places(chain, suspects)).await?;
         reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
         Restorable::of(chain, log, broken).await
@@ -321,7 +323,8 @@ async fn reread(
 ) -> Result<(), StoreError> {
     let (access, numbers) = (chain.access(), chain.catalogue().numbers());
     for name in suspects {
-        let id = access.names().parse_object(name).map(|(_, id)| id);
+        let object = access.names().parse_object(name);
+        let id = object.filter(|(kind, _)| *kind != ObjectKind::Pack).map(|(_, id)| id);
         let Some(stored) = id.and_then(|id| chain.state().objects().get(&id)) else { continue };
         let needing = numbers.range(stored.added..stored.removed.unwrap_or(u64::MAX));
         if needing.clone().any(|number| !broken.contains_key(number))

@@ -131,7 +131,8 @@ impl Vault {
     /// in memory, and would not notice the loss of their wraps.
     fn seeds_to_check(&self) -> Vec<Seed> {
         let (listed, own) = (&self.head().seeds, self.keys.as_ref().map(WriterKeys::seed));
-        let live = self.chain.state().live().map(|(_, one)| &one.object.data_seed_id);
+        let live = self.chain.state().live().filter(|(_, one)| one.object.pack.is_none());
+        let live = live.map(|(_, one)| &one.object.data_seed_id);
         let needed: BTreeSet<&Bytes> = live.chain(own.map(|own| &own.seed_id)).collect();
         let unlisted = own.filter(|own| listed.iter().all(|seed| seed.seed_id != own.seed_id));
         let is_due = |seed: &&Seed| !self.wraps_repaired || needed.contains(&seed.seed_id);
@@ -298,7 +299,8 @@ impl Vault {
 /// The live objects that cannot be opened because one of their seeds has no wrap left.
 fn objects_without_seed(chain: &Chain, gone: &BTreeSet<Bytes>) -> impl Iterator<Item = ObjectId> {
     let lost = |object: &ObjectRef| {
-        gone.contains(&object.data_seed_id) || gone.contains(&object.index_seed_id)
+        object.pack.is_none()
+            && (gone.contains(&object.data_seed_id) || gone.contains(&object.index_seed_id))
     };
     chain.state().live().filter(move |(_, one)| lost(&one.object)).map(|(id, _)| *id)
 }

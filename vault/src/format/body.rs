@@ -203,7 +203,8 @@ pub fn check_reference(reference: &ObjectRef, kind: ObjectKind) -> Result<(), St
         && is_id(&reference.index_seed_id).is_some()
         && data
         && reference.sha256.len() == 32
-        && reference.size_bytes > 0;
+        && reference.size_bytes > 0
+        && (kind != ObjectKind::Pack || super::pack::has_sound_range(reference));
     if sound { Ok(()) } else { Err(format!("the reference to a {name} is incomplete")) }
 }
 

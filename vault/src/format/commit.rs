@@ -5,7 +5,7 @@
 //! attempt id is the id of its object. The same rules are checked before a commit is sealed.
 
 use super::body::{check_reference, is_id};
-use super::header::{HAS_FILES, HAS_LOG};
+use super::header::{HAS_FILES, HAS_LOG, HAS_PACKS};
 use super::{
     ClusterId, Expected, FinishedObject, FormatError, NewObject, ObjectContext, ObjectName,
     OpenedObject, VaultId, open_message, seal_message,
@@ -35,7 +35,8 @@ pub fn seal_commit(
     check_owner(commit, context.vault, context.cluster, new.id().as_bytes()).map_err(refused)?;
     let signed = SignedCommit { commit: commit.encode_to_vec().into(), signatures };
     let new = new.with_features(
-        commit.node_files.as_ref().map_or(0, |_| HAS_FILES),
+        commit.node_files.as_ref().map_or(0, |_| HAS_FILES)
+            | if commit.packs_log { HAS_PACKS } else { 0 },
         commit.revision_log.as_ref().map_or(0, |_| HAS_LOG),
     );
     let sealed = seal_message(ObjectKind::Commit, context, new, &signed)?;

@@ -306,6 +306,7 @@ impl<W: Write> ObjectWriter<W> {
             sha256: Bytes::copy_from_slice(whole.as_ref()),
             data_seed_id: seed,
             index_seed_id: self.header.index_seed.to_bytes(),
+            pack: None,
         };
         let frames = self.frames;
         Ok((

@@ -40,6 +40,7 @@ pub(crate) fn kind_name(kind: ObjectKind) -> &'static str {
         ObjectKind::Report => "report",
         ObjectKind::Files => "files of a node",
         ObjectKind::Log => "log object",
+        ObjectKind::Pack => "pack",
         ObjectKind::Status => "status",
     }
 }

@@ -211,7 +211,7 @@ impl FrameEntry {
 
 /// Decompresses into a buffer of exactly the recorded length. Longer content does not fit and gives
 /// an error.
-fn decompress(
+pub(super) fn decompress(
     encoded: &[u8],
     plain_len: usize,
     context: &mut Option<zstd::bulk::Decompressor<'static>>,

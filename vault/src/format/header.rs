@@ -56,6 +56,8 @@ const RESERVE: usize = INDEX_COMMITMENT + 32;
 /// Required in the commits of a chain with the files of nodes. An older reader would take such a
 /// commit for damaged, and go back to an earlier one.
 pub(super) const HAS_FILES: u64 = 1;
+/// The same for a chain whose log is packed.
+pub(super) const HAS_PACKS: u64 = 1 << 1;
 /// Optional feature bits that prevent older versions from writing. Those would drop unknown fields
 /// from what each commit repeats.
 const WRITE_GUARDS: u64 = (0xffff_ffff << 32) & !HAS_LOG;
@@ -207,7 +209,7 @@ fn check_versions(bytes: &[u8; HEADER_BYTES], object: ObjectName) -> Result<(), 
     if bytes[SUITE_AT] != SUITE {
         return Err(too_new(object, format!("its cipher suite {} is unknown", bytes[SUITE_AT])));
     }
-    let unknown = u64::from_le_bytes(field(bytes, REQUIRED)) & !HAS_FILES;
+    let unknown = u64::from_le_bytes(field(bytes, REQUIRED)) & !(HAS_FILES | HAS_PACKS);
     if unknown != 0 {
         let bit = unknown.trailing_zeros();
         return Err(too_new(object, format!("it requires feature bit {bit}, which is unknown")));

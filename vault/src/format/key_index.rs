@@ -80,11 +80,12 @@ impl ChangedKeys {
 impl OpenedLog {
     /// The key index in its message; needs the epoch's data seed.
     pub fn key_index(&self, keyring: &Keyring) -> Result<KeyIndex, FormatError> {
-        let (bytes, header) = (&self.message.key_index, &self.object.header);
+        let (outer, _) = self.original()?;
+        let (bytes, header) = (&self.message.key_index, &outer.header);
         let (vault, cluster) = (header.vault, header.cluster);
         let expected = Expected { kind: ObjectKind::Spill, vault, cluster, reference: None };
         let object = open_object(bytes, &expected, keyring)?;
-        let wrong = || self.object.index_error("its key index is not that of its block");
+        let wrong = || outer.index_error("its key index is not that of its block");
         let ([frame], mut buffer) = (&object.frames[..], FrameBuffer::new()) else {
             return Err(wrong());
         };

@@ -5,7 +5,8 @@
 
 use super::{
     Bound, ChangedKeys, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords,
-    NewObject, ObjectContext, ObjectWriter, OpenedObject, OwnedRecord, Record, open_message,
+    NewObject, ObjectContext, ObjectName, ObjectWriter, OpenedObject, OwnedRecord, Record, SeedId,
+    open_message,
 };
 use crate::format::keys::Keyring;
 use crate::proto::{LogObject, LogPosition, ObjectKind};
@@ -87,9 +88,9 @@ pub struct OpenedLog {
     pub message: LogObject,
     /// Its position, with the digest that its successor names.
     pub position: LogPosition,
-    /// The object that contains it.
-    pub object: OpenedObject,
-    bytes: Bytes,
+    /// The object itself with its bytes; `None`: a pack has given the message.
+    pub(super) original: Option<(OpenedObject, Bytes)>,
+    pub(super) size_bytes: u64,
 }
 
 /// Opens the log object that was read under the name of this epoch and number.
@@ -113,13 +114,31 @@ pub fn open_log(
     if object.frames.iter().map(|frame| u64::from(frame.plain_len)).sum::<u64>() > MAX_LOG_BYTES {
         return Err(object.index_error("its records are longer than 128 MiB"));
     }
-    Ok(OpenedLog { message, position, object, bytes })
+    Ok(OpenedLog {
+        message,
+        position,
+        size_bytes: bytes.len() as u64,
+        original: Some((object, bytes)),
+    })
 }
 
 impl LogObject {
     /// Its last revision, by the number of its times.
     pub fn through_revision(&self) -> i64 {
         self.after_revision.saturating_add_unsigned(self.time_deltas_ms.len() as u64)
+    }
+
+    /// Whether these ascending revisions are those of all its records.
+    pub(super) fn is_covered_by(
+        &self,
+        mut revisions: impl ExactSizeIterator<Item = (i64, i64)>,
+    ) -> bool {
+        let (after, count) = (self.after_revision, revisions.len() as u64);
+        let last = revisions.try_fold((after, 0), |(main, sub), next| {
+            let continues = main > after && next == (main, sub + 1);
+            (continues || (next.0 - 1, next.1) == (main, 0)).then_some(next)
+        });
+        last.is_some_and(|last| last.0 == self.through_revision()) && count == self.record_count
     }
 }
 
@@ -129,14 +148,26 @@ impl OpenedLog {
         self.position.through_revision
     }
 
-    /// Its bytes as stored.
+    /// Its bytes as stored; none if it comes from a pack.
     pub fn bytes(&self) -> &Bytes {
-        &self.bytes
+        static NONE: Bytes = Bytes::new();
+        self.original.as_ref().map_or(&NONE, |(_, bytes)| bytes)
     }
 
-    /// Its length as stored.
+    /// Its length as stored, or its share of a pack.
     pub fn size_bytes(&self) -> u64 {
-        self.bytes.len() as u64
+        self.size_bytes
+    }
+
+    /// The seed of its own records, if it has any.
+    pub fn data_seed(&self) -> Option<SeedId> {
+        self.original.as_ref()?.0.header.data_seed
+    }
+
+    pub(super) fn original(&self) -> Result<&(OpenedObject, Bytes), FormatError> {
+        let object = ObjectName { kind: ObjectKind::Log, id: None };
+        let reason = "its content must be read from its pack".into();
+        self.original.as_ref().ok_or(FormatError::Refused { object, reason })
     }
 
     /// Each revision with the time at which the writer received it.
@@ -150,30 +181,31 @@ impl OpenedLog {
 
     /// Its records in order of revision; needs the data seed. Those of a frame share its memory.
     pub fn records(&self, keyring: &Keyring) -> Result<Vec<OwnedRecord>, FormatError> {
+        Ok(self.records_with_classes(keyring)?.into_iter().map(|(record, _)| record).collect())
+    }
+
+    /// The same, each with the class of its frame.
+    pub fn records_with_classes(
+        &self,
+        keyring: &Keyring,
+    ) -> Result<Vec<(OwnedRecord, FrameClass)>, FormatError> {
+        let (object, bytes) = self.original()?;
         let (mut records, mut buffer) = (Vec::new(), FrameBuffer::new());
-        for frame in &self.object.frames {
-            let sealed = frame.slice(&self.bytes).unwrap_or_default();
-            let opener = self.object.frames_opener(keyring)?;
-            opener.open(sealed, frame, Bound::ByObject, &mut buffer)?;
+        for frame in &object.frames {
+            let sealed = frame.slice(bytes).unwrap_or_default();
+            object.frames_opener(keyring)?.open(sealed, frame, Bound::ByObject, &mut buffer)?;
             let plain = Bytes::from(buffer.take());
             for record in FrameRecords::new(&plain) {
-                let record = record.map_err(|error| self.object.index_error(error.to_string()))?;
+                let record = record.map_err(|error| object.index_error(error.to_string()))?;
                 let (revision, value) = (record.revision(), plain.slice_ref(record.value));
-                records.push(OwnedRecord { revision, tombstone: record.tombstone, value });
+                let record = OwnedRecord { revision, tombstone: record.tombstone, value };
+                records.push((record, frame.class));
             }
         }
-        records.sort_by_key(|record| record.revision);
-        let after = self.message.after_revision;
-        let last = records.iter().try_fold((after, 0), |(main, sub), record| {
-            let continues = main > after && record.revision == (main, sub + 1);
-            (continues || (record.revision.0 - 1, record.revision.1) == (main, 0))
-                .then_some(record.revision)
-        });
-        if last.is_none_or(|last| last.0 != self.through())
-            || records.len() as u64 != self.message.record_count
-        {
-            return Err(self.object.index_error("its records do not cover its revisions"));
+        records.sort_by_key(|(record, _)| record.revision);
+        match self.message.is_covered_by(records.iter().map(|(record, _)| record.revision)) {
+            true => Ok(records),
+            false => Err(object.index_error("its records do not cover its revisions")),
         }
-        Ok(records)
     }
 }

@@ -53,6 +53,7 @@ pub fn object_name(cluster: ClusterId, kind: ObjectKind, id: ObjectId) -> Option
         ObjectKind::Spill => "spill",
         ObjectKind::Report => "report",
         ObjectKind::Files => "files",
+        ObjectKind::Pack => "pack",
         ObjectKind::Unspecified | ObjectKind::Commit | ObjectKind::Log | ObjectKind::Status => {
             return None;
         }

@@ -18,6 +18,7 @@ use crate::data::status;
 use crate::data::vault::Vault;
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
 use crate::open::relief::Relief;
+use crate::proto::ObjectKind;
 pub use crate::store::digest::has_digest;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
@@ -49,6 +50,8 @@ pub struct CopyReport {
     pub unavailable: Vec<String>,
     /// Why pruned objects stay in the target: these credentials may not delete there.
     pub denied: Option<StoreError>,
+    /// The packs that are damaged in the target, or differ from its log objects.
+    pub unsound_packs: Vec<String>,
     /// Where the next copy can go on.
     pub mark: CopyMark,
 }
@@ -108,8 +111,8 @@ impl Vault {
         self.copy_since(target, mode, suspects, CopyMark::default()).await
     }
 
-    /// Like [`Vault::copy_suspecting`], but takes the log before the mark of an earlier copy to be
-    /// in the target, unless the object at that mark is gone.
+    /// Like [`Vault::copy_suspecting`], but takes the log and the packs before the mark of an
+    /// earlier copy to be in the target, unless the objects at that mark are gone.
     #[crate::boxed(?Send)]
     pub async fn copy_since(
         &mut self,
@@ -118,8 +121,9 @@ impl Vault {
         suspects: &[String],
         earlier: CopyMark,
     ) -> Result<CopyReport, CopyError> {
+        let earlier = log::confirmed(self.chain(), target, earlier).await?;
         // Listed first, so that the head knows all that another copy has put there.
-        let listed = list_outside_log(self.access().names(), target).await?;
+        let listed = list_outside_log(self.access().names(), target, earlier.commit == 0).await?;
         // Read before the chain and the log, so that it names nothing that the target lacks.
         let status = status::read_bytes(self.access()).await;
         self.refresh().await?;
@@ -130,7 +134,7 @@ impl Vault {
         if let Some(stands_for) = self.relief_of() {
             Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
-        let log = log::compare(chain, target, earlier.log, suspects).await?;
+        let log = log::compare(chain, target, earlier, suspects).await?;
         let present = listed.iter().chain(&log.present);
         let present = BTreeMap::from_iter(present.map(|item| (&*item.name, item.size_bytes)));
         let sizes = small_sizes(chain).await?;
@@ -171,7 +175,9 @@ impl Vault {
                 match deletion::delete_pruned(chain, target, &listed, is_copy_back, &mut report)
                     .await
                 {
-                    Err(denied @ StoreError::Denied { .. }) => report.denied = Some(denied),
+                    Err(ChainError::Store(denied @ StoreError::Denied { .. })) => {
+                        report.denied = Some(denied)
+                    }
                     done => done?,
                 }
             }
@@ -190,7 +196,9 @@ pub async fn newest_may_need(chain: &Chain, lost: &[String]) -> bool {
     let names = chain.access().names();
     let is_data = |name: &String| {
         names.parse_log(name).is_some()
-            || names.parse_object(name).is_some_and(|(kind, _)| KINDS.contains(&kind))
+            || names
+                .parse_object(name)
+                .is_some_and(|(kind, _)| KINDS.contains(&kind) || kind == ObjectKind::Pack)
     };
     if lost.is_empty() {
         return false;

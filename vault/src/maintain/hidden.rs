@@ -157,11 +157,16 @@ impl Chain {
 
     async fn log_versions(&self, search: LogSearch) -> Result<Vec<ObjectVersion>, ChainError> {
         let mut versions = Vec::new();
-        for run in Log::list_ends(self).await?.runs() {
+        let log = Log::list_ends(self).await?;
+        for run in log.runs() {
+            let unpacked = log.unpacked(run.epoch(), run.numbers.clone());
+            if unpacked.is_empty() && !run.numbers.is_empty() && run.epoch() < self.head().epoch {
+                continue;
+            }
             let first = match search {
                 LogSearch::Missing => (run.listed_from..run.numbers.end)
                     .find(|number| !run.sizes.contains_key(number)),
-                LogSearch::Whole => run.numbers.clone().next(),
+                LogSearch::Whole => unpacked.last().map(|numbers| numbers.start),
             };
             // The one before it shows whether the rest is left from an earlier use of the epoch.
             let before = first.unwrap_or(run.numbers.end).saturating_sub(1);

@@ -2,7 +2,8 @@
 //!
 //! A lock is renewed when less than three quarters of its period are left, by the store's clock. It
 //! is never shortened or weakened. Of a name with several versions, the original and the newest are
-//! locked. A log object is locked once, for the window and the grace.
+//! locked. A log object is locked once, for the window and the grace. If the log is packed, a day
+//! stands for the window, and the lock is renewed until a pack holds the object.
 
 mod weakest;
 
@@ -10,7 +11,7 @@ pub use weakest::{Locks, WeakestLock};
 
 use crate::chain::inventory::{self, by_name};
 use crate::chain::{Chain, ChainError};
-use crate::data::log::Place;
+use crate::data::log::{ORIGINALS_KEPT_MS, Place};
 use crate::format::ROOT_NAME;
 use crate::maintain::hidden::Hidden;
 use crate::open::init::VaultError;
@@ -184,10 +185,11 @@ impl Locker {
         (epoch, end): Place,
     ) -> Result<(), LockError> {
         let (store, mode) = (chain.access().store(), self.policy.mode);
+        let period_ms = self.log_period_ms(chain);
         let Some(locked) = self.log.get_mut(&epoch) else { return Ok(()) };
         for number in locked.last().map_or(1, |last| last + 1)..=end {
             let now_ms = chain.access().clock().now_ms() + self.ahead_ms;
-            let until_ms = whole_second(now_ms + self.policy.window_ms + self.policy.grace_ms);
+            let until_ms = whole_second(now_ms + period_ms);
             let name = chain.access().names().log(epoch, number);
             // One request either way: a store refuses to shorten the lock that it has set itself.
             let lock = Lock { until_ms, mode };
@@ -196,8 +198,7 @@ impl Locker {
                     Err(StoreError::NotFound { .. }) => return Ok(()),
                     shown => shown?,
                 };
-                let least_ms =
-                    shown.modified_ms + self.policy.window_ms + self.policy.grace_ms - 1000;
+                let least_ms = shown.modified_ms + period_ms - 1000;
                 self.default_suffices =
                     shown.lock.is_some_and(|own| own.until_ms >= least_ms && own.mode >= mode);
                 if !self.default_suffices {
@@ -210,6 +211,12 @@ impl Locker {
         Ok(())
     }
 
+    /// For how long a new log object is locked.
+    fn log_period_ms(&self, chain: &Chain) -> i64 {
+        let longest_ms = if chain.head().packs_log { ORIGINALS_KEPT_MS } else { i64::MAX };
+        self.policy.window_ms.min(longest_ms) + self.policy.grace_ms
+    }
+
     /// The versions of the log objects that may need a lock.
     async fn list_log(
         &mut self,
@@ -219,9 +226,19 @@ impl Locker {
         let (epochs, mut versions) = (chain.head().log_epochs(), Vec::new());
         let is_tail_due = self.tail(chain, now_ms).is_some();
         self.log.retain(|epoch, _| epochs.iter().any(|listed| listed.epoch == *epoch));
-        for listed in epochs {
-            let (locked, mut first) =
-                (self.log.entry(listed.epoch).or_default(), listed.first_number.max(1));
+        let packs = chain.packs();
+        let folders = match packs.iter().next() {
+            Some(_) => chain.access().epoch_folders(chain.access().store()).await?,
+            None => Vec::new(),
+        };
+        let is_gone = |epoch: u64| {
+            epoch < chain.head().epoch
+                && packs.last_of(epoch).is_some()
+                && !folders.contains(&epoch)
+        };
+        for listed in epochs.iter().filter(|listed| !is_gone(listed.epoch)) {
+            let mut first = listed.first_number.max(packs.end_of(listed.epoch));
+            let locked = self.log.entry(listed.epoch).or_default();
             locked.retain(|number| *number >= first - 1);
             locked.insert(first - 1);
             while !is_tail_due && locked.contains(&first) {
@@ -233,8 +250,11 @@ impl Locker {
     }
 
     /// The upload times of the log objects that the window still needs, although their own lock is
-    /// running out: no snapshot has followed them in time.
+    /// running out: no snapshot or no pack has followed them in time.
     fn tail(&self, chain: &Chain, now_ms: i64) -> Option<std::ops::Range<i64>> {
+        if chain.head().packs_log && self.policy.window_ms > ORIGINALS_KEPT_MS {
+            return Some(i64::MIN..now_ms - ORIGINALS_KEPT_MS - self.policy.grace_ms / 4);
+        }
         let start_ms = now_ms - self.policy.window_ms;
         let mut taken =
             chain.catalogue().entries().rev().map(|entry| entry.moment_ms() + self.ahead_ms);
@@ -255,7 +275,7 @@ impl Locker {
         for (name, own) in by_name(log) {
             let Some((epoch, number)) = chain.access().names().parse_log(name) else { continue };
             let Some(original) = own.iter().rev().find(|one| !one.is_marker) else { continue };
-            let until_ms = original.modified_ms + self.policy.window_ms + self.policy.grace_ms;
+            let until_ms = original.modified_ms + self.log_period_ms(chain);
             let is_locked = self.log.get(&epoch).is_some_and(|locked| locked.contains(&number));
             if overdue.as_ref().is_some_and(|times| times.contains(&original.modified_ms)) {
                 tail.extend(renewed(own, now_ms, self.policy.grace_ms));

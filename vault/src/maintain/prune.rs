@@ -12,11 +12,14 @@
 mod expiry;
 mod facts;
 mod history;
+mod originals;
 mod record;
 mod sweep;
+mod thinning;
 
 pub use crate::data::agent_policy::AgentPolicy;
 pub use history::{History, Precautions};
+pub(crate) use originals::{Page, Unneeded};
 pub(crate) use sweep::unnamed;
 
 use crate::chain::{Chain, ChainError};
@@ -50,6 +53,9 @@ pub struct PruneOptions {
     pub orphans: bool,
     /// Snapshots that a check found to be broken. They don't count as kept by a retention rule.
     pub broken: BTreeSet<u64>,
+    /// Snapshots that the log's window does not need, since packs lead to them. A prune finds them
+    /// by itself.
+    pub replaced: BTreeSet<u64>,
     /// How far back the revision log is kept; `None`: as the head says.
     pub log_window_ms: Option<i64>,
     /// What a prune keeps that does not trust the agent.
@@ -66,6 +72,7 @@ impl PruneOptions {
             grace,
             orphans: false,
             broken: BTreeSet::new(),
+            replaced: BTreeSet::new(),
             log_window_ms: None,
             precautions: Precautions::default(),
         }
@@ -106,6 +113,8 @@ pub struct PruneReport {
     pub hidden_bytes: u64,
     /// Objects that the store's retention policy keeps for a later prune.
     pub retained: usize,
+    /// What is wrong with each pack that is damaged or differs from its log objects. Those stay.
+    pub unsound_packs: Vec<String>,
     /// Snapshots that were forgotten against the policy, and whose objects were not deleted.
     pub spared: Vec<u64>,
     /// Deleted orphans, and files that crashed uploads left in a local directory. `swept` includes
@@ -145,7 +154,8 @@ impl Vault {
             Err(error) => return Err(error.into()),
         };
         self.refresh().await?;
-        let options = &self.knowing_losses(options).await?;
+        let log = Log::list_ends(self.chain()).await?;
+        let options = &self.knowing_store(options, &log, clocks).await?;
         let commits = self.list_commits().await?;
         let verdicts = verdicts(self.chain(), options, clocks);
         let kept = verdicts.iter().filter(|verdict| verdict.is_kept()).map(|v| v.number);
@@ -156,7 +166,6 @@ impl Vault {
         let all: Vec<u64> = self.chain().catalogue().numbers().into_iter().collect();
         let pinned = pinned_bytes(&all, &facts.objects);
         let objects = plan(facts.chain(self.chain(), &kept, &commits), options.grace, clocks);
-        let log = Log::list_ends(self.chain()).await?;
         let expiring = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?.objects;
         let expiring_log = (expiring.len(), expiring.iter().map(|(_, size)| size).sum());
         Ok(Plan {
@@ -181,20 +190,22 @@ impl Vault {
         let mut report = PruneReport { skew: clock_skew(clocks), ..PruneReport::default() };
         let mut sweeper = Sweeper { versioned, ..Sweeper::default() };
         let commits = self.list_commits().await?;
+        let log = Log::list_ends(self.chain()).await?;
+        let options = &self.knowing_store(options, &log, clocks).await?;
         report.spared = spared(self.chain(), options, clocks);
         let due = self.due(&report.spared, &commits, options, clocks);
         if let Some(skew) = due.stopped {
             report.stopped = Some(skew.to_string());
             return Ok(report);
         }
-        let options = &self.knowing_losses(options).await?;
-        let log = Log::list_ends(self.chain()).await?;
         let expiry = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?;
         // Before anything is deleted: a newer version may forbid this one to write.
         let full = match self.prepare_to_write().await {
             Err(ChainError::Store(full @ StoreError::Full { .. })) => Some(full),
             ready => ready.map(|()| None)?,
         };
+        sweeper.kept_since_ms =
+            options.precautions.window_ms.map(|ms| clocks.now_ms().saturating_sub(ms));
         sweeper.objects(self, &due).await?;
         sweeper.log(self, options, clocks.now_ms()).await?;
         // Deleting works on a full store, and frees the space for the commit.
@@ -220,9 +231,11 @@ impl Vault {
         report.ended_uploads = self.end_abandoned_uploads(clocks).await;
 
         let (swept, wraps) = (sweeper.ids.clone(), sweeper.wrap_ids.clone());
+        let given_up = sweeper.given_up.clone();
         let mut done = (Vec::new(), 0);
         let mut draft = |chain: &Chain| {
-            let draft = record(chain, options, clocks, (&swept, &wraps, &commits), &expiry);
+            let mut draft = record(chain, options, clocks, (&swept, &wraps, &commits), &expiry);
+            record::release_packs(&mut draft, chain, &given_up);
             let forgotten = draft.catalogue.forget.iter().copied().collect();
             done = (forgotten, draft.condemned.len());
             Ok(Some(draft).filter(|draft| !draft.actions.is_empty()))
@@ -271,10 +284,16 @@ impl Vault {
         recorded.min(next_floor(&anew, clocks.now_ms()))
     }
 
-    /// Adds the snapshots that a listing shows to be broken.
-    async fn knowing_losses(&self, options: &PruneOptions) -> Result<PruneOptions, ChainError> {
-        let mut options = options.clone();
+    /// Adds the snapshots that a listing shows to be broken, and those that packs replace.
+    async fn knowing_store(
+        &self,
+        options: &PruneOptions,
+        log: &Log,
+        clocks: Clocks,
+    ) -> Result<PruneOptions, ChainError> {
+        let (mut options, now_ms) = (options.clone(), clocks.now_ms());
         options.broken.extend(broken_snapshots(self.chain()).await?.into_keys());
+        options.replaced = thinning::replaced_by_packs(self.chain(), log, &options, now_ms).await?;
         Ok(options)
     }
 

@@ -55,7 +55,9 @@ impl Vault {
             cluster = ClusterId::random(&mut *options.entropy);
         }
         let name = options.name.take().unwrap_or_default();
-        begin_chain(make_access(store, &root, cluster, options)?, root, None, &name).await
+        let packs_log = options.packs_log;
+        begin_chain(make_access(store, &root, cluster, options)?, root, None, (&name, packs_log))
+            .await
     }
 
     /// The other chains of this vault, which have seeds of their own.

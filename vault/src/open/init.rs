@@ -41,6 +41,8 @@ pub struct VaultOptions {
     pub cluster_text: Option<String>,
     /// The name for the cluster that `init` or `add_cluster` creates.
     pub name: Option<String>,
+    /// Whether that cluster packs its log. Versions without packs cannot open it then.
+    pub packs_log: bool,
     /// The state of the chain as remembered outside of the store.
     pub witness: Option<Witness>,
     /// The fingerprint that the cluster must have: `Vault::fingerprint` or `Vault::id_fingerprint`.
@@ -66,6 +68,7 @@ impl VaultOptions {
             cluster: None,
             cluster_text: None,
             name: None,
+            packs_log: false,
             witness: None,
             fingerprint: None,
             limits: ChainLimits::default(),
@@ -114,7 +117,9 @@ impl Vault {
             return Err(VaultError::Exists { address });
         }
         let cluster = ClusterId::random(&mut *options.entropy);
-        begin_chain(make_access(store, &root, cluster, options)?, root, None, &name).await
+        let packs_log = options.packs_log;
+        begin_chain(make_access(store, &root, cluster, options)?, root, None, (&name, packs_log))
+            .await
     }
 
     /// Opens a vault: root, cluster, and the chain up to its head. This opens only the index seed;

@@ -105,7 +105,7 @@ impl Vault {
         let cluster = ClusterId::random(&mut *options.entropy);
         let access = make_access(store, &root, cluster, options)?;
         Relief { cluster, stands_for }.mark(access.store()).await?;
-        begin_chain(access, root, Some(stands_for), "").await
+        begin_chain(access, root, Some(stands_for), ("", false)).await
     }
 
     /// The cluster that this relief chain belongs to; `None`: this is no relief chain.

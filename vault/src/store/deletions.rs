@@ -21,14 +21,20 @@ impl Deletions {
         Ok(false)
     }
 
-    /// The same for an object whose age is known.
+    /// Whether an older object was refused. Then this one counts as retained too.
+    pub(crate) fn skips(&mut self, item: &ObjectInfo) -> bool {
+        let skips = self.refused_ms.is_some_and(|refused| refused <= item.modified_ms);
+        self.retained += usize::from(skips);
+        skips
+    }
+
+    /// Like [`Deletions::delete`], for an object whose age is known.
     pub(crate) async fn delete_listed(
         &mut self,
         store: &Store,
         item: &ObjectInfo,
     ) -> Result<bool, StoreError> {
-        if self.refused_ms.is_some_and(|refused| refused <= item.modified_ms) {
-            self.retained += 1;
+        if self.skips(item) {
             return Ok(false);
         }
         let is_gone = self.delete(store, &item.name).await?;

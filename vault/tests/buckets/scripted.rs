@@ -238,6 +238,7 @@ impl State {
                 self.uploads.insert(id.clone(), (key, BTreeMap::new()));
                 ok(format!("<R><Bucket>b</Bucket><Key>k</Key><UploadId>{id}</UploadId></R>"))
             }
+            "POST" if request.has("delete") => ok(self.delete_all(request)),
             "POST" if !id.is_empty() => match self.uploads.remove(&id) {
                 Some((key, parts)) => {
                     self.write(key, parts.into_values().collect::<Vec<_>>().concat());
@@ -288,6 +289,16 @@ impl State {
     fn write(&mut self, key: String, bytes: Vec<u8>) {
         self.written.insert(key.clone(), jiff::Timestamp::now());
         self.objects.insert(key, bytes);
+    }
+
+    fn delete_all(&mut self, request: &Request) -> String {
+        let (mut text, body) = ("<R>".to_owned(), String::from_utf8_lossy(&request.body));
+        for key in body.split("<Key>").filter_map(|rest| Some(rest.split_once("</Key>")?.0)) {
+            let single = Request { method: "DELETE".into(), key: key.into(), ..request.clone() };
+            let tag = if self.serve(&single).0 == 204 { "Deleted" } else { "Error" };
+            write!(text, "<{tag}><Key>{key}</Key></{tag}>").unwrap();
+        }
+        text + "</R>"
     }
 
     fn list_uploads(&self, prefix: &str) -> String {

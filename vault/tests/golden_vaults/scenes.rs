@@ -129,6 +129,12 @@ pub const SCENES: &[Scene] = &[
         shows: |text| text.contains("log epochs 3") && text.contains("gap true"),
     },
     Scene {
+        name: "packs",
+        options: sealed,
+        create: |setup| Box::pin(packs(setup)),
+        shows: |text| text.contains("packs 2\nlog epochs 2") && text.contains("gap false"),
+    },
+    Scene {
         name: "unsealed",
         options: unsealed,
         create: |setup| Box::pin(simple(setup, unsealed)),
@@ -403,5 +409,28 @@ async fn log(setup: Setup) -> Vault {
             crate::log::append(&vault, &mut writer, &etcd, after + more).await.unwrap();
         }
     }
+    vault
+}
+
+/// Two epochs that overlap. Their objects up to the second snapshot are only in packs.
+async fn packs(setup: Setup) -> Vault {
+    let options = VaultOptions { packs_log: true, ..setup.with_clock(sealed(1)) };
+    let (mut vault, mut etcd) = (Vault::init(setup.store(), options).await.unwrap(), Etcd::new());
+    write_keys(&mut etcd, 0, 5);
+    snapshot(&mut vault, &etcd, &small()).await;
+    write_keys(&mut etcd, 5, 30);
+    etcd.delete("/registry/pods/3");
+    let at_snapshot = etcd.clone();
+    write_keys(&mut etcd, 30, 35);
+    for (after, ends) in [(6, [10, 10, 20]), (18, [at_snapshot.revision, 40, etcd.revision])] {
+        let mut writer = crate::log::begin(&mut vault, after).await.unwrap();
+        for through in ends {
+            crate::log::append(&vault, &mut writer, &etcd, through).await.unwrap();
+        }
+    }
+    snapshot(&mut vault, &at_snapshot, &small()).await;
+    vault.pack(&crate::packs::packing()).await.unwrap();
+    setup.advance(25);
+    vault.prune(&PruneOptions::new(keep_newest(2))).await.unwrap();
     vault
 }

@@ -1,12 +1,15 @@
-//! The processes that use the vault: writers, a pruner, a reader and an operator. Each may end in
-//! the middle of its work.
+//! The processes that use the vault: writers, recorders of the log, a pruner, a reader and an
+//! operator. Each may end in the middle of its work.
 
+use crate::log::{append, begin};
+use crate::packs::packing;
 use crate::races::world::{DAY, Dice, HOUR, World};
 use crate::support::{keep_newest, read_inline};
 use holdfast_vault::StoreError;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::Clock;
 use holdfast_vault::format::SegmentSettings;
+use holdfast_vault::log::Log;
 use holdfast_vault::proto::Report;
 use holdfast_vault::prune::PruneOptions;
 use holdfast_vault::snapshot::{Outcome, SnapshotError, SnapshotOptions};
@@ -63,6 +66,33 @@ pub(super) async fn writer(world: Arc<World>, actor: u64) {
             Ok(Outcome::Covered { .. }) => rounds.covered += 1,
             Err(SnapshotError::Chain(ChainError::RoundTooOld)) => rounds.too_old += 1,
             _ => {}
+        }
+    }
+}
+
+/// Records the log in epochs of its own, and packs it. After any failure it begins a new epoch.
+pub(super) async fn recorder(world: Arc<World>, actor: u64) {
+    let mut dice = Dice::new(world.seed * 31 + actor);
+    let mut memory = None;
+    for _ in 0..3 + dice.below(4) {
+        pause(&mut dice).await;
+        let Some(mut vault) = world.start(actor, &memory).await else { return };
+        let mut steps = Dice::new(dice.below(u64::MAX));
+        let work = async {
+            let Some(base) = vault.snapshots().pop() else { return Ok(()) };
+            vault.pack(&packing()).await?;
+            let end = Log::list_ends(vault.chain()).await?.newest().await?;
+            let mut writer =
+                begin(&mut vault, end.map_or(base.revision, |last| last.through())).await?;
+            for _ in 0..steps.below(6) {
+                let etcd = world.member_state(&mut steps);
+                let through = etcd.revision.max(writer.last().through_revision);
+                append(&vault, &mut writer, &world.history(), through).await?;
+            }
+            Ok::<(), ChainError>(())
+        };
+        if may_crash(&mut dice, work).await.is_some() {
+            world.record_head(&vault, &mut memory);
         }
     }
 }

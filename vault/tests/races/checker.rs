@@ -39,6 +39,7 @@ pub struct Seen {
     pub numbers_deleted: u64,
     pub numbers_created_again: u64,
     pub bits_off: u64,
+    pub originals_deleted: u64,
 }
 
 /// An object and the interval in which it is live.
@@ -177,6 +178,12 @@ impl Checker {
             let life = life.ok_or_else(|| format!("{} was not live", id(object)))?;
             life.removed = Some(commit.number);
         }
+        for pack in
+            commit.removed.iter().filter_map(|key| self.lives[&id(key)].object.pack.as_ref())
+        {
+            let has_expired = commit.has_expired((pack.epoch, pack.last_number));
+            ensure(has_expired, || "a pack of the window is removed".to_owned())?;
+        }
         for object in &commit.condemned {
             let life = self.lives.get_mut(&id(object));
             let life = life.ok_or_else(|| format!("{} is unknown", id(object)))?;
@@ -248,6 +255,20 @@ impl Checker {
             ensure(at_ms - condemned_ms >= GRACE_MS, || "within the grace".to_owned())?;
             self.seen.objects_swept += 1;
             return Ok(());
+        }
+        if let Some(place @ (epoch, number)) = self.names.parse_log(name) {
+            let replaces = |(key, life): (&ObjectId, &Life)| {
+                life.object.pack.as_ref().is_some_and(|pack| {
+                    (life.removed, pack.epoch) == (None, epoch)
+                        && (pack.first_number..=pack.last_number).contains(&number)
+                        && at_ms - pack.packed_ms >= DAY_MS
+                        && self.store.contains_key(&self.names.object(ObjectKind::Pack, *key))
+                })
+            };
+            let (has_expired, is_packed) =
+                (head.has_expired(place), self.lives.iter().any(replaces));
+            self.seen.originals_deleted += u64::from(!has_expired);
+            return ensure(has_expired || is_packed, || "no pack of a day's age has it".to_owned());
         }
         if self.names.is_wrap(name) {
             let is = |known: &&WrapRef| name.ends_with(&hex(&known.wrap_id));
@@ -395,7 +416,7 @@ impl Checker {
 }
 
 fn needed(life: &Life, kept: &BTreeSet<u64>) -> bool {
-    let chain = [ObjectKind::Page, ObjectKind::Ledger, ObjectKind::Report];
+    let chain = [ObjectKind::Page, ObjectKind::Ledger, ObjectKind::Report, ObjectKind::Pack];
     match life.removed {
         None => true,
         Some(_) if chain.contains(&life.object.kind()) => false,

@@ -1,9 +1,11 @@
 //! The final checks of a schedule, when all processes have ended.
 
+use crate::log::{between, follow};
 use crate::races::checker::{Checker, Seen};
 use crate::races::world::{DAY, Dice, LIMITS, World};
 use crate::support::{check_all, read_inline};
 use holdfast_vault::format::{Header, ObjectName};
+use holdfast_vault::log::Until;
 use holdfast_vault::proto::ObjectKind;
 use holdfast_vault::vault::Vault;
 use object_store::memory::InMemory;
@@ -81,6 +83,10 @@ async fn everything_restores(world: &World, vault: &mut Vault) -> Vec<u64> {
         let (records, _) = read_inline(vault, entry.number).await.unwrap();
         let expected = world.expected.lock().unwrap();
         assert_eq!(&records, &expected[&(entry.raft_index, entry.revision)]);
+    }
+    if !vault.head().log_epochs().is_empty() {
+        let (tail, records) = follow(vault, Until::End).await;
+        assert_eq!(records, between(&world.history(), tail.after, tail.through));
     }
     vault.snapshots().iter().map(|entry| entry.number).collect()
 }

@@ -207,6 +207,11 @@ impl World {
         *memory = Some(witness);
     }
 
+    /// The cluster with all records that it ever had.
+    pub(super) fn history(&self) -> Etcd {
+        self.etcd.lock().unwrap().clone()
+    }
+
     /// The cluster continues, and a member gives its state, which is sometimes an old one.
     pub(super) fn member_state(&self, dice: &mut Dice) -> Etcd {
         let mut etcd = self.etcd.lock().unwrap();

@@ -71,6 +71,9 @@ impl Worker {
                  minutes."
             );
         }
+        for reason in &report.unsound_packs {
+            tracing::error!(reason, "A pack is unsound, so its log objects stay.");
+        }
         metrics.done("prune");
         metrics.forgotten.inc_by(report.forgotten.len() as u64);
         metrics.swept.inc_by(report.swept as u64);

@@ -79,6 +79,7 @@ impl Worker {
         let mut round = Round::new(context, link, checksums, state, now_ms);
         round.takes_over = *request == Some(RoundRequest::TakeOver);
         let mut report = run_or_store_waiting(&round, vault, keyless.waiting.as_ref()).await?;
+        report.warnings.extend(context.config.window_problem(vault).map(str::to_owned));
         keyless.waiting = None;
         context.metrics.waiting.set(0.0);
         self.clear_unverified();

@@ -241,10 +241,12 @@ impl Life {
     async fn prune(&mut self) -> Checked {
         self.has_pruned = true;
         self.holes.clear();
-        let output = self.holdfast(&["vault", "prune", "--keep-last=1", "--grace=0s"]).await;
-        self.site.note(&format!("  {}", output.text.lines().last().unwrap_or_default()));
-        if !output.succeeded {
-            self.true_cause(output.error())?;
+        for line in [&["vault", "pack"][..], &["vault", "prune", "--keep-last=1", "--grace=0s"]] {
+            let output = self.holdfast(line).await;
+            self.site.note(&format!("  {}", output.text.lines().last().unwrap_or_default()));
+            if !output.succeeded {
+                self.true_cause(output.error())?;
+            }
         }
         Ok(())
     }
@@ -252,8 +254,10 @@ impl Life {
     /// Removes an object, or cuts it to nothing. Small numbers choose the newest ones.
     async fn lose(&mut self, store: usize, number: usize) -> Checked {
         let Some(folder) = self.site.stores.get(store) else { return Ok(()) };
-        let kind = ["/log/", "/seg/", "/log/", "/body/"][number % 4];
         let mut objects: Vec<PathBuf> = site::files(folder.as_ref());
+        let has_packs = objects.iter().any(|path| path.to_string_lossy().contains("/pack/"));
+        let kind =
+            ["/log/", "/seg/", if has_packs { "/pack/" } else { "/log/" }, "/body/"][number % 4];
         // Uploads that are not complete have a `#` in their name.
         objects.retain(|path| path.to_str().is_some_and(|p| p.contains(kind) && !p.contains('#')));
         let Some(at) = (number / 4).checked_rem(objects.len()) else { return Ok(()) };

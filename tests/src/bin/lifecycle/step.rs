@@ -55,7 +55,7 @@ pub(crate) enum Action {
     TakeOver,
     /// Rotates the key as the manual says; with an odd `N` without restarting the agents.
     Rotate,
-    /// Prunes all that may go.
+    /// Packs the log, and prunes all that may go.
     Prune,
     /// The same after the log so far has left its window.
     PruneLog,

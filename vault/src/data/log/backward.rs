@@ -2,12 +2,14 @@
 
 use super::Place;
 use super::objects::{Log, LogEnd, spawn};
-use super::route::Route;
+use super::packed::take_through;
+use super::packs::Pack;
+use super::route::{Leg, Route};
+use super::stream::{Object, Objects, Stretch};
 use crate::chain::ChainError;
 use crate::chain::access::AccessError;
-use crate::format::{BLOCK_OBJECTS, OpenedLog, OwnedRecord, SeedId, block_bit};
+use crate::format::{BLOCK_OBJECTS, OpenedLog, SeedId, block_bit};
 use crate::proto::IndexedKey;
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,25 +34,90 @@ const BLOCKS_AHEAD: usize = 128;
 /// The most wanted keys of a block that are kept, to ask the filter again.
 const KEYS_KEPT: usize = 512;
 
-type Object = (OpenedLog, Vec<OwnedRecord>);
+/// The most packs that are searched at the same time.
+const PACKS_AHEAD: usize = 16;
+/// Their records may take this much memory together, by the lengths of the packs.
+const PACKED_BYTES_AHEAD: u64 = 16 << 20;
 
 impl Log {
-    /// The objects of a route that may change a wanted key, newest first, each with the records
-    /// that the route takes from it. After a lost object the stream goes on. The caller expects to
-    /// go through at least `percent` of the route.
-    pub fn backward(
+    /// The objects of a route that may change a wanted key, newest first, each with at least the
+    /// wanted records that the route takes from it. After a lost object the stream goes on. The
+    /// caller expects to go through at least `percent` of the route.
+    pub fn backward(&self, route: &Route, wanted: KeyFilter, percent: usize) -> Objects {
+        let of_leg = |leg: &Leg| {
+            let (stretches, after) = (self.stretches(leg.epoch, leg.numbers.clone()), leg.after);
+            stretches.into_iter().map(move |stretch| (stretch, after))
+        };
+        let stretches = Vec::from_iter(route.legs.iter().flat_map(of_leg));
+        let groups = stretches.chunk_by(|(a, _), (b, _)| a.pack.is_some() == b.pack.is_some());
+        let (groups, log) = (Vec::from_iter(groups.rev().map(<[_]>::to_vec)), self.clone());
+        let read = move |group: Vec<(Stretch, i64)>| match group[0].0.pack {
+            Some(_) => log.packs_backward(group, wanted.clone()),
+            None => log.objects_backward(&group, wanted.clone(), percent),
+        };
+        futures::stream::iter(groups).flat_map(read).boxed()
+    }
+
+    /// Each stretch comes with the revision above which the route takes its records.
+    fn packs_backward(&self, stretches: Vec<(Stretch, i64)>, wanted: KeyFilter) -> Objects {
+        let sizes =
+            stretches.iter().flat_map(|(own, _)| &own.pack).map(|pack| pack.object.size_bytes);
+        let fitting = PACKED_BYTES_AHEAD / sizes.max().unwrap_or(0).max(1);
+        let ahead = usize::try_from(fitting).unwrap_or(PACKS_AHEAD).clamp(1, PACKS_AHEAD);
+        let log = self.clone();
+        let read = move |(stretch, after): (Stretch, i64)| {
+            let (log, wanted) = (log.clone(), wanted.clone());
+            spawn(async move {
+                let pack = stretch.pack.as_ref().expect("these stretches are packed");
+                match log.note_pack(pack, log.search_pack(pack, (&stretch, after), &wanted).await) {
+                    Ok(objects) => futures::stream::iter(objects).map(Ok).boxed(),
+                    Err(error) if error.is_loss() => {
+                        log.objects_backward(&[(stretch, after)], wanted, 0)
+                    }
+                    Err(error) => futures::stream::iter([Err(error)]).boxed(),
+                }
+            })
+        };
+        futures::stream::iter(stretches.into_iter().rev())
+            .map(read)
+            .buffered(ahead)
+            .flatten()
+            .boxed()
+    }
+
+    async fn search_pack(
         &self,
-        route: &Route,
+        pack: &Arc<Pack>,
+        (stretch, after): (&Stretch, i64),
+        wanted: &KeyFilter,
+    ) -> Result<Vec<Object>, ChainError> {
+        let reader = self.open_pack(pack).await?;
+        let mut records = reader.records(stretch.numbers.clone(), Some(wanted)).await?;
+        records.retain(|record| record.revision.0 > after);
+        let (mut objects, mut rest) = (Vec::new(), &records[..]);
+        while let Some(next) = rest.first() {
+            let object = reader.object(reader.index.number_of(next.revision.0));
+            let own = take_through(rest, object.through());
+            rest = &rest[own.len()..];
+            objects.push((object, own));
+        }
+        objects.reverse();
+        Ok(objects)
+    }
+
+    fn objects_backward(
+        &self,
+        stretches: &[(Stretch, i64)],
         wanted: KeyFilter,
         percent: usize,
-    ) -> BoxStream<'static, Result<Object, ChainError>> {
-        // Each part lies in one block of one leg.
+    ) -> Objects {
+        // Each part lies in one block of one stretch.
         let mut parts = Vec::new();
-        for leg in &route.legs {
-            let mut start = leg.numbers.start;
-            while start < leg.numbers.end {
-                let end = leg.numbers.end.min(start.next_multiple_of(BLOCK_OBJECTS) + 1);
-                parts.push(Part { epoch: leg.epoch, numbers: start..end, after: leg.after });
+        for (Stretch { epoch, numbers, .. }, after) in stretches {
+            let mut start = numbers.start;
+            while start < numbers.end {
+                let end = numbers.end.min(start.next_multiple_of(BLOCK_OBJECTS) + 1);
+                parts.push(Part { epoch: *epoch, numbers: start..end, after: *after });
                 start = end;
             }
         }
@@ -70,11 +137,7 @@ impl Log {
         futures::stream::iter(batches).map(read).buffered(2).try_flatten().boxed()
     }
 
-    async fn read_parts(
-        self,
-        parts: Vec<Part>,
-        wanted: KeyFilter,
-    ) -> Result<BoxStream<'static, Result<Object, ChainError>>, ChainError> {
+    async fn read_parts(self, parts: Vec<Part>, wanted: KeyFilter) -> Result<Objects, ChainError> {
         for parts in parts.chunk_by(|a, b| a.epoch == b.epoch).filter(|_| self.is_remote()) {
             let numbers = parts[0].numbers.start..parts[parts.len() - 1].numbers.end;
             self.list_part(parts[0].epoch, numbers).await?;
@@ -150,13 +213,12 @@ impl Log {
         for run in runs {
             while records.len() < most
                 && wanted > last.message.unbroken_after.max(run.listed.after_revision)
-                && let Some(found) = self
-                    .first_where(run, run.numbers.clone(), &|one| one.through() >= wanted)
-                    .await?
+                && let Some(found) =
+                    self.first_where(run, run.numbers.clone(), &|one| one.through >= wanted).await?
                 && found.message.after_revision < wanted
             {
-                let object = self.read((run.epoch(), found.number())).await?;
-                let earlier = self.access.log_records(&object).await?.into_iter().rev();
+                let (_, earlier) = self.read_records((run.epoch(), found.number())).await?;
+                let earlier = earlier.into_iter().rev();
                 let earlier = earlier.skip_while(|record| record.revision.0 > wanted);
                 records.extend(earlier.take(most - records.len()));
                 wanted = found.message.after_revision;

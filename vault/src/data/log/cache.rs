@@ -1,9 +1,11 @@
-//! Keeps log objects from a remote store, so that a command fetches each of them once.
+//! Keeps log objects and parts of packs from a remote store, so that a command fetches
+//! each of them once.
 //!
 //! They are kept as stored, that is encrypted: in memory at first, then in a temporary file without
 //! a name. What finds no room is fetched again.
 
 use super::Place;
+use crate::format::ObjectId;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,9 +13,17 @@ use std::os::unix::fs::FileExt;
 
 const MEMORY_BYTES: usize = 32 << 20;
 
+/// What was fetched.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Object(Place),
+    /// The bytes of a pack from one offset to another.
+    Part(ObjectId, u64, u64),
+}
+
 #[derive(Default)]
 pub(super) struct Cache {
-    objects: BTreeMap<Place, Kept>,
+    objects: BTreeMap<Key, Kept>,
     memory_bytes: usize,
     file: Option<Overflow>,
 }
@@ -30,8 +40,8 @@ struct Overflow {
 }
 
 impl Cache {
-    pub(super) fn get(&self, place: Place) -> Option<Bytes> {
-        match self.objects.get(&place)? {
+    pub(super) fn get(&self, key: Key) -> Option<Bytes> {
+        match self.objects.get(&key)? {
             Kept::Memory(bytes) => Some(bytes.clone()),
             Kept::File { offset, length } => {
                 let mut bytes = vec![0; *length];
@@ -41,11 +51,11 @@ impl Cache {
         }
     }
 
-    pub(super) fn put(&mut self, place: Place, bytes: &[u8]) {
+    pub(super) fn put(&mut self, key: Key, bytes: &[u8]) {
         if self.memory_bytes + bytes.len() <= MEMORY_BYTES {
             self.memory_bytes += bytes.len();
             // A copy, because the response may lie in a larger buffer.
-            self.objects.insert(place, Kept::Memory(Bytes::copy_from_slice(bytes)));
+            self.objects.insert(key, Kept::Memory(Bytes::copy_from_slice(bytes)));
             return;
         }
         if self.file.is_none() {
@@ -55,7 +65,7 @@ impl Cache {
             && *used + bytes.len() as u64 <= *limit
             && file.write_all_at(bytes, *used).is_ok()
         {
-            self.objects.insert(place, Kept::File { offset: *used, length: bytes.len() });
+            self.objects.insert(key, Kept::File { offset: *used, length: bytes.len() });
             *used += bytes.len() as u64;
         }
     }

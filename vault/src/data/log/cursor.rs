@@ -2,20 +2,18 @@
 
 use super::objects::Log;
 use super::route::{Obstacle, Position, Route};
+use super::stream::{Object, Objects};
 use crate::chain::ChainError;
-use crate::format::{OpenedLog, OwnedRecord};
+use crate::format::OpenedLog;
 use crate::proto::LogPosition;
 use futures::StreamExt;
-use futures::stream::BoxStream;
-
-type Object = (OpenedLog, Vec<OwnedRecord>);
 
 /// A place in the log of one history.
 pub struct LogCursor {
     log: Log,
     route: Route,
     at: Position,
-    objects: Option<BoxStream<'static, Result<Object, ChainError>>>,
+    objects: Option<Objects>,
     previous: Option<LogPosition>,
 }
 
@@ -58,12 +56,7 @@ impl LogCursor {
     pub(super) async fn next(&mut self, with_records: bool) -> Result<Option<Object>, ChainError> {
         loop {
             let (log, route) = (&self.log, &self.route);
-            let objects = self.objects.get_or_insert_with(|| match with_records {
-                true => log.records_ahead(route.places()),
-                false => {
-                    log.read_ahead(route.places()).map(|(_, read)| Ok((read?, Vec::new()))).boxed()
-                }
-            });
+            let objects = self.objects.get_or_insert_with(|| log.read_route(route, with_records));
             match objects.next().await {
                 None => return Ok(None),
                 Some(Ok(object)) => return self.accept(&object.0).map(|()| Some(object)),

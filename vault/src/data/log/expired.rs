@@ -1,10 +1,10 @@
-//! Lists the expired objects that a store still has of the log, without listing the others.
+//! Lists the oldest objects that a store has of each epoch, without listing the others.
 
 use crate::chain::Chain;
 use crate::store::{ObjectInfo, Store, StoreError};
 
-/// The expired objects in one store, a page at a time.
-pub(crate) struct ExpiredLog<'a> {
+/// Those objects, a page at a time.
+pub(crate) struct OldObjects<'a> {
     chain: &'a Chain,
     store: &'a Store,
     /// What is still to be listed, the next part last.
@@ -17,18 +17,34 @@ struct Part {
     last: String,
 }
 
-impl<'a> ExpiredLog<'a> {
-    /// Those that have expired by the head of `chain`.
-    pub(crate) async fn of(chain: &'a Chain, store: &'a Store) -> Result<Self, StoreError> {
+impl<'a> OldObjects<'a> {
+    /// Those that have expired by the head of `chain`, and of an epoch that has not, those up to the
+    /// number that `also` gives.
+    pub(crate) async fn list(
+        chain: &'a Chain,
+        store: &'a Store,
+        also: impl Fn(u64) -> u64,
+    ) -> Result<Self, StoreError> {
         let (head, names) = (chain.head(), chain.access().names());
         let part = |epoch: u64| {
-            let listed = head.log_epochs().iter().find(|listed| listed.epoch == epoch);
-            let last = listed.map_or(u64::MAX, |listed| listed.first_number.saturating_sub(1));
-            let part = Part { epoch, start_after: String::new(), last: names.log(epoch, last) };
-            (last > 0 && head.has_expired((epoch, last))).then_some(part)
+            let last = match head.log_epochs().iter().find(|listed| listed.epoch == epoch) {
+                Some(listed) => listed.first_number.saturating_sub(1).max(also(epoch)),
+                None if head.has_expired((epoch, 1)) => u64::MAX,
+                None => 0,
+            };
+            (last > 0).then(|| Part {
+                epoch,
+                start_after: String::new(),
+                last: names.log(epoch, last),
+            })
         };
         let epochs = chain.access().epoch_folders(store).await?;
-        Ok(ExpiredLog { chain, store, parts: epochs.into_iter().rev().filter_map(part).collect() })
+        Ok(OldObjects { chain, store, parts: epochs.into_iter().rev().filter_map(part).collect() })
+    }
+
+    /// Leaves out the rest of an epoch.
+    pub(crate) fn skip_epoch(&mut self, epoch: u64) {
+        self.parts.retain(|part| part.epoch != epoch);
     }
 
     /// The next objects, which belong to one epoch, in order.

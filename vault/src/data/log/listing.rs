@@ -7,6 +7,7 @@
 //! one. The agent's status names the last object that it stored, which shows a lost end.
 
 use super::Place;
+use super::packs::{Pack, Packs};
 use crate::chain::access::Access;
 use crate::chain::{Chain, ChainError};
 use crate::data::status;
@@ -16,6 +17,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Numbers from here on belong to no epoch: one lasts 30 days at most.
 const MAX_NUMBER: u64 = 1 << 23;
@@ -36,8 +38,10 @@ pub struct Run {
     pub listed: LogEpoch,
     /// The numbers that must exist.
     pub numbers: Range<u64>,
-    /// Lower numbers were not listed.
+    /// Lower numbers were not listed. No pack has a higher one.
     pub listed_from: u64,
+    /// How many of the lower numbers are packed.
+    packed: u64,
     /// The sizes of the listed objects, by number.
     pub sizes: BTreeMap<u64, u64>,
     /// The store has no wrap of its data seed, so its records cannot be opened.
@@ -62,6 +66,16 @@ pub(super) struct Listing {
     pub(super) runs: Vec<Run>,
     /// The end of a later epoch, whose commit is lost.
     pub(super) unlisted_end: Option<LogPosition>,
+    pub(super) packs: Packs,
+}
+
+/// What is known before the epochs are listed.
+struct Known {
+    /// The last object that the agent's status names.
+    end: LogPosition,
+    /// The epochs of which the store has objects.
+    folders: Vec<u64>,
+    packs: Packs,
 }
 
 impl Run {
@@ -70,38 +84,54 @@ impl Run {
         self.listed.epoch
     }
 
-    /// The number of its objects.
+    /// The number of its objects that are not packed.
     pub fn objects(&self) -> usize {
-        self.sizes.len() + (self.numbers.start..self.listed_from).count()
+        self.sizes.len() + (self.numbers.start + self.packed..self.listed_from).count()
     }
 
     /// Their bytes. An object that was not listed counts as an average one.
     pub fn bytes(&self) -> u64 {
         let listed: u64 = self.sizes.values().sum();
         let average = listed.checked_div(self.sizes.len() as u64).unwrap_or(0);
-        listed + average * (self.listed_from - self.numbers.start)
+        listed + average * (self.listed_from - self.numbers.start - self.packed)
     }
 
-    /// `end`: the last object that the agent's status names.
     async fn list(
         chain: &Chain,
         listed: &LogEpoch,
         extent: Extent,
-        end: &LogPosition,
+        known: &Known,
     ) -> Result<Run, StoreError> {
         let (access, epoch) = (chain.access(), listed.epoch);
-        let end = Some(end).filter(|end| end.epoch == epoch).cloned().unwrap_or_default();
-        let (first, stored) =
-            (listed.first_number.clamp(1, MAX_NUMBER), end.number.min(MAX_NUMBER - 1));
-        let lowest = match extent {
-            Extent::From((own, number)) if own == epoch => number.clamp(first, MAX_NUMBER),
-            _ => first,
+        let end = Some(&known.end).filter(|end| end.epoch == epoch).cloned().unwrap_or_default();
+        let (first, stored) = (first_number(chain, listed).await?, end.number.min(MAX_NUMBER - 1));
+        let unpacked = known.packs.end_of(epoch).clamp(first, MAX_NUMBER);
+        let among = |pack: &Arc<Pack>| {
+            (first.max(pack.numbers().start)..unpacked.min(pack.numbers().end)).count() as u64
         };
+        let packed = known.packs.among(epoch, first..unpacked).map(among).sum();
+        let lowest = match extent {
+            Extent::From((own, number)) if own == epoch => number.clamp(unpacked, MAX_NUMBER),
+            _ => unpacked,
+        };
+        if packed > 0 && epoch < chain.head().epoch && !known.folders.contains(&epoch) {
+            let (listed, numbers, sizes) = (listed.clone(), first..unpacked, Sizes::new());
+            let lacks_seed = chain.lacks_log_seed(epoch).await;
+            return Ok(Run {
+                listed,
+                numbers,
+                listed_from: unpacked,
+                packed,
+                sizes,
+                lacks_seed,
+                reached: 0,
+            });
+        }
         let (lacks_seed, listed_end) =
             futures::join!(chain.lacks_log_seed(epoch), list_end(access, (epoch, lowest), stored));
         let (mut listed_from, mut sizes) = listed_end?;
-        let known = sizes.last_key_value().map_or(0, |(number, _)| *number).max(stored);
-        let mut next = listed_from.max(known + 1);
+        let last = sizes.last_key_value().map_or(0, |(number, _)| *number).max(stored);
+        let mut next = listed_from.max(last + 1);
         fill_holes(access, epoch, listed_from..next, &mut sizes).await?;
         while next < MAX_NUMBER
             && let Some(size) = size_of(access, (epoch, next)).await?
@@ -121,8 +151,21 @@ impl Run {
             reached = reached.max(last.through());
         }
         let (listed, numbers) = (listed.clone(), first..next);
-        Ok(Run { listed, numbers, listed_from, sizes, lacks_seed, reached })
+        Ok(Run { listed, numbers, listed_from, packed, sizes, lacks_seed, reached })
     }
+}
+
+/// The first number that must exist. A chain with a gap does not know its packs, so there the log
+/// begins with the first object that is left.
+async fn first_number(chain: &Chain, listed: &LogEpoch) -> Result<u64, StoreError> {
+    let (first, names) = (listed.first_number.clamp(1, MAX_NUMBER), chain.access().names());
+    if chain.gaps().is_empty() || !chain.head().packs_log {
+        return Ok(first);
+    }
+    let (after, last) = (names.log(listed.epoch, first - 1), names.log(listed.epoch, MAX_NUMBER));
+    let left =
+        chain.access().store().list_between(&names.epoch(listed.epoch), (&after, &last), 1).await?;
+    Ok(left.first().and_then(|item| names.parse_log(&item.name)).map_or(first, |place| place.1))
 }
 
 async fn size_of(access: &Access, (epoch, number): Place) -> Result<Option<u64>, StoreError> {
@@ -248,26 +291,23 @@ impl Listing {
             return Ok(Listing::default());
         }
         let (Extent::From((first, _)) | Extent::Ends(first)) = extent;
-        let runs = async {
-            let status = status::read(access).await;
-            let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
-            let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
-            let runs: Vec<_> =
-                wanted.map(|listed| Run::list(chain, listed, extent, &end)).collect();
-            futures::stream::iter(runs).buffered(16).try_collect().await
-        };
-        let (runs, unlisted_end) = futures::try_join!(runs, unlisted_end(chain))?;
-        Ok(Listing { runs, unlisted_end })
+        let (status, folders) =
+            futures::join!(status::read(access), access.epoch_folders(access.store()));
+        let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
+        let known = Known { end, folders: folders?, packs: chain.packs() };
+        let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
+        let runs: Vec<_> = wanted.map(|listed| Run::list(chain, listed, extent, &known)).collect();
+        let runs = futures::stream::iter(runs).buffered(32).try_collect();
+        let (runs, unlisted_end) = futures::try_join!(runs, unlisted_end(chain, &known.folders))?;
+        Ok(Listing { runs, unlisted_end, packs: known.packs })
     }
 }
 
 /// Opens the last object of an epoch above the head's, unless its commit is only on the way: the
 /// chain was read before it, or a replica is being updated.
-async fn unlisted_end(chain: &Chain) -> Result<Option<LogPosition>, StoreError> {
+async fn unlisted_end(chain: &Chain, folders: &[u64]) -> Result<Option<LogPosition>, StoreError> {
     let (access, head) = (chain.access(), chain.head());
-    let mut later = access.epoch_folders(access.store()).await?;
-    later.retain(|epoch| *epoch > head.epoch);
-    for epoch in later.into_iter().rev() {
+    for &epoch in folders.iter().rev().filter(|epoch| **epoch > head.epoch) {
         let Some((number, _)) = list_end(access, (epoch, 1), 0).await?.1.pop_last() else {
             continue;
         };
@@ -290,15 +330,5 @@ impl Access {
         let mut epochs = Vec::from_iter(folders.iter().filter_map(epoch));
         epochs.sort_unstable();
         Ok(epochs)
-    }
-
-    /// The objects that a store has of an epoch, from a number on.
-    pub(crate) async fn list_epoch(
-        &self,
-        store: &Store,
-        (epoch, first): Place,
-    ) -> Result<Vec<ObjectInfo>, StoreError> {
-        let after = self.names().log(epoch, first.saturating_sub(1));
-        store.list_after(&self.names().epoch(epoch), Some(&after), MAX_LISTED).await
     }
 }

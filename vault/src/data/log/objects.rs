@@ -1,14 +1,18 @@
 //! Reads log objects: single ones, and many ahead of their consumer.
 
 use super::Place;
-use super::cache::Cache;
+use super::cache::{Cache, Key};
 use super::listing::{Listing, Run};
+use super::packed::PackReader;
+use super::packs::Packs;
+use super::search::Mark;
 use crate::chain::access::{Access, AccessError};
 use crate::chain::{Chain, ChainError};
 use crate::format::{
     Header, MAX_LOG_BYTES, ObjectName, OpenedLog, OwnedRecord, has_sound_trailer, open_log,
 };
 use crate::proto::{LogObject, LogPosition, ObjectKind};
+use crate::store::digest::has_digest;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use futures::future::RemoteHandle;
@@ -18,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How often an object is read before it counts as damaged in the store and not on the way.
-const READS: usize = 3;
+pub(super) const READS: usize = 3;
 /// How much is requested ahead of the consumer.
 const AHEAD_BYTES: u64 = 16 << 20;
 /// Each request to a remote store takes a connection.
@@ -46,6 +50,10 @@ pub(super) struct Learned {
     pub(super) sizes: BTreeMap<Place, u64>,
     /// Objects that cannot be read, although the first listing does not show that, with the reason.
     pub(super) damaged: BTreeMap<Place, String>,
+    /// The same for packs, by name.
+    pub(super) lost_packs: BTreeMap<String, String>,
+    /// The packs that were opened last, by their last place.
+    pub(super) indexes: BTreeMap<Place, Arc<PackReader>>,
     /// The digest of each snapshot's last record, by the snapshot's number.
     pub(super) snapshots: BTreeMap<u64, Bytes>,
 }
@@ -82,6 +90,11 @@ impl LogSummary {
     /// Its last revision.
     pub fn through(&self) -> i64 {
         self.position.through_revision
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        let LogObject { sealed_ms, unbroken_after, .. } = self.message;
+        Mark { through: self.through(), sealed_ms, unbroken_after }
     }
 
     pub(crate) fn number(&self) -> u64 {
@@ -130,9 +143,20 @@ impl Log {
     /// Reads these objects, so that routes avoid those that are damaged. No listing shows that.
     pub(crate) async fn reread(&self, mut places: Vec<Place>) -> Result<(), ChainError> {
         places.retain(|place| self.is_early(*place) || self.size(*place).is_some());
+        places.retain(|place| self.pack_of(*place).is_none());
         let mut reads = self.read_ahead(places.into_iter());
         while let Some((_, read)) = reads.next().await {
             read.err().filter(|error| !error.is_loss()).map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    /// The same for the packs among these names.
+    pub(crate) async fn reread_packs(&self, names: &[String]) -> Result<(), ChainError> {
+        for pack in self.packs().iter().filter(|pack| names.contains(&pack.name)) {
+            if !has_digest(self.access.store(), &pack.name, &pack.object.sha256).await? {
+                self.lose_pack(pack, format!("{} is missing or damaged", pack.name));
+            }
         }
         Ok(())
     }
@@ -142,12 +166,26 @@ impl Log {
         self.learned().damaged.clone()
     }
 
+    /// The same for packs, by name.
+    pub fn lost_packs(&self) -> BTreeMap<String, String> {
+        self.learned().lost_packs.clone()
+    }
+
+    /// The packs, as the chain names them.
+    pub fn packs(&self) -> &Packs {
+        &self.listing.packs
+    }
+
+    pub(super) fn cache(&self) -> Option<Arc<Mutex<Cache>>> {
+        self.cache.clone()
+    }
+
     /// All epochs, oldest first.
     pub fn runs(&self) -> &[Run] {
         &self.listing.runs
     }
 
-    /// The number of its objects.
+    /// The number of its objects that are not packed.
     pub fn objects(&self) -> usize {
         self.runs().iter().map(Run::objects).sum()
     }
@@ -214,7 +252,14 @@ impl Log {
     }
 
     pub(super) async fn read(&self, place: Place) -> Result<OpenedLog, ChainError> {
-        if let Some(bytes) = self.cache.as_ref().and_then(|cache| lock(cache).get(place))
+        if let Some(pack) = self.pack_of(place) {
+            match self.open_pack(pack).await {
+                Err(error) if error.is_loss() => {}
+                reader => return Ok(reader?.object(place.1)),
+            }
+        }
+        if let Some(bytes) =
+            self.cache.as_ref().and_then(|cache| lock(cache).get(Key::Object(place)))
             && let Ok(log) = self.access.open_log(place, bytes).await
         {
             return Ok(log);
@@ -226,7 +271,7 @@ impl Log {
         }
         let log = read?;
         if let Some(cache) = &self.cache {
-            lock(cache).put(place, log.bytes());
+            lock(cache).put(Key::Object(place), log.bytes());
         }
         Ok(log)
     }
@@ -320,7 +365,7 @@ pub(super) fn spawn<T: Send + 'static>(
     handle
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -352,7 +397,11 @@ impl Access {
         Err(ChainError::Damaged { name, detail })
     }
 
-    async fn open_log(&self, place: Place, bytes: Bytes) -> Result<OpenedLog, ChainError> {
+    pub(crate) async fn open_log(
+        &self,
+        place: Place,
+        bytes: Bytes,
+    ) -> Result<OpenedLog, ChainError> {
         let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Log, id: None });
         self.ensure_listed_seed(header.map_err(AccessError::from)?.index_seed).await?;
         let expected = self.expected(ObjectKind::Log, None);
@@ -361,7 +410,7 @@ impl Access {
 
     /// The records of a log object.
     pub async fn log_records(&self, log: &OpenedLog) -> Result<Vec<OwnedRecord>, ChainError> {
-        if let Some(seed) = log.object.header.data_seed {
+        if let Some(seed) = log.data_seed() {
             self.ensure_listed_seed(seed).await?;
         }
         Ok(log.records(&self.keyring()).map_err(AccessError::from)?)

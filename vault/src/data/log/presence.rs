@@ -6,9 +6,11 @@
 use super::Place;
 use super::listing::{Extent, Listing, Run, list_numbers};
 use super::objects::Log;
+use super::packs::Pack;
 use crate::chain::{Chain, ChainError};
-use crate::proto::CatalogueEntry;
-use crate::store::{PAGE_OBJECTS, StoreError};
+use crate::proto::{CatalogueEntry, ObjectKind};
+use crate::store::{MAX_LISTED, PAGE_OBJECTS, StoreError};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// A page has the numbers from its index times this.
@@ -22,7 +24,12 @@ impl Log {
 
     /// Lists all objects from a place on. Earlier epochs are left out.
     pub(crate) async fn list_from(chain: &Chain, first: Place) -> Result<Log, ChainError> {
-        Log::listed(chain, Extent::From(first)).await
+        let log = Log::listed(chain, Extent::From(first)).await?;
+        for run in log.runs() {
+            let start = if run.epoch() == first.0 { first.1 } else { 0 };
+            log.list_part(run.epoch(), start..run.listed_from).await?;
+        }
+        Ok(log)
     }
 
     /// Lists only the end of each epoch, so the cost does not grow with the window. A lost object
@@ -45,12 +52,55 @@ impl Log {
         Ok(Log::new(chain, Listing::of(chain, extent).await?))
     }
 
-    /// Lists all that was not listed yet. What is missing there counts as [`Log::damaged`].
+    /// Lists all that was not listed yet. What is missing there counts as [`Log::damaged`], or
+    /// among the [`Log::lost_packs`].
     pub async fn list_rest(&self) -> Result<(), ChainError> {
+        self.list_packs().await?;
         for run in self.runs() {
             self.list_part(run.epoch(), run.numbers.clone()).await?;
         }
         Ok(())
+    }
+
+    /// Finds the packs that are missing or have the wrong length.
+    #[crate::boxed]
+    pub(crate) async fn list_packs(&self) -> Result<(), StoreError> {
+        if self.packs().iter().next().is_none() {
+            return Ok(());
+        }
+        let (store, folder) = (self.access.store(), self.access.names().objects(ObjectKind::Pack));
+        let listed = store.list_all(&folder, MAX_LISTED).await?;
+        let sizes = BTreeMap::from_iter(listed.iter().map(|item| (&item.name, item.size_bytes)));
+        for pack in self.packs().iter() {
+            let (name, expected) = (&pack.name, pack.object.size_bytes);
+            if sizes.get(name) == Some(&expected) {
+                continue;
+            }
+            // The listing may be out of date.
+            match store.head(name).await.map(|found| found.size_bytes) {
+                Ok(size) if size == expected => {}
+                Ok(size) => {
+                    self.lose_pack(
+                        pack,
+                        format!("{name} has {size} bytes, but should have {expected}"),
+                    );
+                }
+                Err(error) if error.is_loss() => self.lose_pack(pack, format!("{name} is missing")),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// From now on its objects are looked for under their own names.
+    pub(super) fn lose_pack(&self, pack: &Pack, reason: String) {
+        let (mut learned, epoch, numbers) = (self.learned(), pack.range.epoch, pack.numbers());
+        if learned.lost_packs.insert(pack.name.clone(), reason).is_none() {
+            let pages = numbers.start / PAGE..numbers.end.div_ceil(PAGE);
+            learned.pages.retain(|(own, page)| *own != epoch || !pages.contains(page));
+            learned.summaries.retain(|(own, number), _| *own != epoch || !numbers.contains(number));
+            learned.indexes.remove(&pack.last());
+        }
     }
 
     /// Lists the pages with these numbers of an epoch. `false`: they were known already.
@@ -68,15 +118,17 @@ impl Log {
         for pages in pages.chunk_by(|a, b| a + 1 == *b) {
             let first = run.numbers.start.max(pages[0] * PAGE);
             let end = run.listed_from.min((pages[pages.len() - 1] + 1) * PAGE);
-            let sizes = list_numbers(&self.access, epoch, first..end).await?;
-            let mut learned = self.learned();
-            learned.pages.extend(pages.iter().map(|page| (epoch, *page)));
-            for number in first..end {
-                let (place, size) = ((epoch, number), sizes.get(&number).copied());
-                learned.forget_other_summary(place, size);
-                learned.sizes.extend(size.map(|size| (place, size)));
-                learned.damaged.extend(self.absence(place, size).map(|text| (place, text)));
+            for numbers in self.unpacked(epoch, first..end) {
+                let sizes = list_numbers(&self.access, epoch, numbers.clone()).await?;
+                let mut learned = self.learned();
+                for number in numbers {
+                    let (place, size) = ((epoch, number), sizes.get(&number).copied());
+                    learned.forget_other_summary(place, size);
+                    learned.sizes.extend(size.map(|size| (place, size)));
+                    learned.damaged.extend(self.absence(place, size).map(|text| (place, text)));
+                }
             }
+            self.learned().pages.extend(pages.iter().map(|page| (epoch, *page)));
         }
         Ok(!pages.is_empty())
     }
@@ -107,7 +159,16 @@ impl Log {
         let lacks_seed = self.run(epoch).is_some_and(|run| run.lacks_seed).then(|| {
             format!("the wrapped keys of {} are missing", self.access.names().log(epoch, number))
         });
-        absence.flatten().or(lacks_seed).or_else(|| self.learned().damaged.get(&place).cloned())
+        let fault = absence.flatten().or(lacks_seed);
+        fault.or_else(|| {
+            let learned = self.learned();
+            let own = learned.damaged.get(&place)?;
+            // With a pack, the object itself is gone as planned.
+            self.packs()
+                .of(place)
+                .map_or(Some(own), |pack| learned.lost_packs.get(&pack.name))
+                .cloned()
+        })
     }
 
     /// The first of these objects that has a [`Log::fault`].
@@ -116,9 +177,23 @@ impl Log {
             return numbers.min();
         }
         let places = (run.epoch(), numbers.start)..(run.epoch(), numbers.end);
-        let damaged = self.learned().damaged.range(places).next().map(|(place, _)| place.1);
+        let learned = self.learned();
+        let is_needed = |place: &&Place| {
+            self.packs().of(**place).is_none_or(|pack| learned.lost_packs.contains_key(&pack.name))
+        };
+        let damaged = learned
+            .damaged
+            .range(places)
+            .map(|(place, _)| place)
+            .find(is_needed)
+            .map(|place| place.1);
         let mut listed = numbers.start.max(run.listed_from)..damaged.unwrap_or(numbers.end);
         listed.find(|number| run.sizes.get(number).is_none_or(|size| *size == 0)).or(damaged)
+    }
+
+    /// Whether the store has a wrap of an epoch's data seed.
+    pub(crate) fn has_seed(&self, epoch: u64) -> bool {
+        self.run(epoch).is_some_and(|run| !run.lacks_seed)
     }
 
     /// Whether an object of this run has no [`Log::fault`].

@@ -4,7 +4,7 @@
 //! it then asks for another route.
 
 use super::objects::{Log, LogSummary};
-use super::{Place, Run, record_digest};
+use super::{Mark, Place, Run, record_digest};
 use crate::chain::{Chain, ChainError};
 use crate::data::snapshot::SnapshotError;
 use crate::data::snapshot::view::SnapshotView;
@@ -97,11 +97,6 @@ impl Route {
     pub(crate) fn has(&self, (epoch, number): Place) -> bool {
         self.legs.iter().any(|leg| leg.epoch == epoch && leg.numbers.contains(&number))
     }
-
-    pub(super) fn places(&self) -> impl Iterator<Item = Place> + Send + use<> {
-        let legs = self.legs.clone().into_iter();
-        legs.flat_map(|leg| leg.numbers.map(move |number| (leg.epoch, number)))
-    }
 }
 
 /// What an epoch does for a state.
@@ -170,8 +165,21 @@ impl Log {
     #[crate::boxed]
     pub(super) async fn route_from(&self, start: Position) -> Result<Route, ChainError> {
         let runs: Vec<&Run> = self.runs_of(&start.lineage).collect();
-        let ends: Vec<_> =
-            runs.iter().map(|run| self.last_readable(run, run.numbers.clone())).collect();
+        // Of a long window, most epochs have ended before the start, and the chain shows that.
+        let last = |(age, run): (usize, &'_ &Run)| {
+            let pack = self.packs().last_of(run.epoch()).filter(|_| age > 0);
+            let is_behind = pack.is_some_and(|pack| {
+                pack.numbers().end == run.numbers.end
+                    && pack.range.through_revision < start.revision
+            });
+            if is_behind { 0..0 } else { run.numbers.clone() }
+        };
+        let numbers = Vec::from_iter(runs.iter().enumerate().map(last));
+        let ends: Vec<_> = runs
+            .iter()
+            .zip(numbers)
+            .map(|(run, numbers)| self.last_readable(run, numbers))
+            .collect();
         let ends: Vec<_> = futures::stream::iter(ends).buffered(32).try_collect().await?;
         let (mut at, mut route) = (start.clone(), Route::default());
         'legs: loop {
@@ -233,7 +241,7 @@ impl Log {
         if end.is_none_or(|end| end.through() <= reached) {
             return Ok(Step::Behind);
         }
-        let is_beyond = |object: &LogSummary| object.through() > reached;
+        let is_beyond = |object: Mark| object.through > reached;
         let Some(first) = self.first_where(run, run.numbers.clone(), &is_beyond).await? else {
             return Ok(Step::Behind);
         };
@@ -259,8 +267,8 @@ impl Log {
         let hole = self.first_fault(run, first.number() + 1..run.numbers.end);
         let mut numbers = first.number()..hole.unwrap_or(run.numbers.end);
         let mut last = self.last_readable(run, numbers.clone()).await?;
-        let is_after_gap = |object: &LogSummary| object.message.unbroken_after > reached;
-        if last.as_deref().is_some_and(is_after_gap) {
+        let is_after_gap = |object: Mark| object.unbroken_after > reached;
+        if last.as_ref().is_some_and(|last| is_after_gap(last.mark())) {
             let gap = self.first_where(run, numbers.clone(), &is_after_gap).await?;
             numbers.end = gap.map_or(numbers.end, |gap| gap.number());
             last = self.last_readable(run, numbers.clone()).await?;
@@ -275,7 +283,7 @@ impl Log {
     async fn digest_at(&self, object: &LogSummary, revision: i64) -> Result<Bytes, ChainError> {
         let (epoch, number) = (object.position.epoch, object.number());
         if object.message.after_revision < revision {
-            let records = self.access.log_records(&self.read((epoch, number)).await?).await?;
+            let (_, records) = self.read_records((epoch, number)).await?;
             let last = records.iter().rfind(|record| record.revision.0 == revision);
             return Ok(last.map(|record| record_digest(&record.value)).unwrap_or_default());
         }

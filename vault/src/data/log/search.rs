@@ -10,6 +10,15 @@ use std::sync::Arc;
 /// Objects that one step of a search asks a remote store for.
 const SEARCH_WIDTH: usize = 12;
 
+/// What a search can ask of an object. The chain has it for the last object of each pack.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Mark {
+    /// Its last revision.
+    pub(crate) through: i64,
+    pub(crate) sealed_ms: i64,
+    pub(crate) unbroken_after: i64,
+}
+
 impl Log {
     /// The last of these objects that is neither lost nor damaged.
     pub(crate) async fn last_readable(
@@ -33,7 +42,25 @@ impl Log {
         &self,
         run: &Run,
         mut left: Range<u64>,
-        holds: &(dyn Fn(&LogSummary) -> bool + Sync),
+        holds: &(dyn Fn(Mark) -> bool + Sync),
+    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
+        for pack in self.packs().among(run.epoch(), left.clone()) {
+            let end = pack.numbers().end.min(left.end);
+            if holds(pack.mark())
+                && let Some(found) = self.bisect(run, left.start..end, holds).await?
+            {
+                return Ok(Some(found));
+            }
+            left.start = end;
+        }
+        self.bisect(run, left, holds).await
+    }
+
+    async fn bisect(
+        &self,
+        run: &Run,
+        mut left: Range<u64>,
+        holds: &(dyn Fn(Mark) -> bool + Sync),
     ) -> Result<Option<Arc<LogSummary>>, ChainError> {
         let epoch = run.epoch();
         let range = (epoch, left.start)..(epoch, left.end);
@@ -41,7 +68,7 @@ impl Log {
             self.learned().summaries.range(range).map(|(_, known)| known.clone()).collect();
         let mut found: Option<Arc<LogSummary>> = None;
         loop {
-            let at = probed.partition_point(|summary| !holds(summary));
+            let at = probed.partition_point(|summary| !holds(summary.mark()));
             left.start = at.checked_sub(1).map_or(left.start, |before| probed[before].number() + 1);
             found = probed.get(at).cloned().or(found);
             left.end = found.as_ref().map_or(left.end, |found| found.number());
@@ -66,6 +93,10 @@ impl Log {
             return vec![early, late];
         }
         let Some(start) = first_of(left.clone()) else { return Vec::new() };
+        // One request gives all of a pack.
+        if self.pack_of((run.epoch(), start)).is_some() {
+            return vec![first_of(start.midpoint(left.end)..left.end).unwrap_or(start)];
+        }
         let width = if self.is_remote() { SEARCH_WIDTH } else { 2 };
         let step = (start..left.end).count().div_ceil(width);
         let parts = (start..left.end).step_by(step);

@@ -16,6 +16,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 const MAX_EPOCHS: usize = 1024;
+/// The same with packs, whose window can be much longer.
+const MAX_PACKED_EPOCHS: usize = 8192;
 
 /// Where and how a new writer continues the log.
 #[derive(Debug, Clone, Default)]
@@ -56,9 +58,8 @@ impl Vault {
     /// Takes over the log with a commit. The writer before stops when it reads that commit.
     pub async fn begin_epoch(&mut self, new: &NewEpoch) -> Result<LogWriter, ChainError> {
         let has_room = |chain: &Chain| {
-            (chain.head().log_epochs().len() < MAX_EPOCHS)
-                .then_some(())
-                .ok_or(ChainError::TooManyEpochs)
+            let most = if chain.head().packs_log { MAX_PACKED_EPOCHS } else { MAX_EPOCHS };
+            (chain.head().log_epochs().len() < most).then_some(()).ok_or(ChainError::TooManyEpochs)
         };
         has_room(self.chain())?;
         self.prepare_to_write().await?;

@@ -3,19 +3,24 @@
 
 use super::{Checker, Level};
 use crate::chain::ChainError;
-use crate::data::log::{Log, Run};
+use crate::data::log::{Log, Place, Run};
 use crate::format::OpenedLog;
 use futures::StreamExt;
 
 impl Checker<'_> {
     pub(super) async fn log(&mut self, log: &Log) -> Result<(), ChainError> {
         for run in log.runs() {
-            self.report.objects += run.numbers.clone().count();
-            for number in run.numbers.clone().filter(|number| !run.sizes.contains_key(number)) {
-                self.add_log_finding((run.epoch(), number), "it is missing");
+            // Packs are checked with the other objects of the chain.
+            let numbers = log.unpacked(run.epoch(), run.numbers.clone()).into_iter().flatten();
+            let (places, missing): (Vec<Place>, Vec<Place>) = numbers
+                .map(|number| (run.epoch(), number))
+                .partition(|place| log.size(*place).is_some());
+            self.report.objects += places.len() + missing.len();
+            for place in missing {
+                self.add_log_finding(place, "it is missing");
             }
             if self.level > Level::L0 {
-                self.read_run(log, run).await?;
+                self.read_run(log, run, places).await?;
             }
         }
         // Without its seeds, the log's objects were reported above.
@@ -34,8 +39,12 @@ impl Checker<'_> {
         Ok(())
     }
 
-    async fn read_run(&mut self, log: &Log, run: &Run) -> Result<(), ChainError> {
-        let places: Vec<_> = run.sizes.keys().map(|number| (run.epoch(), *number)).collect();
+    async fn read_run(
+        &mut self,
+        log: &Log,
+        run: &Run,
+        places: Vec<Place>,
+    ) -> Result<(), ChainError> {
         let (mut reads, mut previous) = (log.read_ahead(places.into_iter()), None::<OpenedLog>);
         while let Some((place, read)) = reads.next().await {
             let before = previous.take().filter(|before| before.position.number + 1 == place.1);

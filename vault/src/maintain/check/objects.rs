@@ -9,7 +9,9 @@ use super::{Checker, Level};
 use crate::chain::ChainError;
 use crate::chain::access::{AccessError, MESSAGE_LIMIT};
 use crate::chain::state::StoredObject;
-use crate::format::{FormatError, ObjectDescription, ObjectId, open_body, open_files, open_object};
+use crate::format::{
+    FormatError, ObjectDescription, ObjectId, open_body, open_files, open_object, open_pack,
+};
 use crate::proto::{ObjectKind, ObjectRef};
 use crate::store::StoreError;
 use std::collections::BTreeSet;
@@ -33,7 +35,7 @@ impl Checker<'_> {
             let end = extant.removed.unwrap_or(u64::MAX);
             match extant.object.kind() {
                 ObjectKind::Page | ObjectKind::Ledger => chosen.iter().copied().collect(),
-                ObjectKind::Report | ObjectKind::Files => Vec::new(),
+                ObjectKind::Report | ObjectKind::Files | ObjectKind::Pack => Vec::new(),
                 _ => chosen.range(extant.added..end).copied().collect(),
             }
         };
@@ -159,6 +161,14 @@ impl Checker<'_> {
         let expected = access.expected(object.kind(), Some(object));
         if object.kind() == ObjectKind::Files && self.level == Level::L2 {
             return open_files(bytes, &expected, &keyring).map(drop);
+        }
+        if object.kind() == ObjectKind::Pack {
+            let pack = open_pack(bytes, &expected, &keyring)?;
+            return if self.level == Level::L2 {
+                pack.records(bytes, &keyring).map(drop)
+            } else {
+                Ok(())
+            };
         }
         if object.kind() != ObjectKind::Body {
             return open_object(bytes, &expected, &keyring).map(|_| ());

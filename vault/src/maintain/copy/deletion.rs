@@ -4,9 +4,8 @@
 //! may be the source under another address, with the uploads of a running round.
 
 use super::CopyReport;
-use crate::chain::Chain;
-use crate::data::log::ExpiredLog;
-use crate::maintain::prune::unnamed;
+use crate::chain::{Chain, ChainError};
+use crate::maintain::prune::{Page, Unneeded, unnamed};
 use crate::store::{Deletions, MAX_LISTED, ObjectInfo, Store, StoreError};
 use std::collections::BTreeSet;
 
@@ -17,7 +16,7 @@ pub(super) async fn delete_pruned(
     listed: &[ObjectInfo],
     keeps_unnamed: bool,
     report: &mut CopyReport,
-) -> Result<(), StoreError> {
+) -> Result<(), ChainError> {
     let (head, names, is_unnamed) = (chain.head(), chain.access().names(), unnamed(chain));
     let source = chain.access().store();
     // Commits go from the lowest number up, and only if the hint names the head.
@@ -37,15 +36,25 @@ pub(super) async fn delete_pruned(
             deletes_commits &= is_gone || commit.is_none();
         }
     }
-    let mut expired = ExpiredLog::of(chain, target).await?;
-    while let Some(mut items) = expired.next().await? {
-        let (epoch, first) = names.parse_log(&items[0].name).unwrap_or_default();
-        let (after, last) =
-            (names.log(epoch, first.saturating_sub(1)), &items[items.len() - 1].name);
-        let kept = source.list_between(&names.epoch(epoch), (&after, last), MAX_LISTED).await?;
+    // The source's prune has waited already.
+    let mut unneeded = Unneeded::list(chain, target, i64::MAX).await?;
+    while let Some(Page { mut expired, mut packed }) = unneeded.next().await? {
+        let mut places =
+            expired.iter().chain(&packed).filter_map(|item| names.parse_log(&item.name));
+        let Some((epoch, first)) = places.next() else { continue };
+        let last = names.log(epoch, places.last().map_or(first, |place| place.1));
+        let after = names.log(epoch, first.saturating_sub(1));
+        let kept = source.list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED).await?;
         let kept = BTreeSet::from_iter(kept.iter().map(|item| &item.name));
-        items.retain(|item| !kept.contains(&item.name));
-        report.deleted += deletions.delete_all(target, &items).await?.len();
+        // The source deletes from the lowest number up, so it keeps the later ones too.
+        if packed.last().is_some_and(|item| kept.contains(&item.name)) {
+            unneeded.skip_epoch(epoch);
+        }
+        expired.retain(|item| !kept.contains(&item.name));
+        packed.retain(|item| !kept.contains(&item.name) && !deletions.skips(item));
+        expired.extend(unneeded.compare(&packed).await?);
+        report.deleted += deletions.delete_all(target, &expired).await?.len();
     }
+    report.unsound_packs.extend(unneeded.unsound.iter().map(|(pack, _)| pack.name.clone()));
     Ok(())
 }

@@ -1,10 +1,13 @@
 //! The part of the revision log that a copy compares.
 
+use super::CopyMark;
 use crate::chain::inventory::Item;
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{Log, Place};
-use crate::store::{ObjectInfo, Store};
+use crate::proto::ObjectKind;
+use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
+use std::ops::Range;
 
 /// That part, in both stores.
 pub(super) struct Comparison {
@@ -16,36 +19,60 @@ pub(super) struct Comparison {
     pub(super) last: Place,
 }
 
-/// Lists the log from `first` on, and adds the suspects before that. If the target lacks that
-/// object, it is not the one that an earlier copy has left, and all of the log is listed.
+/// The mark of an earlier copy, if the target is still the one that it has left.
+pub(super) async fn confirmed(
+    chain: &Chain,
+    target: &Store,
+    mark: CopyMark,
+) -> Result<CopyMark, StoreError> {
+    let (names, (epoch, number)) = (chain.access().names(), mark.log);
+    let is_same = mark.commit > 0
+        && target.exists(&names.commit(chain.head().era, mark.commit)).await?
+        && (number == 0 || target.exists(&names.log(epoch, number)).await?);
+    Ok(if is_same { mark } else { CopyMark::default() })
+}
+
+/// Lists the log from the mark on, and adds the suspects before it.
 pub(super) async fn compare(
     chain: &Chain,
     target: &Store,
-    mut first: Place,
+    earlier: CopyMark,
     suspects: &[String],
 ) -> Result<Comparison, ChainError> {
-    let (access, names) = (chain.access(), chain.access().names());
-    if first.1 > 0 && !target.exists(&names.log(first.0, first.1)).await? {
-        first = (0, 0);
-    }
+    let (names, first) = (chain.access().names(), earlier.log);
     let log = Log::list_from(chain, first).await?;
-    let listings =
-        log.runs().iter().map(|run| access.list_epoch(target, (run.epoch(), run.listed_from)));
-    let listings = futures::stream::iter(Vec::from_iter(listings)).buffered(16);
+    let mut unpacked = Vec::new();
+    for run in log.runs() {
+        let start =
+            if run.epoch() == first.0 { first.1.max(run.numbers.start) } else { run.numbers.start };
+        let parts = log.unpacked(run.epoch(), start..run.numbers.end).into_iter();
+        unpacked.extend(parts.map(|numbers| (run.epoch(), numbers)));
+    }
+    let list = |(epoch, numbers): &(u64, Range<u64>)| {
+        let (after, last) =
+            (names.log(*epoch, numbers.start - 1), names.log(*epoch, numbers.end - 1));
+        let folder = names.epoch(*epoch);
+        async move { target.list_between(&folder, (&after, &last), MAX_LISTED).await }
+    };
+    let listings = futures::stream::iter(Vec::from_iter(unpacked.iter().map(list))).buffered(16);
     let mut found =
         Comparison { items: Vec::new(), present: listings.try_concat().await?, last: first };
-    for run in log.runs() {
-        let item =
-            |number| Item::sealed(names.log(run.epoch(), number), run.sizes.get(&number).copied());
-        found.items.extend((run.listed_from..run.numbers.end).map(item));
-        found.last =
-            run.sizes.last_key_value().map_or(found.last, |(number, _)| (run.epoch(), *number));
+    for place in
+        unpacked.into_iter().flat_map(|(epoch, numbers)| numbers.map(move |number| (epoch, number)))
+    {
+        found.items.push(Item::sealed(names.log(place.0, place.1), log.size(place)));
+        found.last = if log.size(place).is_some() { place } else { found.last };
+    }
+    if earlier.commit > 0 {
+        found.present.extend(present_packs(chain, target, earlier.commit).await?);
     }
     let lost = log.lost_ends(chain).await?.into_iter();
     found
         .items
         .extend(lost.map(|((epoch, number), _)| Item::sealed(names.log(epoch, number), None)));
-    let is_earlier = |place: Place| place < first && !chain.head().has_expired(place);
+    let is_earlier = |place: Place| {
+        place < first && !chain.head().has_expired(place) && log.packs().of(place).is_none()
+    };
     for name in suspects.iter().filter(|name| names.parse_log(name).is_some_and(is_earlier)) {
         found.items.push(Item::sealed(name.clone(), None));
         match target.head(name).await {
@@ -54,4 +81,27 @@ pub(super) async fn compare(
         }
     }
     Ok(found)
+}
+
+/// The packs up to the `copied` commit, and those of the later ones that the target has.
+async fn present_packs(
+    chain: &Chain,
+    target: &Store,
+    copied: u64,
+) -> Result<Vec<ObjectInfo>, StoreError> {
+    let mut present = Vec::new();
+    for (id, stored) in chain.state().objects().iter().filter(|(_, one)| one.object.pack.is_some())
+    {
+        let (name, size_bytes) =
+            (chain.access().names().object(ObjectKind::Pack, *id), stored.object.size_bytes);
+        if stored.added <= copied {
+            present.push(ObjectInfo { name, size_bytes, modified_ms: 0, version: None });
+            continue;
+        }
+        match target.head(&name).await {
+            Err(error) if error.is_loss() => {}
+            found => present.push(found?),
+        }
+    }
+    Ok(present)
 }

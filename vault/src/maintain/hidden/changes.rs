@@ -40,6 +40,7 @@ impl<'v> Versions<'v> {
     /// oldest of them comes first.
     pub(super) fn changes(&self) -> Vec<&'v ObjectVersion> {
         let (head, names) = (self.chain.head(), self.chain.access().names());
+        let packs = self.chain.packs();
         let (mut found, mut written) = (Vec::new(), BTreeMap::new());
         for (name, all) in &self.listed {
             let is_needed = match names.parse_log(name) {
@@ -48,7 +49,7 @@ impl<'v> Versions<'v> {
                     let below_ms = written.entry(place.0).or_insert(i64::MIN);
                     let is_given_up = all[0].is_marker && all[0].modified_ms < *below_ms;
                     *below_ms = created(all).fold(*below_ms, |ms, it| ms.max(it.modified_ms));
-                    !is_given_up && !head.has_expired(place)
+                    !is_given_up && !head.has_expired(place) && packs.of(place).is_none()
                 }
                 None => *name == ROOT_NAME || self.needed.contains_key(*name),
             };

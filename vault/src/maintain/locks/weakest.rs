@@ -53,7 +53,8 @@ impl Chain {
         let newest = self.catalogue().latest().map_or(0, |entry| entry.number);
         let mut names = vec![ROOT_NAME.to_owned()];
         for (id, stored) in self.state().objects() {
-            if stored.removed.is_none() || stored.is_needed_by(newest) {
+            let is_live = stored.removed.is_none() && stored.object.pack.is_none();
+            if is_live || stored.is_needed_by(newest) {
                 names.push(access.names().object(stored.object.kind(), *id));
             }
         }

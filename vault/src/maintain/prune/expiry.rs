@@ -8,7 +8,7 @@
 //! for `retention.lineages`, and keeps that snapshot.
 
 use crate::chain::{Chain, ChainError};
-use crate::data::log::{LONGEST_EPOCH, Log, LogSummary, Place};
+use crate::data::log::{LONGEST_EPOCH, Log, Mark, Place};
 use holdfast_policies::duration::millis;
 
 use super::PruneOptions;
@@ -110,8 +110,7 @@ impl Expiry {
         for (run, next) in runs.filter(|(run, _)| run.listed.since_number < anchor.number) {
             let epoch = &run.listed;
             let covered = bases.get(&epoch.lineage_id[..]).copied().unwrap_or(i64::MAX);
-            let is_kept =
-                |log: &LogSummary| log.through() > covered || log.message.sealed_ms > start_ms;
+            let is_kept = |object: Mark| object.through > covered || object.sealed_ms > start_ms;
             let last = log.last_readable(run, run.numbers.clone()).await?;
             // Objects that this store has lost may be in the window, and a replica may have them.
             let may_continue = match (next, &last) {

@@ -79,6 +79,7 @@ fn policy_kind(kind: ObjectKind) -> Option<PolicyKind> {
         ObjectKind::Report => PolicyKind::Report,
         ObjectKind::Files => PolicyKind::Files,
         ObjectKind::Log => PolicyKind::Log,
+        ObjectKind::Pack => PolicyKind::Pack,
         ObjectKind::Unspecified | ObjectKind::Commit | ObjectKind::Status => return None,
     })
 }
@@ -92,6 +93,7 @@ pub(super) fn object_kind(kind: PolicyKind) -> Option<ObjectKind> {
         PolicyKind::Ledger => ObjectKind::Ledger,
         PolicyKind::Report => ObjectKind::Report,
         PolicyKind::Files => ObjectKind::Files,
+        PolicyKind::Pack => ObjectKind::Pack,
         PolicyKind::Log => return None,
     })
 }
@@ -141,10 +143,12 @@ fn decide<'e>(
             let forever = pinned.as_ref().is_some_and(|pin| pin.expires_ms.is_none());
             let later = |pin: &Pin| pin.expires_ms.unwrap_or(i64::MAX);
             let longest = [pinned.clone(), held].into_iter().flatten().max_by_key(later);
-            let in_window = first_needed.filter(|first| *first <= number).map(|_| Pin {
-                reason: "the revision log's window needs it".to_owned(),
-                expires_ms: None,
-            });
+            let in_window = first_needed
+                .filter(|first| *first <= number && !options.replaced.contains(&number))
+                .map(|_| Pin {
+                    reason: "the revision log's window needs it".to_owned(),
+                    expires_ms: None,
+                });
             let before_end = ends.contains(&number).then(|| Pin {
                 reason: "the log after it holds the last state of an older timeline".to_owned(),
                 expires_ms: None,

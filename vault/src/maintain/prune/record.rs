@@ -10,6 +10,7 @@ use super::facts::{Facts, verdicts};
 use crate::chain::Chain;
 use crate::chain::draft::Draft;
 use crate::data::files::release_replaced;
+use crate::data::log::Place;
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
 use crate::proto::{self, SeedKind};
@@ -81,6 +82,25 @@ pub(super) fn record(
         add_action(&mut draft, Kind::Hold, 0, "expired");
     }
     draft
+}
+
+/// Removes and condemns the packs whose objects have all expired with this commit, and those that
+/// are `given_up`.
+pub(super) fn release_packs(draft: &mut Draft, chain: &Chain, given_up: &BTreeSet<ObjectId>) {
+    let log = draft.revision_log.as_ref().or(chain.head().revision_log.as_ref());
+    let epochs = log.map_or(&[][..], |log| &log.epochs);
+    let has_expired = |(epoch, last): Place| {
+        epochs.iter().find(|listed| listed.epoch == epoch).is_none_or(|own| last < own.first_number)
+    };
+    let packs = chain.packs();
+    let released =
+        packs.iter().filter(|pack| has_expired(pack.last()) || given_up.contains(&pack.id));
+    let released = Vec::from_iter(released.map(|pack| pack.id));
+    if !released.is_empty() {
+        add_action(draft, Kind::Pack, 0, &format!("released {} packs", released.len()));
+        draft.removed.extend(&released);
+        draft.condemned.extend(released);
+    }
 }
 
 fn add_action(draft: &mut Draft, kind: Kind, snapshot: u64, reason: &str) {

@@ -7,17 +7,18 @@
 
 use super::expiry::Expiry;
 use super::facts::object_kind;
+use super::originals::{Page, Unneeded};
 use super::{PruneOptions, PruneReport};
 use crate::chain::draft::Draft;
 use crate::chain::inventory::list_outside_log;
 use crate::chain::rules::{FIRST_EPOCH, ORPHAN_AGE_MS};
 use crate::chain::{Chain, ChainError};
-use crate::data::log::ExpiredLog;
+use crate::data::log::ORIGINALS_KEPT_MS;
 use crate::data::vault::Vault;
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
-use crate::proto::{self, SeedKind};
-use crate::store::{Deletions, ObjectInfo, StoreError};
+use crate::proto::{self, ObjectKind, SeedKind};
+use crate::store::{Deletions, MAX_LISTED, ObjectInfo, StoreError};
 use bytes::Bytes;
 use holdfast_policies::duration;
 use holdfast_policies::prune::{CommitFact, PrunePlan, Target};
@@ -33,6 +34,11 @@ pub(super) struct Sweeper {
     pub(super) freed_bytes: u64,
     pub(super) hidden_bytes: u64,
     pub(super) deletions: Deletions,
+    /// No log object and no pack that was stored later is deleted for its age.
+    pub(super) kept_since_ms: Option<i64>,
+    /// The unsound packs that can be made again from their log objects.
+    pub(super) given_up: BTreeSet<ObjectId>,
+    pub(super) unsound_packs: Vec<String>,
 }
 
 impl Sweeper {
@@ -52,13 +58,15 @@ impl Sweeper {
     }
 
     pub(super) fn added_to(self, report: PruneReport) -> PruneReport {
-        let Sweeper { swept, orphans, freed_bytes, hidden_bytes, deletions, .. } = self;
+        let Sweeper { swept, orphans, freed_bytes, hidden_bytes, deletions, unsound_packs, .. } =
+            self;
         PruneReport {
             swept,
             orphans,
             freed_bytes,
             hidden_bytes,
             retained: deletions.retained,
+            unsound_packs,
             ..report
         }
     }
@@ -92,6 +100,13 @@ impl Sweeper {
                 "only condemned objects are swept"
             );
             let name = vault.access().names().object(kind, id);
+            if kind == ObjectKind::Pack && self.kept_since_ms.is_some() {
+                match vault.store().head(&name).await {
+                    Ok(item) if self.keeps(&item) => continue,
+                    Err(error) if !error.is_loss() => return Err(error.into()),
+                    _ => {}
+                }
+            }
             if self.delete(vault, &name, swept.sealed_bytes).await? {
                 self.ids.insert(id);
             }
@@ -99,24 +114,48 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Deletes the log objects that the head shows as expired and no precaution keeps.
+    /// Whether a precaution keeps a log object or a pack, whatever the head says.
+    fn keeps(&self, item: &ObjectInfo) -> bool {
+        self.kept_since_ms.is_some_and(|since_ms| item.modified_ms > since_ms)
+    }
+
+    /// Deletes the log objects that have expired, and those whose pack is older than the grace or
+    /// than a day.
     pub(super) async fn log(
         &mut self,
         vault: &Vault,
         options: &PruneOptions,
         now_ms: i64,
     ) -> Result<(), ChainError> {
-        let until_ms =
-            options.precautions.window_ms.map_or(i64::MAX, |ms| now_ms.saturating_sub(ms));
         if vault.head().epoch <= FIRST_EPOCH {
             return Ok(());
         }
-        let mut expired = ExpiredLog::of(vault.chain(), vault.store()).await?;
-        while let Some(mut items) = expired.next().await? {
-            items.retain(|item| item.modified_ms <= until_ms);
+        let packed_until_ms = match duration::millis(options.grace.length()) {
+            // No grace needs no clock: that of a bucket has whole seconds.
+            0 => i64::MAX,
+            grace_ms => now_ms.saturating_sub(grace_ms.min(ORIGINALS_KEPT_MS)),
+        };
+        let mut unneeded = Unneeded::list(vault.chain(), vault.store(), packed_until_ms).await?;
+        while let Some(Page { expired: mut items, mut packed }) = unneeded.next().await? {
+            items.retain(|item| !self.keeps(item));
+            // What the store would refuse to delete need not be compared.
+            packed.retain(|item| !self.deletions.skips(item));
+            items.extend(unneeded.compare(&packed).await?);
             for item in self.deletions.delete_all(vault.store(), &items).await? {
                 self.count(true, item.size_bytes);
             }
+        }
+        for (pack, reason) in unneeded.unsound {
+            let (names, epoch, numbers) =
+                (vault.access().names(), pack.range.epoch, pack.numbers());
+            let (after, last) =
+                (names.log(epoch, numbers.start - 1), names.log(epoch, numbers.end - 1));
+            let left = vault
+                .store()
+                .list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED)
+                .await?;
+            self.given_up.extend((left.len() == numbers.count()).then_some(pack.id));
+            self.unsound_packs.push(reason);
         }
         Ok(())
     }
@@ -218,7 +257,9 @@ impl Vault {
         sweeper.swept += files;
         sweeper.orphans += files;
         sweeper.freed_bytes += bytes;
-        let mut orphans = list_outside_log(self.access().names(), self.store()).await?;
+        let mut orphans = list_outside_log(self.access().names(), self.store(), true).await?;
+        let packs = self.access().names().objects(ObjectKind::Pack);
+        orphans.retain(|item| !(item.name.starts_with(&packs) && sweeper.keeps(item)));
         orphans.retain(|item| store_ms.saturating_sub(item.modified_ms) >= ORPHAN_AGE_MS);
         orphans.retain(unnamed(self.chain()));
         if orphans.is_empty() {

@@ -17,9 +17,9 @@ pub(crate) async fn begin_chain(
     access: Access,
     root: VaultIdentity,
     relief_of: Option<ClusterId>,
-    name: &str,
+    (name, packs_log): (&str, bool),
 ) -> Result<Vault, VaultError> {
-    first_commit(&access, &root, relief_of, name).await?;
+    first_commit(&access, &root, relief_of, (name, packs_log)).await?;
     Ok(Vault::from_chain(Chain::load(Arc::new(access)).await?, root))
 }
 
@@ -28,7 +28,7 @@ async fn first_commit(
     access: &Access,
     root: &VaultIdentity,
     relief_of: Option<ClusterId>,
-    name: &str,
+    (name, packs_log): (&str, bool),
 ) -> Result<(), VaultError> {
     let index = IndexSeed::random(&mut **access.entropy());
     let seed = access.store_seed(index.seed()).await?;
@@ -64,6 +64,7 @@ async fn first_commit(
         }],
         recovery_public: recovery_public(access),
         cluster_name: name.to_owned(),
+        packs_log,
         relief_of: relief_of.map(|cluster| cluster.to_bytes()).unwrap_or_default(),
         ..Commit::default()
     };

@@ -59,6 +59,7 @@ pub struct Faulty {
 struct State {
     rules: Mutex<Vec<Rule>>,
     calls: AtomicU64,
+    listed: AtomicU64,
 }
 
 impl State {
@@ -92,6 +93,11 @@ impl Faulty {
     /// Causes `fault` at every call whose object name contains `part`.
     pub fn on_name(&self, part: &str, fault: Fault) {
         self.add(Rule { at_call: None, name_part: Some(part.to_owned()), fault });
+    }
+
+    /// The number of names that callers have taken from listings so far.
+    pub fn listed(&self) -> u64 {
+        self.state.listed.load(Ordering::SeqCst)
     }
 
     /// The number of calls so far.
@@ -278,15 +284,16 @@ impl Faulty {
             }
             _ => self.inner.list(prefix),
         };
-        let stale = has(&faults, Fault::StaleList);
-        flatten_list(async move {
+        let (stale, state) = (has(&faults, Fault::StaleList), self.state.clone());
+        let listing = flatten_list(async move {
             let mut items: Vec<ObjectMeta> = stream.try_collect().await?;
             if stale {
                 items.sort_by(|a, b| a.location.cmp(&b.location));
                 items.truncate(items.len() / 2);
             }
             Ok(items)
-        })
+        });
+        listing.inspect(move |_| _ = state.listed.fetch_add(1, Ordering::SeqCst)).boxed()
     }
 }
 

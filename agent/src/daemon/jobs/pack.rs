@@ -1,0 +1,52 @@
+//! Merges the revision log up to the newest snapshot into packs. That needs no right to delete.
+
+use super::{JobResult, Worker};
+use crate::daemon::cycle::{Ending, Job};
+use crate::log::Role;
+use crate::snapshot::{RoundError, chain_kind};
+use crate::vaults::packing;
+use holdfast_policies::duration::millis;
+use holdfast_vault::log::PackOptions;
+
+impl Worker {
+    /// Whether this agent packs after a round that has `stored` a snapshot or not.
+    pub(crate) fn packs_after(&self, stored: bool) -> bool {
+        let has_log =
+            |head: &holdfast_vault::proto::Commit| head.packs_log && head.revision_log.is_some();
+        let has_failed = !self.context.shared.lock().state.pack_failure.is_empty();
+        self.vault.as_ref().is_some_and(|vault| has_log(vault.head()))
+            && (stored || has_failed || self.link.role() != Role::Standby)
+    }
+
+    pub(super) async fn pack(&mut self) -> JobResult {
+        let context = self.context.clone();
+        let wait_ms = millis(context.config.timings.pack_after);
+        let options = PackOptions { wait_ms, ..packing::options(Some(&context.config.vault)) };
+        let packed =
+            async { Ok::<_, RoundError>(self.opened().await?.pack(&options).await?) }.await;
+        let error = packed.as_ref().err().map(ToString::to_string);
+        match packed {
+            Ok(report) => {
+                context.metrics.done("pack");
+                tracing::info!(
+                    packs = report.packs,
+                    pack_bytes = report.pack_bytes,
+                    objects = report.objects,
+                    object_bytes = report.object_bytes,
+                    "Packed the revision log."
+                );
+            }
+            Err(error) => {
+                let kind = match &error {
+                    RoundError::Chain(error) => chain_kind(error),
+                    error => error.kind(),
+                };
+                context.metrics.failed("pack", kind);
+                tracing::error!(kind, %error, "Cannot pack the revision log.");
+            }
+        }
+        context.shared.lock().state.pack_failure = error.clone().unwrap_or_default();
+        let ending = if error.is_some() { Ending::Failed } else { Ending::Done };
+        JobResult { job: Job::Pack, ending, report: None, error }
+    }
+}

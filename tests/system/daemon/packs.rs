@@ -1,0 +1,104 @@
+//! Packs through the binary: every command gives the same after the log objects are gone.
+
+use super::logged::*;
+use super::recorded::*;
+use super::running::{Agent, cluster};
+use holdfast_tests::site::Site;
+
+/// Packs the log, and deletes the objects that the packs hold.
+pub(crate) async fn pack_and_prune(site: &Site) {
+    for line in ["vault pack --yes", "vault prune --keep-last 99 --keep-log 400d --grace 0s"] {
+        let output = on_vault(site, line).await;
+        assert!(output.succeeded, "{line}: {}{}", output.out, messages(&output));
+    }
+}
+
+#[tokio::test]
+async fn commands_give_the_same_from_packs() {
+    let (mut log, mut states, mut times) = (Recorded::start().await, Vec::new(), Vec::new());
+    for at in 0..70 {
+        let (key, value) = (format!("key/{}", at % 4), at.to_string());
+        let step = if at % 9 == 8 { delete(&key) } else { put(&key, &value, 0) };
+        log.write([step, put("/registry/secrets/a", &value, 0)]).await;
+        match at {
+            40 => log.take_over().await,
+            7 | 55 => {
+                states.push(State::of(&log.etcd).await);
+                times.push(between_ms().await);
+            }
+            _ => {}
+        }
+    }
+    log.recorder.compact().await;
+    log.site.back_up().await;
+    log.write([put("after", "the snapshot", 0)]).await;
+    let site = &log.site;
+    let lines = [
+        "log key/1 -o json".to_owned(),
+        "log /registry/secrets/a -o json".to_owned(),
+        format!("get key/2 --time {}", moment(times[0])),
+        "get key/0 --before-delete key/0".to_owned(),
+        "ls --revision 30".to_owned(),
+    ];
+    let observe = async || {
+        let mut seen = vec![json(site, "status").await["stores"][0]["restorable"].to_string()];
+        for line in &lines {
+            let output = on_vault(site, line).await;
+            assert!(output.succeeded && !output.out.is_empty(), "{line}: {}", messages(&output));
+            seen.push(output.out);
+        }
+        seen
+    };
+    let before = observe().await;
+    pack_and_prune(site).await;
+    let kinds = &json(site, "vault stats").await["kinds"];
+    assert!(kinds["packs"]["objects"] == 2 && kinds["log_objects"]["objects"] == 1, "{kinds:#}");
+    assert_eq!(observe().await, before);
+    states[0].assert_restored_by_revision(site).await;
+    states[1].assert_restored(site, &["--time", &moment(times[1])]).await;
+    assert!(on_vault(site, "vault check --level 3").await.succeeded);
+    assert!(on_vault(site, "drill --revision 30").await.succeeded);
+
+    for (pack, damage) in
+        files(&site.path("vault"), "/pack/").keys().zip([Damage::Lost, Damage::Flipped])
+    {
+        let (_damaged, name) = (damage.to(pack), pack.file_name().unwrap().to_str().unwrap());
+        let check = on_vault(site, "vault check --level 2").await;
+        assert!(!check.succeeded && check.out.contains(name), "{}", check.out);
+        let refused = on_vault(site, "get key/1 --revision 70").await;
+        assert!(!refused.succeeded && refused.err.contains(name), "{}", messages(&refused));
+        assert_eq!(printed(site, "get after").await, "the snapshot");
+    }
+}
+
+#[tokio::test]
+async fn an_agent_packs_after_its_round_what_has_waited() {
+    let mut log = Recorded::start().await;
+    for _ in 0..3 {
+        log.write([put("key", "", 0)]).await;
+    }
+    log.site.back_up().await;
+    assert!(files(&log.site.path("vault"), "/pack/").is_empty());
+    let late = log.site.path("agent.yaml");
+    let mut once = log.site.command(&["agent", "--once", "--config", late.to_str().unwrap()]);
+    assert!(once.env("HOLDFAST_TEST_TIMINGS", "short").output().unwrap().status.success());
+    assert_eq!(files(&log.site.path("vault"), "/pack/").len(), 1);
+}
+
+#[tokio::test]
+async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
+    let (_etcd, site) = cluster(3).await;
+    super::running::configure(&site, "revisionLog: {recoveryPoint: 1s, window: 90d}\n", "");
+    assert!(configured(&site, "vault init --no-packs").await.succeeded);
+    let check = configured(&site, "config check").await;
+    assert!(!check.succeeded && check.out.contains("holdfast vault pack"), "{}", check.out);
+    let mut agent = Agent::start(&site, &[]);
+    agent.until(ACTIVE, |active| active == 1.0).await;
+    drop(agent);
+    assert!(printed(&site, "status").await.contains("The revision log is not packed"));
+    assert!(!on_vault(&site, "vault pack").await.succeeded, "there is no terminal to ask");
+    assert_eq!(json(&site, "status").await["packs_log"], false);
+    assert!(on_vault(&site, "vault pack --yes").await.succeeded);
+    assert!(!printed(&site, "status").await.contains("is not packed"));
+    assert!(configured(&site, "config check").await.succeeded);
+}

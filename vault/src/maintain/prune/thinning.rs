@@ -1,0 +1,94 @@
+//! Finds the snapshots in the log's window that packs make unnecessary.
+//!
+//! The window needs every snapshot of the last two days. Before that it needs the first of each day,
+//! and each one that the packs do not lead to from the last needed one.
+
+use super::PruneOptions;
+use super::expiry::first_needed;
+use crate::chain::{Chain, ChainError};
+use crate::data::log::{Log, Pack};
+use crate::proto::CatalogueEntry;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const DAY_MS: i64 = 86_400_000;
+/// Younger snapshots are all needed: they restore faster, and have their own users and roles.
+const ALL_NEEDED_MS: i64 = 2 * DAY_MS;
+
+/// Packs of one epoch that follow each other without a gap.
+struct Row<'p> {
+    lineage: &'p [u8],
+    packs: Vec<&'p Arc<Pack>>,
+}
+
+impl Row<'_> {
+    /// The pack that has the revision of `entry`, if the row leads there from `base`.
+    fn leads(&self, base: &CatalogueEntry, entry: &CatalogueEntry) -> Option<&Pack> {
+        let is_own = base.lineage_id == self.lineage
+            && entry.lineage_id == self.lineage
+            && (self.packs[0].range.after_revision..=entry.revision).contains(&base.revision);
+        let before =
+            self.packs.partition_point(|pack| pack.range.through_revision < entry.revision);
+        self.packs.get(before).filter(|_| is_own).map(|pack| &***pack)
+    }
+}
+
+/// The numbers of those snapshots, also among the forgotten ones that the precautions name.
+pub(super) async fn replaced_by_packs(
+    chain: &Chain,
+    log: &Log,
+    options: &PruneOptions,
+    now_ms: i64,
+) -> Result<BTreeSet<u64>, ChainError> {
+    let (head, mut replaced) = (chain.head(), BTreeSet::new());
+    let Some(first) = first_needed(chain, options, now_ms).filter(|_| head.packs_log) else {
+        return Ok(replaced);
+    };
+    let mut entries =
+        Vec::from_iter(chain.catalogue().entries().chain(&options.precautions.forgotten));
+    entries.retain(|entry| {
+        entry.number >= first && entry.time_ms < now_ms.saturating_sub(ALL_NEEDED_MS)
+    });
+    entries.sort_by_key(|entry| entry.number);
+    if entries.len() < 2 {
+        return Ok(replaced);
+    }
+    log.list_packs().await?;
+    let (rows, mut base) = (rows(chain, log), None::<&CatalogueEntry>);
+    for entry in entries {
+        let leading = base.filter(|base| {
+            base.time_ms.div_euclid(DAY_MS) == entry.time_ms.div_euclid(DAY_MS)
+                && !head.has_failed_audit(&base.lineage_id, base.revision, entry.revision)
+        });
+        let pack = leading.and_then(|base| rows.iter().find_map(|row| row.leads(base, entry)));
+        match pack {
+            Some(pack) if was_compared(chain, pack).await? => drop(replaced.insert(entry.number)),
+            _ if options.broken.contains(&entry.number) || entry.contested => {}
+            _ => base = chain.catalogue().get(entry.number).or(base),
+        }
+    }
+    Ok(replaced)
+}
+
+/// A prune deletes the originals, oldest first, once it has compared them.
+async fn was_compared(chain: &Chain, pack: &Pack) -> Result<bool, ChainError> {
+    let (epoch, number) = pack.last();
+    Ok(!chain.access().store().exists(&chain.access().names().log(epoch, number)).await?)
+}
+
+fn rows<'p>(chain: &'p Chain, log: &'p Log) -> Vec<Row<'p>> {
+    let lost = log.lost_packs();
+    let is_sound =
+        |pack: &&Arc<Pack>| !lost.contains_key(&pack.name) && log.has_seed(pack.range.epoch);
+    let sound = Vec::from_iter(log.packs().iter().filter(is_sound));
+    let rows = sound.chunk_by(|a, b| {
+        (a.range.epoch, a.numbers().end, a.range.through_revision)
+            == (b.range.epoch, b.numbers().start, b.range.after_revision)
+    });
+    let row = |packs: &[&'p Arc<Pack>]| {
+        let epoch =
+            chain.head().log_epochs().iter().find(|one| one.epoch == packs[0].range.epoch)?;
+        Some(Row { lineage: &epoch.lineage_id, packs: packs.to_vec() })
+    };
+    rows.filter_map(row).collect()
+}

@@ -1,0 +1,474 @@
+//! Packs: a reader sees the same log before and after, and no original goes without a sound pack.
+
+use crate::faults::{NEW, only_new};
+use crate::log::{FAULTS, append, append_with, begin, between, follow};
+use crate::support::*;
+use futures::StreamExt;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::copy::CopyMode;
+use holdfast_vault::format::{LogRecords, Record};
+use holdfast_vault::log::{Log, LogTail, NewEpoch, PackOptions, Until, Writes, store_verified};
+use holdfast_vault::proto::{LeaseList, LogLease, LogObject};
+use holdfast_vault::prune::PruneReport;
+use holdfast_vault::restorable::Restorable;
+use holdfast_vault::stats::{Kind, Stats};
+use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
+use holdfast_vault::{Vault, VaultOptions};
+use std::sync::Arc;
+use std::time::Duration;
+
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+/// The values of [`Etcd`] begin with their key.
+fn key_in(value: &[u8]) -> &[u8] {
+    value.split(|byte| *byte == b'=').next().unwrap()
+}
+
+pub fn packing() -> PackOptions {
+    fn describe(value: &[u8]) -> (&[u8], bool) {
+        (key_in(value), value.starts_with(b"/registry/secrets/"))
+    }
+    PackOptions { describe: Box::new(describe), zstd_level: 1, wait_ms: 0 }
+}
+
+/// A vault that packs its log, with a snapshot of revision 5.
+struct Scene {
+    clock: Arc<ManualClock>,
+    inner: Inner,
+    vault: Vault,
+    etcd: Etcd,
+}
+
+impl Scene {
+    async fn new() -> Scene {
+        let clock = ManualClock::new(1_800_000_000_000);
+        let inner: Inner = Arc::new(Clocked::new(memory(), clock.clone()));
+        let options = VaultOptions { packs_log: true, ..options_with(1, clock.clone()) };
+        let (mut vault, etcd) =
+            (Vault::init(over(inner.clone()), options).await.unwrap(), Etcd::filled(5, 40));
+        small_snapshot(&mut vault, &etcd).await;
+        Scene { clock, inner, vault, etcd }
+    }
+
+    /// Six log objects up to a second snapshot, and two after it. `size`: that of the values.
+    async fn logged(size: usize) -> Scene {
+        let mut scene = Scene::new().await;
+        let Scene { vault, etcd, .. } = &mut scene;
+        let mut writer = begin(vault, 5).await.unwrap();
+        for number in 1..=8 {
+            etcd.put_keys(3, size);
+            append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+            if number == 6 {
+                etcd.compact(etcd.revision);
+                small_snapshot(vault, etcd).await;
+            }
+        }
+        scene
+    }
+
+    /// The same, with a pack of the first six.
+    async fn packed() -> Scene {
+        let mut scene = Scene::logged(40).await;
+        let report = scene.vault.pack(&packing()).await.unwrap();
+        assert_eq!((report.packs, report.objects), (1, 6));
+        scene
+    }
+
+    async fn open(&self, inner: &Inner) -> Vault {
+        Vault::open(over(inner.clone()), options_with(9, self.clock.clone())).await.unwrap()
+    }
+
+    async fn prune(&mut self) -> PruneReport {
+        self.vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap()
+    }
+
+    async fn log_objects(&self) -> usize {
+        names(&self.inner, "/log/").await.len()
+    }
+
+    /// Another process reads every revision from this store.
+    async fn assert_whole(&self, inner: &Inner, case: &str) {
+        let (tail, records) = follow(&self.open(inner).await, Until::End).await;
+        assert_eq!((tail.obstacle, records), (None, between(&self.etcd, 5, i64::MAX)), "{case}");
+    }
+
+    async fn assert_sound(&self, inner: &Inner, case: &str) {
+        self.assert_whole(inner, case).await;
+        assert_eq!(
+            self.open(inner).await.check(&check_all()).await.unwrap().findings,
+            [],
+            "{case}"
+        );
+    }
+}
+
+async fn flip(inner: &Inner, name: &str, offset: usize) {
+    let mut bytes = get(inner, name).await;
+    bytes[offset] ^= 1;
+    put(inner, name, bytes).await;
+}
+
+/// All that the readers of the log can say of it.
+async fn observe(vault: &Vault) -> Vec<String> {
+    let mut seen = Vec::new();
+    let moments = [7, 12, 19, 30].into_iter().flat_map(|at| [Until::Revision(at), Until::Time(at)]);
+    for until in moments.chain([Until::End]) {
+        let (tail, records) = follow(vault, until).await;
+        let LogTail {
+            through, time_ms, continues, compact_revision, leases, has_all_leases, ..
+        } = &tail;
+        let end = (through, time_ms, continues, compact_revision, leases, has_all_leases);
+        seen.push(format!("{until:?} {end:?} {} {records:?}", tail.obstacle.is_some()));
+    }
+    let log = Log::list_ends(vault.chain()).await.unwrap();
+    let route = log.route(vault.chain(), &vault.snapshots()[0]).await.unwrap();
+    let mut objects = log.backward(&route, Arc::new(|_: &[u8]| Writes::All), 100);
+    while let Some(read) = objects.next().await {
+        let Ok((object, records)) = read else { continue };
+        let times = Vec::from_iter(object.times());
+        seen.extend((!records.is_empty()).then(|| format!("{times:?} {records:?}")));
+    }
+    let lineage = vault.head().lineage.clone().unwrap().lineage_id;
+    seen.push(format!("{:?}", log.end(&lineage, 20).await.unwrap().map(|end| end.records)));
+    seen
+}
+
+#[tokio::test]
+async fn readers_see_the_same_log_before_and_after_packing() {
+    let mut packed = 0;
+    for seed in 1..=60 {
+        let mut scene = Scene::new().await;
+        let Scene { vault, etcd, inner, .. } = &mut scene;
+        etcd.noise += seed;
+        for _ in 0..90 {
+            let key = format!("k{}", etcd.random(7));
+            if etcd.random(6) == 0 { etcd.delete(&key) } else { etcd.put(&key, 60) }
+        }
+        for epoch in 0..4 {
+            let mut writer = begin(vault, etcd.random(6 + 9 * epoch).cast_signed()).await.unwrap();
+            for _ in 0..etcd.random(12) {
+                let after = writer.last().through_revision;
+                let through = after + etcd.random(5).cast_signed();
+                let lease = LogLease {
+                    id: after % 4,
+                    revision: through,
+                    ttl_seconds: after,
+                    remaining_seconds: 0,
+                };
+                let list =
+                    LeaseList { from_revision: after, to_revision: through, leases: vec![lease] };
+                let message = LogObject {
+                    used_leases: vec![LogLease { id: after, ..lease }],
+                    lease_list: (etcd.random(4) == 0).then_some(list),
+                    compact_revision: after / 2,
+                    ..LogObject::default()
+                };
+                append_with(vault, &mut writer, etcd, through, message).await.unwrap();
+                if etcd.random(20) == 0 {
+                    delete(
+                        inner,
+                        &vault.access().names().log(writer.last().epoch, writer.last().number),
+                    )
+                    .await;
+                }
+            }
+        }
+        // The last epoch is packed only in part.
+        etcd.revision = 20 + etcd.random(40).cast_signed();
+        etcd.records.truncate(usize::try_from(etcd.revision).unwrap());
+        small_snapshot(vault, etcd).await;
+        let (before, objects) = (observe(vault).await, names(inner, "/log/").await.len() as u64);
+        let report = vault.pack(&packing()).await.unwrap();
+        assert_eq!(observe(vault).await, before, "seed {seed}");
+        assert_eq!(vault.pack(&packing()).await.unwrap().packs, 0, "seed {seed}");
+        assert_eq!(scene.prune().await.unsound_packs, [""; 0], "seed {seed}");
+        assert_eq!(scene.log_objects().await as u64, objects - report.objects, "seed {seed}");
+        assert_eq!(observe(&scene.open(&scene.inner).await).await, before, "seed {seed}");
+        packed += report.objects;
+    }
+    assert!(packed > 600, "{packed}");
+}
+
+#[tokio::test]
+async fn a_search_reads_the_wanted_writes_of_a_key_from_packs() {
+    let mut scene = Scene::new().await;
+    let Scene { vault, etcd, .. } = &mut scene;
+    let mut writer = begin(vault, 5).await.unwrap();
+    // Several frames in each stream.
+    for round in 0..40 {
+        etcd.put_keys(9, 20_000);
+        if round % 8 == 0 {
+            etcd.delete("k4");
+        }
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+    }
+    append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+    let all = between(etcd, 5, i64::MAX);
+    etcd.compact(etcd.revision);
+    snapshot(vault, etcd, &Default::default()).await;
+    vault.pack(&packing()).await.unwrap();
+    scene.prune().await;
+    let (vault, log) = (&scene.vault, Log::list_ends(scene.vault.chain()).await.unwrap());
+    let route = log.route(vault.chain(), &vault.snapshots()[0]).await.unwrap();
+    for (key, writes) in
+        [("k0", Writes::All), ("k4", Writes::All), ("k4", Writes::Deletions), ("k8", Writes::All)]
+    {
+        let wanted = move |own: &[u8]| if own == key.as_bytes() { writes } else { Writes::None };
+        let (bytes, objects) =
+            (vault.store().read_bytes(), log.backward(&route, Arc::new(wanted), 100));
+        let objects: Vec<_> = objects.map(|read| read.unwrap().1).collect().await;
+        let found =
+            Vec::from_iter(objects.iter().rev().flatten().map(|one| plain(&one.as_record())));
+        let is_wanted = |one: &&Plain| {
+            key_in(&one.value) == key.as_bytes() && (one.tombstone || writes == Writes::All)
+        };
+        assert!(found.iter().eq(all.iter().filter(is_wanted)), "{key} {writes:?}");
+        let size = log.packs().iter().next().unwrap().object.size_bytes;
+        assert!(vault.store().read_bytes() - bytes < size / 2, "{key} {writes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_fault_or_a_kill_at_any_call_of_packing_and_pruning_loses_no_revision() {
+    let work = async |vault: &mut Vault| -> Result<(), ChainError> {
+        vault.pack(&packing()).await?;
+        vault.prune(&prune_all_but_newest(Duration::ZERO)).await.map(drop)
+    };
+    // A process whose calls all fail from some call on has ended there.
+    let kills = [(Fault::FailBefore, 500), (Fault::FailAfter, 500)];
+    for (fault, calls) in FAULTS.map(|fault| (fault, 1)).into_iter().chain(kills) {
+        for call in 1.. {
+            let (mut scene, case) = (Scene::logged(40).await, format!("{fault:?} at {call}"));
+            let faulty = Arc::new(Faulty::new(scene.inner.clone()));
+            let mut vault = scene.open(&(faulty.clone() as Inner)).await;
+            let first = faulty.calls() + call;
+            faulty.at_call(first, fault);
+            (first + 1..first + calls).for_each(|call| faulty.at_call(call, Fault::FailBefore));
+            let _ = work(&mut vault).await;
+            scene.assert_whole(&scene.inner, &case).await;
+            work(&mut scene.vault).await.unwrap();
+            assert_eq!(scene.log_objects().await, 2, "{case}");
+            scene.assert_sound(&scene.inner, &case).await;
+            if faulty.calls() < first {
+                assert!(call > 40);
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn originals_stay_for_a_day_and_the_newest_state_needs_no_pack() {
+    let mut scene = Scene::packed().await;
+    for (hours, left) in [(23, 8), (2, 2)] {
+        scene.clock.forward(hours * HOUR_MS);
+        scene.vault.prune(&prune_all_but_newest(Duration::from_hours(72))).await.unwrap();
+        assert_eq!(scene.log_objects().await, left);
+    }
+    let kinds = Stats::of(scene.vault.chain()).await.unwrap().kinds;
+    let size = get(&scene.inner, &names(&scene.inner, "/pack/").await[0]).await.len() as u64;
+    let (packs, objects) = (kinds[&Kind::Packs], kinds[&Kind::LogObjects].objects);
+    assert_eq!((packs.objects, packs.bytes, packs.last_day_bytes, objects), (1, size, 0, 2));
+
+    delete(&scene.inner, &names(&scene.inner, "/pack/").await[0]).await;
+    let found = Restorable::find(scene.vault.chain()).await.unwrap();
+    assert_eq!((found.recovery_point().unwrap().revision, found.problem), (29, None));
+}
+
+#[tokio::test]
+async fn a_pack_that_differs_from_its_originals_erases_nothing() {
+    // The same keys and names, but other records: what a thief with the keys could store.
+    let (mut scene, honest) = (Scene::packed().await, Scene::logged(200).await);
+    for name in names(&honest.inner, "/log/").await {
+        put(&scene.inner, &name, get(&honest.inner, &name).await).await;
+    }
+    let report = scene.prune().await;
+    assert!(report.unsound_packs[0].contains("differs from log object"), "{report:?}");
+    assert_eq!((scene.log_objects().await, scene.vault.chain().packs().iter().count()), (8, 0));
+    honest.assert_whole(&scene.inner, "after the prune").await;
+}
+
+#[tokio::test]
+async fn a_damaged_pack_is_made_again_from_its_originals() {
+    for is_lost in [true, false] {
+        let mut scene = Scene::packed().await;
+        let pack = names(&scene.inner, "/pack/").await.remove(0);
+        if is_lost {
+            delete(&scene.inner, &pack).await
+        } else {
+            flip(&scene.inner, &pack, 300).await
+        }
+        scene.assert_whole(&scene.inner, "beside the damage").await;
+        let findings = scene.vault.check(&check_all()).await.unwrap().findings;
+        assert_eq!(Vec::from_iter(findings.iter().map(|one| &one.object)), [&pack]);
+        assert_eq!((scene.prune().await.unsound_packs.len(), scene.log_objects().await), (1, 8));
+        assert_eq!(scene.vault.pack(&packing()).await.unwrap().objects, 6);
+        scene.prune().await;
+        assert_eq!(scene.log_objects().await, 2);
+        scene.assert_sound(&scene.inner, "packed again").await;
+    }
+}
+
+#[tokio::test]
+async fn damage_anywhere_in_a_pack_is_named_and_a_replica_heals_it() {
+    let (mut scene, replica) = (Scene::packed().await, memory());
+    scene.prune().await;
+    scene.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap();
+    let pack = names(&scene.inner, "/pack/").await.remove(0);
+    for offset in (0..get(&scene.inner, &pack).await.len()).step_by(53) {
+        flip(&scene.inner, &pack, offset).await;
+        let mut vault = scene.open(&scene.inner).await;
+        let findings = vault.check(&check_all()).await.unwrap().findings;
+        assert!(findings.iter().any(|one| one.object == pack), "{offset}: {findings:?}");
+        scene.open(&replica).await.copy_to(vault.store(), CopyMode::Heal).await.unwrap();
+        scene.assert_sound(&scene.inner, "healed").await;
+    }
+    delete(&scene.inner, &pack).await;
+    let (tail, records) = follow(&scene.vault, Until::End).await;
+    assert!(records.is_empty() && tail.obstacle.unwrap().to_string().contains(&pack));
+}
+
+#[tokio::test]
+async fn a_replica_has_every_revision_after_a_fault_at_any_call() {
+    for fault in FAULTS {
+        for call in 1.. {
+            let (mut scene, replica, case) =
+                (Scene::logged(40).await, memory(), format!("{fault:?} at {call}"));
+            let mark =
+                scene.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap().mark;
+            scene.vault.pack(&packing()).await.unwrap();
+            scene.prune().await;
+            let faulty = Arc::new(Faulty::new(replica.clone()));
+            faulty.at_call(call, fault);
+            let _ =
+                scene.vault.copy_since(&over(faulty.clone()), CopyMode::Mirror, &[], mark).await;
+            scene.assert_sound(&replica, &case).await;
+            scene
+                .vault
+                .copy_since(&over(replica.clone()), CopyMode::Mirror, &[], mark)
+                .await
+                .unwrap();
+            assert_eq!(names(&replica, "").await, names(&scene.inner, "").await, "{case}");
+            if faulty.calls() < call {
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replica_keeps_its_originals_while_its_own_pack_is_damaged() {
+    let (mut scene, replica) = (Scene::logged(40).await, memory());
+    let target = over(replica.clone());
+    scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
+    scene.vault.pack(&packing()).await.unwrap();
+    scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
+    let pack = names(&replica, "/pack/").await;
+    flip(&replica, &pack[0], 300).await;
+    scene.prune().await;
+    let report = scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
+    assert_eq!((&report.unsound_packs, names(&replica, "/log/").await.len()), (&pack, 8));
+    scene.vault.copy_since(&target, CopyMode::Mirror, &pack, report.mark).await.unwrap();
+    assert_eq!(names(&replica, "/log/").await.len(), 2);
+    scene.assert_sound(&replica, "healed").await;
+}
+
+#[tokio::test]
+async fn what_is_or_was_sensitive_stays_uncompressed() {
+    const BYTES: usize = 100_000;
+    for (key, was_sensitive, is_compressed) in [
+        ("/registry/pods/a", false, true),
+        ("/registry/pods/a", true, false),
+        ("/registry/secrets/a", false, false),
+    ] {
+        let Scene { mut vault, mut etcd, .. } = Scene::new().await;
+        let (mut writer, mut records) =
+            (begin(&mut vault, 5).await.unwrap(), LogRecords::default());
+        let value = format!("{key}={}", "x".repeat(BYTES)).into_bytes();
+        records.push(
+            &Record { main: 6, sub: 0, tombstone: false, value: &value },
+            key.as_bytes(),
+            was_sensitive,
+        );
+        let message =
+            LogObject { after_revision: 5, time_deltas_ms: vec![1], ..LogObject::default() };
+        let sealed = writer.seal(message, &records, 1).unwrap();
+        let name = vault.access().names().log(sealed.position.epoch, 1);
+        store_verified(vault.store(), &name, &sealed.bytes).await.unwrap();
+        begin(&mut vault, 6).await.unwrap();
+        etcd.put(key, 40);
+        small_snapshot(&mut vault, &etcd).await;
+        let report = vault.pack(&packing()).await.unwrap();
+        assert_eq!((report.packs, report.pack_bytes < BYTES as u64), (1, is_compressed), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_vault_is_packed_only_after_a_switch_that_keeps_older_versions_out() {
+    let inner = memory();
+    let (mut vault, etcd) = crate::log::started(&inner, 4).await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    for through in [7, 9] {
+        append(&vault, &mut writer, &etcd, through).await.unwrap();
+    }
+    let required = async || get(&inner, names(&inner, "/commit/").await.last().unwrap()).await[16];
+    small_snapshot(&mut vault, &etcd).await;
+    assert_eq!((vault.pack(&packing()).await.unwrap().packs, required().await), (0, 0));
+    assert!(vault.begin_packs().await.unwrap().is_some());
+    assert_eq!((vault.begin_packs().await.unwrap(), required().await), (None, 2));
+    assert_eq!((vault.pack(&packing()).await.unwrap().packs, required().await), (1, 2));
+    begin(&mut vault, 9).await.unwrap();
+    assert_eq!(required().await, 2);
+}
+
+#[tokio::test]
+async fn after_a_rewrap_the_new_key_alone_opens_the_packs() {
+    let mut scene = Scene::packed().await;
+    scene.prune().await;
+    let open = |keys: &str| {
+        let options =
+            VaultOptions { providers: providers(keys), ..options_with(5, scene.clock.clone()) };
+        Vault::open(over(scene.inner.clone()), options)
+    };
+    open(NEW).await.unwrap().rewrap().await.unwrap();
+    let vault = open(&only_new()).await.unwrap();
+    assert_eq!(follow(&vault, Until::End).await.1, between(&scene.etcd, 5, i64::MAX));
+}
+
+#[tokio::test]
+async fn a_long_window_keeps_every_revision_with_daily_snapshots_and_old_packs_expire() {
+    const WINDOW_DAYS: i64 = 12;
+    let mut scene = Scene::new().await;
+    let (lineage_id, window_ms) =
+        (scene.vault.head().lineage.clone().unwrap().lineage_id, WINDOW_DAYS * DAY_MS);
+    let epoch = NewEpoch { lineage_id, after_revision: 5, window_ms, ..NewEpoch::default() };
+    let mut writer = scene.vault.begin_epoch(&epoch).await.unwrap();
+    for round in 1..=4 * 30i64 {
+        let Scene { vault, etcd, clock, .. } = &mut scene;
+        clock.forward(6 * HOUR_MS);
+        for _ in 0..2 {
+            etcd.put_keys(1, 40);
+            append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        }
+        etcd.compact(etcd.revision);
+        small_snapshot(vault, etcd).await;
+        vault.prune(&prune_all_but_newest(Duration::from_hours(72))).await.unwrap();
+        vault.pack(&packing()).await.unwrap();
+
+        let reader = scene.open(&scene.inner).await;
+        let (oldest, (tail, records)) =
+            (reader.snapshots()[0].revision, follow(&reader, Until::End).await);
+        assert!(oldest <= 5 + 2 * (round - 4 * WINDOW_DAYS).max(0), "round {round}: {oldest}");
+        assert_eq!(
+            (tail.obstacle, records),
+            (None, between(&scene.etcd, oldest, i64::MAX)),
+            "round {round}"
+        );
+    }
+    let (snapshots, packs) =
+        (scene.vault.snapshots().len(), names(&scene.inner, "/pack/").await.len());
+    assert!(snapshots <= 12 + 2 * 4 + 1, "{snapshots} snapshots");
+    assert!(packs <= 2 * 4 * (12 + 1 + 3 + 1) && scene.log_objects().await <= 14, "{packs} packs");
+    assert_eq!(scene.vault.check(&check_all()).await.unwrap().findings, []);
+}

@@ -1,0 +1,173 @@
+//! What is done often costs the same on a long log as on a short one, and still notices a loss.
+
+use crate::log::{append, begin, started};
+use crate::packs::packing;
+use crate::support::*;
+use holdfast_vault::copy::{CopyMark, CopyMode};
+use holdfast_vault::log::{Log, LogTail, LogWriter, Until};
+use holdfast_vault::proto::Status;
+use holdfast_vault::restorable::Restorable;
+use holdfast_vault::store::faults::Faulty;
+use holdfast_vault::{Vault, VaultOptions};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The log objects after the newest snapshot.
+const TAIL: i64 = 10;
+
+/// A vault whose calls are counted.
+struct Counted {
+    inner: Inner,
+    counter: Arc<Faulty>,
+    vault: Vault,
+    etcd: Etcd,
+    writer: LogWriter,
+}
+
+impl Counted {
+    /// With so many log objects before the newest snapshot.
+    async fn new(objects: i64) -> Counted {
+        let inner = memory();
+        let counter = Arc::new(Faulty::new(inner.clone()));
+        let (mut vault, etcd) = started(&(counter.clone() as Inner), 0).await;
+        let writer = begin(&mut vault, 5).await.unwrap();
+        let mut counted = Counted { inner, counter, vault, etcd, writer };
+        counted.append(objects, 100).await;
+        small_snapshot(&mut counted.vault, &counted.etcd).await;
+        counted.append(TAIL, 1).await;
+        counted
+    }
+
+    /// One object in `every` has a revision.
+    async fn append(&mut self, objects: i64, every: i64) {
+        let Counted { vault, etcd, writer, .. } = self;
+        for number in 1..=objects {
+            etcd.put_keys(usize::from(number % every == 0), 40);
+            append(vault, writer, etcd, etcd.revision).await.unwrap();
+        }
+        vault
+            .write_status(&Status { log_end: Some(writer.last().clone()), ..Status::default() })
+            .await
+            .unwrap();
+    }
+
+    fn name(&self, number: u64) -> String {
+        self.vault.access().names().log(self.writer.last().epoch, number)
+    }
+}
+
+/// The requests to a store that lists 1,000 names at a time.
+async fn requests<T>(counter: &Faulty, work: impl Future<Output = T>) -> u64 {
+    let (calls, listed) = (counter.calls(), counter.listed());
+    work.await;
+    counter.calls() - calls + (counter.listed() - listed) / 1000
+}
+
+/// What the agent's check of the newest state says is wrong.
+async fn problem(vault: &Vault) -> Option<String> {
+    let (chain, latest) = (vault.chain(), vault.chain().catalogue().latest().unwrap());
+    Restorable::newest_only(chain, Log::list_ends_after(chain, latest), &[]).await.unwrap().problem
+}
+
+#[tokio::test]
+async fn the_requests_of_checks_restores_copies_and_prunes_are_bounded() {
+    for is_packed in [false, true] {
+        let (mut counted, replica) = (Counted::new(30_000).await, Arc::new(Faulty::new(memory())));
+        let (counter, target) = (counted.counter.clone(), over(replica.clone()));
+        if is_packed {
+            counted.vault.begin_packs().await.unwrap();
+            counted.vault.pack(&packing()).await.unwrap();
+            counted.vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+        }
+        let mark = counted.vault.copy_to(&target, CopyMode::Mirror).await.unwrap().mark;
+        counted.append(1, 1).await;
+        let (vault, listed, prune) =
+            (&mut counted.vault, counter.listed(), prune_all_but_newest(Duration::ZERO));
+        let restore = async {
+            let log = Log::list_ends(vault.chain()).await.unwrap();
+            let tail = LogTail::find(&log, vault.chain(), &vault.snapshots()[1], Until::End)
+                .await
+                .unwrap();
+            assert_eq!(tail.through, counted.etcd.revision);
+        };
+        let mut found = vec![("restore", requests(&counter, restore).await)];
+        found.push(("check", requests(&counter, problem(vault)).await));
+        found.push((
+            "status",
+            requests(&counter, async { Restorable::find(vault.chain()).await.unwrap() }).await,
+        ));
+        found.push((
+            "prune",
+            requests(&counter, async { vault.prune(&prune).await.unwrap() }).await,
+        ));
+        let copy = async {
+            assert!(
+                vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap().copied > 0
+            )
+        };
+        let in_replica = replica.listed();
+        found.push(("copy", requests(&counter, requests(&replica, copy)).await));
+        let listed = (counter.listed() - listed, replica.listed() - in_replica);
+        assert!(found.iter().all(|(_, count)| *count <= 80), "{is_packed}: {found:?}");
+        assert!(listed.0 < 8_000 && listed.1 < 3_000, "{is_packed}: {listed:?} names were listed");
+    }
+}
+
+#[tokio::test]
+async fn a_loss_after_the_newest_snapshot_shows_at_once_and_an_older_one_when_all_is_listed() {
+    let counted = Counted::new(3_000).await;
+    for number in [3_001, 3_005, 3_010] {
+        let name = counted.name(number);
+        let bytes = get(&counted.inner, &name).await;
+        delete(&counted.inner, &name).await;
+        assert!(problem(&counted.vault).await.is_some(), "{number}");
+        put(&counted.inner, &name, bytes).await;
+    }
+    for number in [1, 999, 1_000, 2_100] {
+        delete(&counted.inner, &counted.name(number)).await;
+    }
+    assert_eq!(problem(&counted.vault).await, None);
+    let (chain, log) =
+        (counted.vault.chain(), Log::list_ends(counted.vault.chain()).await.unwrap());
+    log.list_rest().await.unwrap();
+    assert_eq!(Vec::from_iter(log.damaged().keys().map(|place| place.1)), [1, 999, 1_000, 2_100]);
+    // A restore does not depend on that listing.
+    let (log, oldest) = (Log::list_ends(chain).await.unwrap(), &counted.vault.snapshots()[0]);
+    let tail = LogTail::find(&log, chain, oldest, Until::End).await.unwrap();
+    assert_eq!((tail.through, tail.obstacle.is_some()), (5, true));
+}
+
+#[tokio::test]
+async fn a_copy_does_not_trust_its_mark_in_a_store_that_was_emptied() {
+    let (mut counted, replica) = (Counted::new(20).await, memory());
+    let (target, mut mark) = (over(replica.clone()), CopyMark::default());
+    for lost in ["nothing", "/log/", ""] {
+        for name in names(&replica, lost).await {
+            delete(&replica, &name).await;
+        }
+        counted.append(2, 1).await;
+        mark = counted.vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap().mark;
+        assert_eq!(names(&replica, "").await, names(&counted.inner, "").await, "{lost}");
+    }
+}
+
+#[tokio::test]
+async fn a_known_chain_is_not_taken_for_sound_after_a_commit_was_damaged() {
+    let Counted { inner, counter, vault, .. } = Counted::new(1).await;
+    let reopen = async || {
+        let options = VaultOptions { known: Some(vault.chain().clone()), ..options(2) };
+        Vault::open(over(inner.clone()), options).await.map(|vault| vault.chain().gaps().len())
+    };
+    assert_eq!(reopen().await.unwrap(), 0);
+    let commit = names(&inner, "/commit/").await.remove(1);
+    let mut bytes = get(&inner, &commit).await;
+    bytes[300] ^= 1;
+    put(&inner, &commit, bytes).await;
+    assert_eq!(reopen().await.unwrap(), 1);
+
+    let (mut chain, bytes) = (vault.chain().clone(), vault.store().read_bytes());
+    assert_eq!(requests(&counter, async { chain.poll().await.unwrap() }).await, 2);
+    assert!(vault.store().read_bytes() - bytes < 300);
+    delete(&inner, &names(&inner, "/commit/").await.pop().unwrap()).await;
+    assert!(chain.poll().await.is_err() || chain.head().number < vault.head().number);
+}
