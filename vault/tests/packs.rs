@@ -121,11 +121,11 @@ async fn observe(vault: &Vault) -> Vec<String> {
         let end = (through, time_ms, continues, compact_revision, leases, has_all_leases);
         seen.push(format!("{until:?} {end:?} {} {records:?}", tail.obstacle.is_some()));
     }
-    let log = Log::list_ends(vault.chain()).await.unwrap();
+    let log = Log::list(vault.chain()).await.unwrap();
     let route = log.route(vault.chain(), &vault.snapshots()[0]).await.unwrap();
     let mut objects = log.backward(&route, Arc::new(|_: &[u8]| Writes::All), 100);
     while let Some(read) = objects.next().await {
-        let Ok((object, records)) = read else { continue };
+        let (object, records) = read.unwrap();
         let times = Vec::from_iter(object.times());
         seen.extend((!records.is_empty()).then(|| format!("{times:?} {records:?}")));
     }
@@ -369,7 +369,7 @@ async fn a_replica_keeps_its_originals_while_its_own_pack_is_damaged() {
     scene.prune().await;
     let report = scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
     assert_eq!((&report.unsound_packs, names(&replica, "/log/").await.len()), (&pack, 8));
-    scene.vault.copy_since(&target, CopyMode::Mirror, &pack, report.mark).await.unwrap();
+    scene.vault.copy_suspecting(&target, CopyMode::Mirror, &pack).await.unwrap();
     assert_eq!(names(&replica, "/log/").await.len(), 2);
     scene.assert_sound(&replica, "healed").await;
 }

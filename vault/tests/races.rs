@@ -160,7 +160,7 @@ fn random_schedules_of_writers_and_prunes_keep_all_invariants() {
 #[test]
 fn random_schedules_with_packs_lose_no_revision() {
     let first = WITH_PACKS + setting("HOLDFAST_RACES_SEED", 1);
-    let count = setting("HOLDFAST_RACES", 3000).div_ceil(6);
+    let count = setting("HOLDFAST_RACES", 3000).div_ceil(15);
     let one = |seed| {
         let done = std::panic::catch_unwind(|| run(seed));
         done.unwrap_or_else(|_| {

@@ -205,8 +205,8 @@ const REVISION_LOG: &[Field] = &[
         .by_default()
         .about("The time between two uploads, and so about the RPO; 1s to 10m."),
     value("window", time, "1d").about(
-        "How far back every revision can be restored, at most 35d. The default is 1d, or a longer \
-         window that the vault records.",
+        "How far back every revision can be restored: at most 400d, or 35d in a vault without \
+         packs. The default is 1d, or a longer window that the vault records.",
     ),
     value("spoolLimit", size, "2GiB")
         .by_default()

@@ -93,11 +93,21 @@ async fn robbed(kind: Kind, extends: bool) -> Result<(), String> {
         reconfigure(&site, LOCK, "");
     }
     let (mut agent, client) = (active(&site).await, etcd.client());
+    let mut packed = None;
     for period in 1..=3 {
         agent.stored(write(&client, [put(&format!("period-{period}"), "", 0)]).await).await;
         agent.wait("a period", |_| Timestamp::now() > began + PERIOD * period).await;
         if period == 1 {
+            packed = Some(State::of(&etcd).await);
+            agent.stored(write(&client, [put("before the snapshot", "", 0)]).await).await;
+            holdfast_tests::contents::compact(
+                &client,
+                write(&client, [put("first", "2", 0)]).await,
+            )
+            .await
+            .unwrap();
             site.back_up().await;
+            super::packs::pack_and_prune(&site).await;
         }
     }
     agent.stored(write(&client, [put("only in the log", "", 0), delete("first")]).await).await;
@@ -121,6 +131,8 @@ async fn robbed(kind: Kind, extends: bool) -> Result<(), String> {
     follow_runbook(&s3, &site).await?;
     let copy = Site::in_store(site.path("vault").to_str().unwrap(), Vec::new());
     state.assert_restored(&copy, &[]).await;
+    assert!(!super::recorded::files(&site.path("vault"), "/pack/").is_empty());
+    packed.unwrap().assert_restored_by_revision(&copy).await;
     Ok(())
 }
 

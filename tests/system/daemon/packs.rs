@@ -60,13 +60,17 @@ async fn commands_give_the_same_from_packs() {
     assert!(on_vault(site, "drill --revision 30").await.succeeded);
 
     for (pack, damage) in
-        files(&site.path("vault"), "/pack/").keys().zip([Damage::Lost, Damage::Flipped])
+        files(&site.path("vault"), "/pack/").keys().zip([Damage::Lost, Damage::Halved])
     {
         let (_damaged, name) = (damage.to(pack), pack.file_name().unwrap().to_str().unwrap());
         let check = on_vault(site, "vault check --level 2").await;
         assert!(!check.succeeded && check.out.contains(name), "{}", check.out);
         let refused = on_vault(site, "get key/1 --revision 70").await;
-        assert!(!refused.succeeded && refused.err.contains(name), "{}", messages(&refused));
+        assert!(
+            !refused.succeeded && refused.err.contains("the revision log"),
+            "{}",
+            messages(&refused)
+        );
         assert_eq!(printed(site, "get after").await, "the snapshot");
     }
 }
@@ -90,7 +94,7 @@ async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
     let (_etcd, site) = cluster(3).await;
     super::running::configure(&site, "revisionLog: {recoveryPoint: 1s, window: 90d}\n", "");
     assert!(configured(&site, "vault init --no-packs").await.succeeded);
-    let check = configured(&site, "config check").await;
+    let check = configured(&site, "config check --connect").await;
     assert!(!check.succeeded && check.out.contains("holdfast vault pack"), "{}", check.out);
     let mut agent = Agent::start(&site, &[]);
     agent.until(ACTIVE, |active| active == 1.0).await;
@@ -100,5 +104,5 @@ async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
     assert_eq!(json(&site, "status").await["packs_log"], false);
     assert!(on_vault(&site, "vault pack --yes").await.succeeded);
     assert!(!printed(&site, "status").await.contains("is not packed"));
-    assert!(configured(&site, "config check").await.succeeded);
+    assert!(configured(&site, "config check --connect").await.succeeded);
 }

@@ -1,8 +1,9 @@
 //! Packs: consecutive log objects of one epoch, with their records sorted by key.
 //!
 //! The versions of a key are alike, so side by side they compress to a fifth. The index section has
-//! the objects' messages. The frames hold three streams, each cut after every MiB: the table of keys
-//! and records, the normal values, and the sensitive ones. So one key's values can be read alone.
+//! the objects' messages. The frames hold three streams, each cut after every MiB: the table of
+//! keys and records, the normal values, and the sensitive ones. So one key's values can be read
+//! alone.
 
 mod build;
 mod table;

@@ -1,8 +1,8 @@
 //! A versioned bucket as it was at an earlier moment, for reading.
 //!
-//! A listing of versions decides which of them each name stands for, and reads ask for that version.
-//! All names outside of the revision log are listed once. Those of the log are listed when a reader
-//! asks for them.
+//! A listing of versions decides which of them each name stands for, and reads ask for that
+//! version. All names outside of the revision log are listed once. Those of the log are listed when
+//! a reader asks for them.
 //!
 //! It shows the vault as its writers had left it by then: objects that others had deleted or
 //! replaced are read in their originals. So one early loss does not cost the later backups. Only

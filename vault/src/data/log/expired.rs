@@ -18,8 +18,8 @@ struct Part {
 }
 
 impl<'a> OldObjects<'a> {
-    /// Those that have expired by the head of `chain`, and of an epoch that has not, those up to the
-    /// number that `also` gives.
+    /// Those that have expired by the head of `chain`, and of an epoch that has not, those up to
+    /// the number that `also` gives.
     pub(crate) async fn list(
         chain: &'a Chain,
         store: &'a Store,

@@ -1,7 +1,8 @@
-//! Finds the log objects that a store no longer needs: the expired ones, and those that a pack holds.
+//! Finds the log objects that a store no longer needs: the expired ones, and those that a pack
+//! holds.
 //!
-//! Whoever deletes an original has compared it with the pack in the same store, and does not rely on
-//! the packer. Otherwise an agent that may not delete could erase history with a forged pack.
+//! Whoever deletes an original has compared it with the pack in the same store, and does not rely
+//! on the packer. Otherwise an agent that may not delete could erase history with a forged pack.
 
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{OldObjects, Pack, PackReader, Packs, fingerprint};

@@ -1,7 +1,7 @@
 //! Finds the snapshots in the log's window that packs make unnecessary.
 //!
-//! The window needs every snapshot of the last two days. Before that it needs the first of each day,
-//! and each one that the packs do not lead to from the last needed one.
+//! The window needs every snapshot of the last two days. Before that it needs the first of each
+//! day, and each one that the packs do not lead to from the last needed one.
 
 use super::PruneOptions;
 use super::expiry::first_needed;
