@@ -76,6 +76,9 @@ async fn store(
 ) -> Result<Option<u64>, Failure> {
     let mut vault = context.reopen_vault(chain.take()).await?;
     *chain = Some(vault.chain().clone());
+    if vault.chain().has_files(node).await {
+        return Ok(None);
+    }
     let stored = StoredNodes::usable(vault.chain()).await.map_err(FilesError::from)?.current;
     if !is_recognised && !stored.is_empty() && !stored.iter().any(|it| is_same_cluster(it, node)) {
         return Err(Failure::Foreign);

@@ -2,11 +2,13 @@
 //!
 //! That happens before each round and prune, after each commit, and by a timer. Stores charge for
 //! each request, so the timer is short only for the agent that writes the status, and for those
-//! that wait for a problem to end.
+//! that wait for a problem to end. A standby among them reads on only after a commit or a new
+//! status, which has the whole verdict.
 
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::metrics::{gauge, seconds};
+use crate::report::shared::Seen;
 use crate::vaults::KeyFileDigest;
 use crate::vaults::damage::{self, DamagedObject};
 use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict, assess};
@@ -14,7 +16,7 @@ use holdfast_restore::control_plane::coverage::StoredNodes;
 use holdfast_restore::evidence::{Evidence, inventory, of_record};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::clock::{Clock, SystemClock};
-use holdfast_vault::{Vault, agents};
+use holdfast_vault::{Vault, agents, status};
 use std::error::Error;
 use std::time::{Duration, Instant};
 
@@ -31,7 +33,7 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
     seen.evidence = Evidence::read(chain, seen.evidence.reports).await?;
     let (head, poll) = (chain.head().number, context.config.timings.findings_poll);
     if seen.covered.is_none_or(|(known, at)| known != head || at.elapsed() > poll * SLOWER) {
-        match control_plane(chain, &seen.evidence).await {
+        match control_plane(chain, &seen).await {
             Ok(found) => (seen.control_plane, seen.covered) = (found, Some((head, began))),
             // The failures stay. The store's monitor reports a snapshot that does not open.
             Err(error) => {
@@ -51,18 +53,17 @@ pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, C
     Ok(judge(context, chain))
 }
 
-async fn control_plane(
-    chain: &Chain,
-    evidence: &Evidence,
-) -> Result<Vec<Observation>, Box<dyn Error>> {
+async fn control_plane(chain: &Chain, seen: &Seen) -> Result<Vec<Observation>, Box<dyn Error>> {
     let newest = chain.catalogue().latest().filter(|_| !chain.current_files().is_empty());
     let (Some(newest), now_ms) = (newest, SystemClock.now_ms()) else { return Ok(Vec::new()) };
-    let coverage = evidence.coverage(chain, newest.number, now_ms).await?.unwrap_or_default();
-    if !coverage.recoverable {
+    let coverage = seen.evidence.coverage(chain, newest.number, now_ms).await?.unwrap_or_default();
+    let found = coverage.observations(now_ms);
+    let is_new = |one: &Observation| !seen.control_plane.iter().any(|known| known.text == one.text);
+    if !coverage.recoverable && found.iter().any(is_new) {
         // Fails if the cause is a store that is away.
         StoredNodes::usable(chain).await?;
     }
-    Ok(coverage.observations(now_ms))
+    Ok(found)
 }
 
 /// Judges what was read together with this agent's own checks of the vault.
@@ -184,11 +185,25 @@ pub(crate) async fn watch(context: &Context, link: &LogLink) {
                 _ = requests.changed() => break,
                 () = tokio::time::sleep(context.config.timings.findings_poll) => {}
             }
-            if vault.is_none() || is_due(context, link.role()) {
+            let (Some(open), role) = (&mut vault, link.role()) else { break };
+            if is_due(context, role) && (role != Role::Standby || has_news(context, open).await) {
                 break;
             }
         }
     }
+}
+
+/// Whether the head or the status may have changed since they were read.
+async fn has_news(context: &Context, vault: &mut Vault) -> bool {
+    let reading = async {
+        vault.poll().await.ok()?;
+        Some((vault.head().number, status::read(vault.access()).await.ok()?))
+    };
+    let Ok(Some((head, status))) = tokio::time::timeout(READ_TIMEOUT, reading).await else {
+        return true;
+    };
+    let seen = &context.shared.lock().seen;
+    seen.read.is_none_or(|(known, _)| known != head) || seen.evidence.status != Some(status)
 }
 
 fn is_due(context: &Context, role: Role) -> bool {

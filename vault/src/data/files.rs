@@ -45,7 +45,18 @@ impl NodeFiles {
     }
 }
 
+fn is_unchanged(old: &NodeFiles, node: &NodeFiles) -> bool {
+    NodeFiles { taken_ms: node.taken_ms, ..old.clone() } == *node
+}
+
 impl Chain {
+    /// Whether the node's current version can be read, and has these files.
+    pub async fn has_files(&self, node: &NodeFiles) -> bool {
+        let current = self.current_files().into_iter().find(|(name, _)| *name == node.node);
+        let Some((_, object)) = current else { return false };
+        self.read_files(object).await.is_ok_and(|old| is_unchanged(&old, node))
+    }
+
     /// Whether any node has ever stored its files.
     pub fn stores_files(&self) -> bool {
         self.head().node_files.is_some()
@@ -95,9 +106,7 @@ impl Vault {
         let mut lost = None;
         if let Some((_, object)) = current {
             match self.chain().read_files(object).await {
-                Ok(old) if NodeFiles { taken_ms: node.taken_ms, ..old.clone() } == *node => {
-                    return Ok(None);
-                }
+                Ok(old) if is_unchanged(&old, node) => return Ok(None),
                 Ok(_) => {}
                 Err(ChainError::Keys(AccessError::WrapsGone { .. })) => lost = Some(object.clone()),
                 Err(error) if error.is_loss() => lost = Some(object.clone()),

@@ -13,7 +13,7 @@ use crate::chain::{Chain, ChainError};
 use crate::data::status;
 use crate::proto::{LogEpoch, LogPosition};
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
-use futures::future::try_join_all;
+use futures::future::{OptionFuture, try_join_all};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -50,7 +50,8 @@ pub struct Run {
     pub(super) reached: i64,
 }
 
-/// How much of the log is listed. Earlier epochs are left out altogether.
+/// How much of the log is listed. Unless it begins with epoch 0, earlier epochs are left out,
+/// and so are those whose commit is lost.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Extent {
     /// All objects from this place on.
@@ -73,8 +74,8 @@ pub(super) struct Listing {
 struct Known {
     /// The last object that the agent's status names.
     end: LogPosition,
-    /// The epochs of which the store has objects.
-    folders: Vec<u64>,
+    /// The epochs of which the store has objects; `None`: it was not asked.
+    folders: Option<Vec<u64>>,
     packs: Packs,
 }
 
@@ -114,7 +115,10 @@ impl Run {
             Extent::From((own, number)) if own == epoch => number.clamp(unpacked, MAX_NUMBER),
             _ => unpacked,
         };
-        if packed > 0 && epoch < chain.head().epoch && !known.folders.contains(&epoch) {
+        if packed > 0
+            && epoch < chain.head().epoch
+            && known.folders.as_ref().is_some_and(|all| !all.contains(&epoch))
+        {
             let (listed, numbers, sizes) = (listed.clone(), first..unpacked, Sizes::new());
             let lacks_seed = chain.lacks_log_seed(epoch).await;
             return Ok(Run {
@@ -291,14 +295,18 @@ impl Listing {
             return Ok(Listing::default());
         }
         let (Extent::From((first, _)) | Extent::Ends(first)) = extent;
-        let (status, folders) =
-            futures::join!(status::read(access), access.epoch_folders(access.store()));
+        let folders =
+            OptionFuture::from((first == 0).then(|| access.epoch_folders(access.store())));
+        let (status, folders) = futures::join!(status::read(access), folders);
         let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
-        let known = Known { end, folders: folders?, packs: chain.packs() };
+        let known = Known { end, folders: folders.transpose()?, packs: chain.packs() };
         let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
         let runs: Vec<_> = wanted.map(|listed| Run::list(chain, listed, extent, &known)).collect();
         let runs = futures::stream::iter(runs).buffered(32).try_collect();
-        let (runs, unlisted_end) = futures::try_join!(runs, unlisted_end(chain, &known.folders))?;
+        let (runs, unlisted_end) = futures::try_join!(
+            runs,
+            unlisted_end(chain, known.folders.as_deref().unwrap_or_default())
+        )?;
         Ok(Listing { runs, unlisted_end, packs: known.packs })
     }
 }
