@@ -10,6 +10,7 @@ use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint};
 use holdfast_restore::{evidence, text};
 use holdfast_vault::locks::WeakestLock;
+use holdfast_vault::log::Obstacle;
 use holdfast_vault::{Vault, agents};
 
 use holdfast_agent::config::VaultConfig;
@@ -100,7 +101,7 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
             Outcome::Failed => "bad",
             Outcome::Unknown => "unknown",
         },
-        "notes": notes(verdict),
+        "notes": notes(findings, verdict),
         "broken_snapshots": verdict.broken,
         "recoverable": verdict.recoverable != Outcome::Failed,
         "ok": verdict.outcome() != Outcome::Failed,
@@ -185,7 +186,7 @@ fn locks(findings: &Findings, now: i64) -> Vec<String> {
 fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> String {
     let mut out = Screen::default();
     let at = |ms: i64| format!("{} ({} ago)", text::time(ms), text::span(now - ms));
-    summary(&mut out, verdict, &text::span(findings.age_ms(now)));
+    summary(&mut out, findings, verdict, &text::span(findings.age_ms(now)));
     out.text.push('\n');
     out.field(
         "Last backup",
@@ -251,17 +252,25 @@ fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
 }
 
 /// What changes no exit code.
-fn notes(verdict: &Verdict) -> Vec<String> {
+fn notes(findings: &Findings, verdict: &Verdict) -> Vec<String> {
     let broken = verdict.broken.last().map(|newest| {
         let count = text::count(verdict.broken.len(), "snapshot");
         format!("{count} cannot be restored, the newest being {newest}; see `holdfast vault check`")
     });
-    broken.into_iter().chain(verdict.notes.iter().map(ToString::to_string)).collect()
+    let holes = findings.stores.iter().filter_map(|store| {
+        let (_newest, older) = store.holdings.as_ref().ok()?.intervals.split_last()?;
+        let has_loss = older.iter().any(|one| matches!(one.obstacle, Some(Obstacle::Lost(_))));
+        has_loss.then(|| format!(
+            "{} has lost a part of its revision log; see `holdfast vault check`. `holdfast vault \
+             copy --heal` repairs it from another copy", store.address
+        ))
+    });
+    broken.into_iter().chain(holes).chain(verdict.notes.iter().map(ToString::to_string)).collect()
 }
 
 /// The first line, the problems and the notes.
-fn summary(out: &mut Screen, verdict: &Verdict, age: &str) {
-    let (count, notes) = (verdict.failures().count(), notes(verdict));
+fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, age: &str) {
+    let (count, notes) = (verdict.failures().count(), notes(findings, verdict));
     let things = if count == 1 { "one thing needs".into() } else { format!("{count} things need") };
     let is_data_only = verdict.problems.iter().any(|found| {
         matches!(

@@ -7,8 +7,10 @@ use futures::StreamExt;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::format::{LogRecords, Record};
-use holdfast_vault::log::{Log, LogTail, NewEpoch, PackOptions, Until, Writes, store_verified};
-use holdfast_vault::proto::{LeaseList, LogLease, LogObject};
+use holdfast_vault::log::{
+    Log, LogTail, NewEpoch, Obstacle, PackOptions, Until, Writes, store_verified,
+};
+use holdfast_vault::proto::{LeaseList, LogLease, LogObject, PackRange};
 use holdfast_vault::prune::PruneReport;
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::stats::{Kind, Stats};
@@ -263,7 +265,7 @@ async fn originals_stay_for_a_day_and_the_newest_state_needs_no_pack() {
     let mut scene = Scene::packed().await;
     for (hours, left) in [(23, 8), (2, 2)] {
         scene.clock.forward(hours * HOUR_MS);
-        scene.vault.prune(&prune_all_but_newest(Duration::from_hours(72))).await.unwrap();
+        scene.vault.prune(&prune_all_but_newest(Duration::from_secs(72 * 3600))).await.unwrap();
         assert_eq!(scene.log_objects().await, left);
     }
     let kinds = Stats::of(scene.vault.chain()).await.unwrap().kinds;
@@ -295,9 +297,9 @@ async fn a_damaged_pack_is_made_again_from_its_originals() {
         let mut scene = Scene::packed().await;
         let pack = names(&scene.inner, "/pack/").await.remove(0);
         if is_lost {
-            delete(&scene.inner, &pack).await
+            delete(&scene.inner, &pack).await;
         } else {
-            flip(&scene.inner, &pack, 300).await
+            flip(&scene.inner, &pack, 300).await;
         }
         scene.assert_whole(&scene.inner, "beside the damage").await;
         let findings = scene.vault.check(&check_all()).await.unwrap().findings;
@@ -327,6 +329,40 @@ async fn damage_anywhere_in_a_pack_is_named_and_a_replica_heals_it() {
     delete(&scene.inner, &pack).await;
     let (tail, records) = follow(&scene.vault, Until::End).await;
     assert!(records.is_empty() && tail.obstacle.unwrap().to_string().contains(&pack));
+}
+
+#[tokio::test]
+async fn the_revisions_of_any_lost_pack_are_not_called_restorable() {
+    let mut scene = Scene::new().await;
+    let mut writer = begin(&mut scene.vault, 5).await.unwrap();
+    for _ in 0..5 {
+        let Scene { vault, etcd, .. } = &mut scene;
+        for _ in 0..3 {
+            etcd.put_keys(2, 40);
+            append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        }
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        etcd.compact(etcd.revision);
+        small_snapshot(vault, etcd).await;
+        vault.pack(&packing()).await.unwrap();
+    }
+    scene.prune().await;
+    let chain = scene.vault.chain();
+    for (pack, is_lost) in chain.packs().iter().flat_map(|pack| [(pack, true), (pack, false)]) {
+        let (bytes, PackRange { after_revision, through_revision, .. }) =
+            (get(&scene.inner, &pack.name).await, &pack.range);
+        if is_lost {
+            delete(&scene.inner, &pack.name).await;
+        } else {
+            flip(&scene.inner, &pack.name, 300).await;
+        }
+        let suspects = Vec::from_iter((!is_lost).then(|| pack.name.clone()));
+        let found = Restorable::suspecting(chain, Log::list_ends(chain), &suspects).await.unwrap();
+        let intervals = Vec::from_iter(found.intervals().iter().map(|one| (one.first, one.last)));
+        assert_eq!(intervals, [(1, *after_revision), (*through_revision, 35)], "{is_lost}");
+        assert!(matches!(found.intervals()[0].obstacle, Some(Obstacle::Lost(_))), "{found:?}");
+        put(&scene.inner, &pack.name, bytes).await;
+    }
 }
 
 #[tokio::test]
@@ -453,7 +489,7 @@ async fn a_long_window_keeps_every_revision_with_daily_snapshots_and_old_packs_e
         }
         etcd.compact(etcd.revision);
         small_snapshot(vault, etcd).await;
-        vault.prune(&prune_all_but_newest(Duration::from_hours(72))).await.unwrap();
+        vault.prune(&prune_all_but_newest(Duration::from_secs(72 * 3600))).await.unwrap();
         vault.pack(&packing()).await.unwrap();
 
         let reader = scene.open(&scene.inner).await;

@@ -3,7 +3,7 @@
 use crate::log::{append, begin, started};
 use crate::packs::packing;
 use crate::support::*;
-use holdfast_vault::copy::{CopyMark, CopyMode};
+use holdfast_vault::copy::{CopyError, CopyMark, CopyMode};
 use holdfast_vault::log::{Log, LogTail, LogWriter, Until};
 use holdfast_vault::proto::Status;
 use holdfast_vault::restorable::Restorable;
@@ -103,7 +103,7 @@ async fn the_requests_of_checks_restores_copies_and_prunes_are_bounded() {
         let copy = async {
             assert!(
                 vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap().copied > 0
-            )
+            );
         };
         let in_replica = replica.listed();
         found.push(("copy", requests(&counter, requests(&replica, copy)).await));
@@ -152,6 +152,15 @@ async fn a_copy_does_not_trust_its_mark_in_a_store_that_was_emptied() {
         copied.retain(|name| !name.ends_with("/hint"));
         assert_eq!(copied, names(&counted.inner, "").await, "{lost}");
     }
+}
+
+#[tokio::test]
+async fn a_copy_without_a_new_commit_still_notices_a_branch() {
+    let (Counted { mut vault, etcd, .. }, target) = (Counted::new(1).await, over(memory()));
+    let mark = vault.copy_to(&target, CopyMode::Mirror).await.unwrap().mark;
+    small_snapshot(&mut Vault::open(target.clone(), options(2)).await.unwrap(), &etcd).await;
+    let refused = vault.copy_since(&target, CopyMode::Mirror, &[], mark).await;
+    assert!(matches!(refused, Err(CopyError::Branch { .. })), "{refused:?}");
 }
 
 #[tokio::test]

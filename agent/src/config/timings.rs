@@ -27,7 +27,7 @@ impl Timings {
         handover_after: Duration::from_secs(10),
         chain_poll: Duration::from_secs(15),
         findings_poll: Duration::from_secs(60),
-        pack_after: Duration::from_mins(30),
+        pack_after: Duration::from_secs(1800),
     };
 
     const SHORT: Timings = Timings {

@@ -291,7 +291,7 @@ async fn one_round(
             (history.last_round, history.failures) = (Some(started), 0);
         }
         Ending::Failed | Ending::Abandoned | Ending::Postponed => {
-            history.failures = history.failures.saturating_add(1)
+            history.failures = history.failures.saturating_add(1);
         }
     }
     let saved = context.save_state(&history);

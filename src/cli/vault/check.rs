@@ -56,7 +56,9 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     let report = vault.check(&CheckOptions { level, snapshots: chosen }).await?;
     drop(progress);
     print(&report, level);
-    if let Some(log) = report.log.clone().filter(|log| log.objects() > 0) {
+    if let Some(log) =
+        report.log.clone().filter(|log| log.objects() > 0 || log.packs().iter().next().is_some())
+    {
         let damaged: Vec<String> = report.findings.iter().map(|one| one.object.clone()).collect();
         match Restorable::suspecting(vault.chain(), async { Ok(log) }, &damaged).await {
             Ok(found) => intervals::lines(&found.intervals())
@@ -68,7 +70,10 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         }
     }
     let mut damaged = damage::of_findings(vault.chain(), &report.findings);
-    damaged.extend(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
+    let mut of_log =
+        Vec::from_iter(report.log.iter().flat_map(|log| damage::of_log(vault.chain(), log)));
+    of_log.retain(|one| damaged.iter().all(|known| known.id != one.id));
+    damaged.extend(of_log);
     let is_hiding = VaultPlace::warn_of_hidden(&vault, LogSearch::Whole).await;
     let is_recorded = !place.is_past() && !place.is_replica(&vault).await?;
     let (mut known, mut found) = Default::default();
@@ -141,7 +146,9 @@ fn print(report: &CheckReport, level: Level) {
     for finding in &report.findings {
         let numbers: Vec<String> = finding.snapshots.iter().map(u64::to_string).collect();
         let needed = match numbers.len() {
-            0 if finding.object.contains("/log/") => "part of the revision log".to_owned(),
+            0 if ["/log/", "/pack/"].iter().any(|folder| finding.object.contains(folder)) => {
+                "part of the revision log".to_owned()
+            }
             0 => "no snapshot needs it".to_owned(),
             _ => format!("needed by snapshot {}", numbers.join(", ")),
         };

@@ -142,7 +142,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         // Orphans were already searched for.
         options.orphans = false;
         let swept = vault.prune(&options).await?;
-        (report.retained, report.unsound_packs) = (swept.retained, swept.unsound_packs);
+        report.retained = swept.retained;
         report.swept += swept.swept;
         report.freed_bytes += swept.freed_bytes;
         report.hidden_bytes += swept.hidden_bytes;
@@ -222,6 +222,11 @@ fn print_plan(vault: &Vault, plan: &Plan) {
             text::count(count, "object"),
             text::bytes(bytes),
             text::bytes(expiring_bytes)
+        );
+    }
+    if vault.chain().packs().iter().next().is_some() {
+        outln!(
+            "Log objects are deleted too, once they have been in a pack for a day or the grace period"
         );
     }
 }

@@ -71,12 +71,18 @@ async fn commands_give_the_same_from_packs() {
             "{}",
             messages(&refused)
         );
+        let status = json(site, "status").await;
+        assert_eq!(status["stores"][0]["restorable"].as_array().unwrap().len(), 2, "{status:#}");
+        assert!(
+            status["notes"].to_string().contains("lost a part of its revision log"),
+            "{status:#}"
+        );
         assert_eq!(printed(site, "get after").await, "the snapshot");
     }
 }
 
 #[tokio::test]
-async fn an_agent_packs_after_its_round_what_has_waited() {
+async fn an_agent_packs_what_has_waited_and_a_prune_reports_a_lost_pack() {
     let mut log = Recorded::start().await;
     for _ in 0..3 {
         log.write([put("key", "", 0)]).await;
@@ -86,7 +92,12 @@ async fn an_agent_packs_after_its_round_what_has_waited() {
     let late = log.site.path("agent.yaml");
     let mut once = log.site.command(&["agent", "--once", "--config", late.to_str().unwrap()]);
     assert!(once.env("HOLDFAST_TEST_TIMINGS", "short").output().unwrap().status.success());
-    assert_eq!(files(&log.site.path("vault"), "/pack/").len(), 1);
+    let packs = Vec::from_iter(files(&log.site.path("vault"), "/pack/").into_keys());
+    assert_eq!(packs.len(), 1);
+
+    let _damaged = Damage::Lost.to(&packs[0]);
+    let prune = on_vault(&log.site, "vault prune --grace 0s").await;
+    assert!(!prune.succeeded && prune.out.contains("DAMAGED pack"), "{}", prune.out);
 }
 
 #[tokio::test]

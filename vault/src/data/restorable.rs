@@ -1,10 +1,10 @@
 //! What can be restored from a store: the revisions and times of each history, and the gaps.
 //!
-//! Every command and the agent ask this one function. It lists the snapshots' objects and the log
-//! after the newest snapshot, so it sees which of them are missing or have the wrong length. It
-//! reads the few log objects at which routes begin and end. Other losses show only to `vault
-//! check`, the agent's daily check, a drill or a restore. They count here too if the caller names
-//! them, or if they were met through the same [`Log`].
+//! Every command and the agent ask this one function. It lists the snapshots' objects, the packs
+//! and the log after the newest snapshot, so it sees which of them are missing or have the wrong
+//! length. It reads the few log objects at which routes begin and end. Other losses show only to
+//! `vault check`, the agent's daily check, a drill or a restore. They count here too if the caller
+//! names them, or if they were met through the same [`Log`].
 
 use crate::chain::state::StoredObject;
 use crate::chain::{Chain, ChainError};
@@ -148,6 +148,7 @@ impl Restorable {
     ) -> Result<Restorable, SnapshotError> {
         let (log, mut broken) = futures::try_join!(log, broken_snapshots(chain))?;
         log.reread_packs(suspects).await?;
+        log.list_packs().await.map_err(ChainError::from)?;
         log.reread(log_places(chain, suspects)).await?;
         reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
         Restorable::of(chain, log, broken).await

@@ -112,7 +112,8 @@ impl Vault {
     }
 
     /// Like [`Vault::copy_suspecting`], but takes the log and the packs before the mark of an
-    /// earlier copy to be in the target, unless the objects at that mark are gone.
+    /// earlier copy to be in the target, unless the objects at that mark are gone. Without a new
+    /// commit, it takes all other objects to be there too.
     #[crate::boxed(?Send)]
     pub async fn copy_since(
         &mut self,
@@ -122,11 +123,16 @@ impl Vault {
         earlier: CopyMark,
     ) -> Result<CopyReport, CopyError> {
         let earlier = log::confirmed(self.chain(), target, earlier).await?;
-        // Listed first, so that the head knows all that another copy has put there.
-        let listed = list_outside_log(self.access().names(), target, earlier.commit == 0).await?;
         // Read before the chain and the log, so that it names nothing that the target lacks.
         let status = status::read_bytes(self.access()).await;
-        self.refresh().await?;
+        let is_routine = earlier.commit > 0 && mode == CopyMode::Mirror && suspects.is_empty();
+        let is_current = is_routine && self.is_last_commit(earlier.commit, target).await?;
+        let mut listed = Vec::new();
+        if !is_current {
+            // Listed first, so that the head knows all that another copy has put there.
+            listed = list_outside_log(self.access().names(), target, earlier.commit == 0).await?;
+            self.refresh().await?;
+        }
         let (chain, source) = (self.chain(), self.store());
         chain.check_writable()?;
         let root = missing_root(chain, target).await?;
@@ -137,12 +143,15 @@ impl Vault {
         let log = log::compare(chain, target, earlier, suspects).await?;
         let present = listed.iter().chain(&log.present);
         let present = BTreeMap::from_iter(present.map(|item| (&*item.name, item.size_bytes)));
-        let sizes = small_sizes(chain).await?;
+        let (objects, commits) = match is_current {
+            true => Default::default(),
+            false => small_sizes(chain)
+                .await
+                .map(|sizes| (objects(chain, &sizes), commits(chain, &sizes)))?,
+        };
         let mark = CopyMark { commit: chain.head().number, log: log.last };
         let mut report = CopyReport { mark, ..CopyReport::default() };
-        for (items, at_once) in
-            [(objects(chain, &sizes), 1), (log.items, 4), (commits(chain, &sizes), 1)]
-        {
+        for (items, at_once) in [(objects, 1), (log.items, 4), (commits, 1)] {
             let wanted = items.iter().filter(|item| {
                 mode == CopyMode::Heal || !item.is_in(&present) || suspects.contains(&item.name)
             });
@@ -176,7 +185,7 @@ impl Vault {
                     .await
                 {
                     Err(ChainError::Store(denied @ StoreError::Denied { .. })) => {
-                        report.denied = Some(denied)
+                        report.denied = Some(denied);
                     }
                     done => done?,
                 }
@@ -187,6 +196,13 @@ impl Vault {
             }
         }
         Ok(report)
+    }
+
+    /// Whether neither this store nor `target` has a commit after this one.
+    async fn is_last_commit(&mut self, number: u64, target: &Store) -> Result<bool, ChainError> {
+        self.poll().await?;
+        let next = self.access().names().commit(self.head().era, number + 1);
+        Ok(self.head().number == number && !target.exists(&next).await?)
     }
 }
 

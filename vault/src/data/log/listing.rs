@@ -15,7 +15,7 @@ use crate::proto::{LogEpoch, LogPosition};
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use futures::future::{OptionFuture, try_join_all};
 use futures::{StreamExt, TryStreamExt};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -264,9 +264,9 @@ async fn fill_holes(
         if holes == HOLES_ASKED {
             break;
         }
-        if !sizes.contains_key(&number) {
+        if let Entry::Vacant(hole) = sizes.entry(number) {
             match size_of(access, (epoch, number)).await? {
-                Some(size) => drop(sizes.insert(number, size)),
+                Some(size) => _ = hole.insert(size),
                 None => holes += 1,
             }
         }

@@ -269,7 +269,15 @@ impl Log {
             // Its neighbours may be lost too.
             self.list_part(place.0, place.1..place.1 + 1).await?;
         }
-        let log = read?;
+        // With a pack, the object itself is gone as planned.
+        let log =
+            read.map_err(|error| match self.packs().of(place).filter(|_| error.is_loss()) {
+                Some(pack) => ChainError::Damaged {
+                    name: pack.name.clone(),
+                    detail: "this pack is lost or cannot be read".to_owned(),
+                },
+                None => error,
+            })?;
         if let Some(cache) = &self.cache {
             lock(cache).put(Key::Object(place), log.bytes());
         }

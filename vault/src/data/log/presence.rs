@@ -62,7 +62,8 @@ impl Log {
         Ok(())
     }
 
-    /// Finds the packs that are missing or have the wrong length.
+    /// Finds the packs that are missing or have the wrong length, and what is left of the objects of
+    /// all lost packs.
     #[crate::boxed]
     pub(crate) async fn list_packs(&self) -> Result<(), StoreError> {
         if self.packs().iter().next().is_none() {
@@ -88,6 +89,10 @@ impl Log {
                 Err(error) if error.is_loss() => self.lose_pack(pack, format!("{name} is missing")),
                 Err(error) => return Err(error),
             }
+        }
+        let lost = self.lost_packs();
+        for pack in self.packs().iter().filter(|pack| lost.contains_key(&pack.name)) {
+            self.list_part(pack.range.epoch, pack.numbers()).await?;
         }
         Ok(())
     }

@@ -42,7 +42,7 @@ pub(super) async fn delete_pruned(
         let mut places =
             expired.iter().chain(&packed).filter_map(|item| names.parse_log(&item.name));
         let Some((epoch, first)) = places.next() else { continue };
-        let last = names.log(epoch, places.last().map_or(first, |place| place.1));
+        let last = names.log(epoch, places.next_back().map_or(first, |place| place.1));
         let after = names.log(epoch, first.saturating_sub(1));
         let kept = source.list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED).await?;
         let kept = BTreeSet::from_iter(kept.iter().map(|item| &item.name));
