@@ -174,7 +174,11 @@ impl Site {
     /// # Panics
     /// The command fails.
     pub async fn init(&self) -> String {
-        self.succeed(&["vault", "init", &self.url, "--keys", &text(&self.keys())]).await.out
+        let keys = text(&self.keys());
+        let mut line = vec!["vault", "init", &self.url, "--keys", &keys];
+        // `make upgrade` shares the vault with a release that has no packs.
+        line.extend(std::env::var_os("HOLDFAST_RELEASED").map(|_| "--no-packs"));
+        self.succeed(&line).await.out
     }
 
     /// Runs one backup round of the agent.
