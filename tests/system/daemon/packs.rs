@@ -79,6 +79,8 @@ async fn commands_give_the_same_from_packs() {
         );
         assert_eq!(printed(site, "get after").await, "the snapshot");
     }
+    let _damaged = Damage::Lost.to(&files(&site.path("vault"), "/pack/").pop_first().unwrap().0);
+    active(site).await.logged("The revision log has lost older revisions").await;
 }
 
 #[tokio::test]

@@ -62,8 +62,8 @@ impl Log {
         Ok(())
     }
 
-    /// Finds the packs that are missing or have the wrong length, and what is left of the objects of
-    /// all lost packs.
+    /// Finds the packs that are missing or have the wrong length, and what is left of the objects
+    /// of all lost packs.
     #[crate::boxed]
     pub(crate) async fn list_packs(&self) -> Result<(), StoreError> {
         if self.packs().iter().next().is_none() {
