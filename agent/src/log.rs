@@ -77,6 +77,8 @@ struct Log<'a> {
     renewals: RefCell<election::Renewals>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
+    /// Whether the vault packs its log, as far as this writer knows.
+    is_packed: Cell<bool>,
 }
 
 /// The vault, and the key file with which it was opened.
@@ -103,6 +105,7 @@ pub(crate) async fn run(
         access: vault.access().clone(),
         renewals: RefCell::default(),
         silent_epoch: Cell::default(),
+        is_packed: Cell::new(vault.head().packs_log),
         spool: Arc::new(spool),
     };
     tokio::select! {

@@ -9,6 +9,7 @@ use holdfast_peers::{any_etcd, program};
 use holdfast_restore::check::{SnapshotCheck, check_snapshot, faults_line};
 use holdfast_restore::drill::{DrillReport, DrillRequest, Level, Recorded, drill};
 use holdfast_restore::fetch::candidate;
+use holdfast_restore::readiness::Findings;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::proto::{self, ObjectKind, SeedKind};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
@@ -244,4 +245,36 @@ async fn wrong_data_and_broken_servers_fail_at_l3_l5_and_l6() {
     let report = fixture.drill(&mut vault, number, &broken).await;
     assert_eq!(level(&report), Some(Level::L6), "{report}");
     assert!(report.failure.unwrap().reason.contains("out of luck"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_reads_older_reports_only_if_they_may_change_its_verdict() {
+    let mut fixture = Fixture::new().await;
+    let (vault, snapshot) = (&mut fixture.vault, fixture.number);
+    let add = async |vault: &mut Vault, passed, check: &str, has_seen_all: bool| {
+        let report = proto::Report {
+            snapshot,
+            passed,
+            checks: vec![check.to_owned()],
+            finished_ms: vault.head().number.cast_signed(),
+            standing_through: if has_seen_all { vault.head().number } else { 1 },
+            ..proto::Report::default()
+        };
+        vault.report(&report).await.unwrap();
+    };
+    let gather = async |vault: &Vault| {
+        let findings = Findings::gather(vault, &[], vault.access().clock().now_ms()).await;
+        (findings.observations.len(), findings.failed.is_some())
+    };
+    for _ in 0..5 {
+        add(vault, true, "Drill", true).await;
+    }
+    // A passed report has three observations.
+    assert_eq!(gather(vault).await, (2 * 3, false));
+    // Two drills that ran at the same time as a failed one do not repeat its failure.
+    add(vault, false, "ApiServer", true).await;
+    for _ in 0..2 {
+        add(vault, true, "Drill", false).await;
+        assert!(gather(vault).await.1);
+    }
 }

@@ -330,7 +330,10 @@ impl VaultPlace {
             store = store.as_of(time.as_millisecond()).await?;
             errln!("Reading {} as it was at {time}.", store.address());
         }
-        let (opened, reliefs) = tokio::join!(Vault::open(store.clone(), options), reliefs(&store));
+        let (opened, reliefs) = tokio::join!(
+            Vault::open(store.clone().keeping_small_objects(), options),
+            reliefs(&store)
+        );
         let vault = match opened {
             Ok(vault) => vault,
             Err(error) => return Err(self.explain(&store, error).await),

@@ -9,12 +9,14 @@ use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
 use holdfast_vault::format::hex;
+use holdfast_vault::log::Writes;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::num::NonZeroU64;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 /// The most changes of a prefix that are listed from one snapshot; about 100 MiB of memory.
 const MAX_SNAPSHOT_CHANGES: usize = 250_000;
@@ -40,7 +42,12 @@ pub(crate) struct KeyLogArguments {
 impl KeyLogArguments {
     fn keys(&self) -> Keys {
         let own = self.key.as_encoded_bytes().to_vec();
-        if self.prefix { Keys::Prefix(own) } else { Keys::Exact(own) }
+        if !self.prefix {
+            return Keys::Exact(own);
+        }
+        let writes =
+            move |key: &[u8]| if key.starts_with(&own) { Writes::All } else { Writes::None };
+        Keys::Chosen(Arc::new(writes))
     }
 }
 

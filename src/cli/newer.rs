@@ -109,5 +109,5 @@ impl Elsewhere {
 }
 
 async fn newest_state(vault: &Vault) -> Result<Restorable, SnapshotError> {
-    Restorable::newest_only(vault.chain(), Log::list_ends(vault.chain()), &[]).await
+    Restorable::newest_only(vault.chain(), Log::list_ends_for_newest(vault.chain()), &[]).await
 }

@@ -4,6 +4,7 @@
 //! one whenever it is asked, so that a day's log takes minutes. It records no leases.
 
 use crate::contents;
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::watch_request::RequestUnion;
@@ -11,7 +12,7 @@ use holdfast_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse
 use holdfast_api::mvccpb::{Event, KeyValue};
 use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::keys::{Providers, Sealing, parse_encryption_config};
-use holdfast_vault::log::{LogWriter, NewEpoch, record_digest};
+use holdfast_vault::log::{Bundler, LogWriter, NewEpoch, record_digest};
 use holdfast_vault::proto::LogObject;
 use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
 use prost::Message;
@@ -22,10 +23,12 @@ use std::time::Duration;
 /// The agent's default.
 const ZSTD_LEVEL: i32 = 3;
 
-/// The writer of a log in a folder. Every method panics if etcd or the vault fails.
+/// The writer of a log. Every method panics if etcd or the vault fails.
 pub struct Recorder {
-    folder: PathBuf,
-    vault: Vault,
+    /// Its vault.
+    pub vault: Vault,
+    /// If set, it stores bundles too, as an agent does in a bucket.
+    pub bundler: Option<Bundler>,
     epoch: NewEpoch,
     writer: LogWriter,
     client: Client,
@@ -35,20 +38,27 @@ pub struct Recorder {
     next: LogObject,
 }
 
-/// Opens the vault in `folder`, or panics.
-pub async fn open(folder: &Path, keys: &Path) -> Vault {
+/// The keys in this file, or a panic.
+pub fn providers(keys: &Path) -> Providers {
     let keys = std::fs::read_to_string(keys).expect("the key file");
     let keys = parse_encryption_config(&keys).expect("an EncryptionConfiguration");
-    let providers =
-        Providers::from_config(&keys, Sealing::Required, &mut |_| panic!("a KMS plugin"));
+    Providers::from_config(&keys, Sealing::Required, &mut |_| panic!("a KMS plugin"))
+}
+
+/// Opens the vault in `folder`, or panics.
+pub async fn open(folder: &Path, keys: &Path) -> Vault {
     let store = Store::open(&folder.to_string_lossy(), StoreOptions::default());
-    Vault::open(store.expect("a store"), VaultOptions::new(providers)).await.expect("a vault")
+    Vault::open(store.expect("a store"), VaultOptions::new(providers(keys))).await.expect("a vault")
 }
 
 impl Recorder {
     /// Begins an epoch after the newest snapshot of the vault in `folder`.
     pub async fn begin(folder: &Path, keys: &Path, client: Client, window: Duration) -> Recorder {
-        let mut vault = open(folder, keys).await;
+        Recorder::of(open(folder, keys).await, client, window).await
+    }
+
+    /// The same for an open vault.
+    pub async fn of(mut vault: Vault, client: Client, window: Duration) -> Recorder {
         let base = vault.snapshots().pop().expect("a snapshot");
         let epoch = NewEpoch {
             lineage_id: base.lineage_id,
@@ -72,8 +82,8 @@ impl Recorder {
             compact_revision: base.compact_revision,
             ..LogObject::default()
         };
-        let (folder, events) = (folder.to_owned(), VecDeque::new());
-        Recorder { folder, vault, epoch, writer, client, responses, events, next }
+        let (bundler, events) = (None, VecDeque::new());
+        Recorder { vault, bundler, epoch, writer, client, responses, events, next }
     }
 
     /// The epoch that it writes.
@@ -99,7 +109,8 @@ impl Recorder {
         (self.next.late_through, self.next.late_since_ms) = (through, since_ms);
     }
 
-    /// Stores the revisions up to `through` as one object, received now. Returns its file.
+    /// Stores the revisions up to `through` as one object, received now. Returns its file, or
+    /// without a folder its name.
     pub async fn record(&mut self, through: i64) -> PathBuf {
         self.record_at(through, jiff::Timestamp::now().as_millisecond()).await
     }
@@ -124,11 +135,12 @@ impl Recorder {
         object.last_record_digest = digest.clone();
         (self.next.after_revision, self.next.after_record_digest) = (through, digest);
         let sealed = self.writer.seal(object, &records, ZSTD_LEVEL).expect("a sealed object");
-        let name = self.vault.access().names().log(sealed.position.epoch, sealed.position.number);
-        let file = self.folder.join(name);
-        std::fs::create_dir_all(file.parent().expect("its epoch")).expect("the epoch's folder");
-        std::fs::write(&file, sealed.bytes).expect("the object's file");
-        file
+        let (names, place) =
+            (self.vault.access().names(), (sealed.position.epoch, sealed.position.number));
+        if let Some(bundle) = self.bundler.as_mut().and_then(|own| own.add(place, &sealed.bytes)) {
+            write(self.vault.store(), &names.bundle(place), bundle).await;
+        }
+        write(self.vault.store(), &names.log(place.0, place.1), sealed.bytes).await
     }
 
     /// A watch without fragments gives each revision in one response.
@@ -143,4 +155,15 @@ impl Recorder {
         let count = self.events.iter().take_while(is_own).count();
         self.events.drain(..count).collect()
     }
+}
+
+/// Writes a file without the store's fsync.
+async fn write(store: &Store, name: &str, bytes: Bytes) -> PathBuf {
+    let Some(file) = store.local_file(name) else {
+        store.put(name, bytes).await.expect("the store");
+        return name.into();
+    };
+    std::fs::create_dir_all(file.parent().expect("its folder")).expect("the object's folder");
+    std::fs::write(&file, bytes).expect("the object's file");
+    file
 }

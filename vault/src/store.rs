@@ -33,6 +33,7 @@ mod past;
 mod rate_limit;
 mod retry_policy;
 mod s3;
+mod small_objects;
 mod temporary;
 mod unfinished;
 mod upload;
@@ -46,6 +47,7 @@ pub use error::StoreError;
 pub(crate) use error::is_bad_medium;
 pub use lock::{Lock, LockMode};
 pub(crate) use originals::{Usage, distinct};
+pub(crate) use small_objects::Fetch;
 pub use temporary::TEMPORARY_RESERVE_BYTES;
 pub(crate) use unfinished::ABANDONED_MS;
 pub use unfinished::UnfinishedUpload;
@@ -126,6 +128,7 @@ pub struct Store {
     /// `None`: it is no bucket.
     service: Option<Service>,
     past: Option<Arc<past::Past>>,
+    small_objects: Option<small_objects::SmallObjects>,
     prefix: Path,
     directory: Option<PathBuf>,
     is_temporary: bool,
@@ -219,6 +222,7 @@ impl Store {
             connector: Arc::new(connector),
             service: None,
             past: None,
+            small_objects: None,
             prefix: Path::default(),
             directory: None,
             is_temporary: false,
@@ -313,6 +317,9 @@ impl Store {
     /// Reads the whole of `name`. Fails if it is longer than `max_bytes`.
     #[crate::boxed]
     pub async fn get(&self, name: &str, max_bytes: u64) -> Result<Bytes, StoreError> {
+        if let Some(kept) = self.kept(name).filter(|kept| kept.len() as u64 <= max_bytes) {
+            return Ok(kept);
+        }
         self.retry_call(name, || async {
             let answer = self.begin_reading(name, None).await?;
             let size = answer.meta.size;
@@ -335,6 +342,12 @@ impl Store {
     /// Reads the bytes `range` of `name`. Fails if they are not all there.
     #[crate::boxed]
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        if let (Some(kept), Ok(start), Ok(end)) =
+            (self.kept(name), usize::try_from(range.start), usize::try_from(range.end))
+            && let Some(part) = kept.get(start..end)
+        {
+            return Ok(kept.slice_ref(part));
+        }
         let wanted = range.end.saturating_sub(range.start);
         self.retry_call(name, || async {
             let answer = self.begin_reading(name, Some(range.clone())).await?.bytes().await;
@@ -446,6 +459,21 @@ impl Store {
             Ok(found)
         })
         .await
+    }
+
+    /// The first objects after `start_after`, at most [`PAGE_OBJECTS`], with one request. `None`:
+    /// this kind of store lists in no order, or cannot begin in the middle.
+    #[crate::boxed]
+    pub async fn list_page(
+        &self,
+        prefix: &str,
+        start_after: Option<&str>,
+    ) -> Result<Option<Vec<ObjectInfo>>, StoreError> {
+        if self.page_objects() != PAGE_OBJECTS {
+            return Ok(None);
+        }
+        let bounds = (start_after.unwrap_or_default(), "\u{10ffff}");
+        self.list_between(prefix, bounds, PAGE_OBJECTS).await.map(Some)
     }
 
     /// The first `most` objects whose names are above `start_after` and at most `last`, sorted. A

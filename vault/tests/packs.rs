@@ -8,10 +8,10 @@ use holdfast_vault::chain::ChainError;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::log::{
-    Log, LogTail, NewEpoch, Obstacle, PackOptions, Until, Writes, store_verified,
+    Bundler, Log, LogTail, NewEpoch, Obstacle, PackOptions, Until, Writes, store_verified,
 };
 use holdfast_vault::proto::{LeaseList, LogLease, LogObject, PackRange};
-use holdfast_vault::prune::PruneReport;
+use holdfast_vault::prune::{PruneOptions, PruneReport};
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::stats::{Kind, Stats};
 use holdfast_vault::store::faults::{Clocked, Fault, Faulty};
@@ -507,4 +507,128 @@ async fn a_long_window_keeps_every_revision_with_daily_snapshots_and_old_packs_e
     assert!(snapshots <= 12 + 2 * 4 + 1, "{snapshots} snapshots");
     assert!(packs <= 2 * 4 * (12 + 1 + 3 + 1) && scene.log_objects().await <= 14, "{packs} packs");
     assert_eq!(scene.vault.check(&check_all()).await.unwrap().findings, []);
+}
+
+#[tokio::test]
+async fn a_pack_that_was_found_damaged_replaces_no_snapshot() {
+    for is_damaged in [false, true] {
+        let mut scene = Scene::new().await;
+        let mut writer = begin(&mut scene.vault, 5).await.unwrap();
+        for _ in 0..4 {
+            let Scene { vault, etcd, .. } = &mut scene;
+            etcd.put_keys(2, 40);
+            for _ in 0..2 {
+                append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+            }
+            etcd.compact(etcd.revision);
+            small_snapshot(vault, etcd).await;
+            vault.pack(&packing()).await.unwrap();
+        }
+        scene.prune().await;
+        let pack = scene.vault.chain().packs().iter().nth(1).unwrap().name.clone();
+        if is_damaged {
+            flip(&scene.inner, &pack, 300).await;
+        }
+        scene.clock.forward(3 * DAY_MS);
+        let options = PruneOptions { suspects: vec![pack], ..prune_all_but_newest(Duration::ZERO) };
+        scene.vault.prune(&options).await.unwrap();
+        let kept = Vec::from_iter(scene.vault.snapshots().iter().map(|entry| entry.revision));
+        assert_eq!(kept, if is_damaged { &[5, 9, 13][..] } else { &[5, 13] });
+    }
+}
+
+/// The snapshot's revision and 100 log objects with their bundles.
+async fn bundled() -> Scene {
+    let mut scene = Scene::new().await;
+    let Scene { vault, etcd, inner, .. } = &mut scene;
+    let (mut writer, mut bundler) = (begin(vault, 5).await.unwrap(), Bundler::default());
+    for number in 1..=100 {
+        etcd.put_keys(1, 40);
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        let (names, epoch) = (vault.access().names(), writer.last().epoch);
+        if let Some(bundle) =
+            bundler.add((epoch, number), &get(inner, &names.log(epoch, number)).await)
+        {
+            put(inner, &names.bundle((epoch, number)), bundle).await;
+        }
+    }
+    scene
+}
+
+/// What a restore takes from the log, and its requests.
+async fn restored(scene: &Scene) -> (Vec<Plain>, u64) {
+    let counter = Arc::new(Faulty::new(scene.inner.clone()));
+    let vault = scene.open(&(counter.clone() as Inner)).await;
+    let (before, log) = (counter.calls(), Log::list_ends_for_newest(vault.chain()).await.unwrap());
+    let base = vault.snapshots().pop().unwrap();
+    let tail = LogTail::find(&log.caching(), vault.chain(), &base, Until::End).await.unwrap();
+    let (mut cursor, mut found) = (tail.cursor(), Vec::new());
+    while let Some((_, records)) = cursor.next_records(tail.through).await.unwrap() {
+        found.extend(records.iter().map(|record| plain(&record.as_record())));
+    }
+    (found, counter.calls() - before)
+}
+
+#[tokio::test]
+async fn bundles_spare_requests_and_no_damage_to_them_changes_a_restore() {
+    let scene = bundled().await;
+    let (all, bundles) = (between(&scene.etcd, 5, i64::MAX), names(&scene.inner, "/bundle/").await);
+    let (found, requests) = restored(&scene).await;
+    assert!(found == all && requests < 25, "{requests}");
+    let bytes = get(&scene.inner, &bundles[1]).await;
+    for offset in (0..bytes.len()).step_by(997) {
+        flip(&scene.inner, &bundles[1], offset).await;
+        assert_eq!(restored(&scene).await.0, all, "{offset}");
+        put(&scene.inner, &bundles[1], bytes[..offset].to_vec()).await;
+        assert_eq!(restored(&scene).await.0, all, "{offset}");
+        put(&scene.inner, &bundles[1], bytes.clone()).await;
+    }
+    put(&scene.inner, &bundles[0], bytes).await;
+    delete(&scene.inner, &bundles[2]).await;
+    let (found, requests) = restored(&scene).await;
+    assert!(found == all && requests > 64, "{requests}");
+}
+
+#[tokio::test]
+async fn a_bundle_hides_no_loss_from_a_check_and_goes_when_it_is_packed() {
+    let (mut scene, replica) = (bundled().await, memory());
+    let object = names(&scene.inner, "/log/").await.remove(40);
+    flip(&scene.inner, &object, 300).await;
+    let findings = scene.vault.check(&check_all()).await.unwrap().findings;
+    assert_eq!(Vec::from_iter(findings.iter().map(|one| &one.object)), [&object]);
+    flip(&scene.inner, &object, 300).await;
+    scene.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap();
+    assert_eq!(names(&replica, "/bundle/").await, [""; 0]);
+
+    scene.prune().await;
+    assert_eq!(names(&scene.inner, "/bundle/").await.len(), 3);
+    let mut earlier = scene.etcd.clone();
+    earlier.revision = 75;
+    earlier.records.truncate(75);
+    small_snapshot(&mut scene.vault, &earlier).await;
+    assert_eq!(scene.vault.pack(&packing()).await.unwrap().objects, 70);
+    scene.prune().await;
+    assert_eq!(names(&scene.inner, "/bundle/").await.len(), 1);
+    scene.assert_sound(&scene.inner, "packed from bundles").await;
+}
+
+#[tokio::test]
+async fn the_requests_of_a_restore_do_not_grow_with_the_packed_epochs() {
+    let (mut scene, mut requests) = (Scene::new().await, Vec::new());
+    for _ in 0..12 {
+        let Scene { vault, etcd, .. } = &mut scene;
+        let mut writer = begin(vault, etcd.revision).await.unwrap();
+        etcd.put_keys(2, 40);
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        etcd.compact(etcd.revision);
+        small_snapshot(vault, etcd).await;
+        etcd.put_keys(1, 40);
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        vault.pack(&packing()).await.unwrap();
+        scene.prune().await;
+        let (found, count) = restored(&scene).await;
+        assert_eq!(found, between(&scene.etcd, scene.etcd.revision - 1, i64::MAX));
+        requests.push(count);
+    }
+    assert!(requests[11] <= requests[2], "{requests:?}");
 }

@@ -183,3 +183,38 @@ async fn a_known_chain_is_not_taken_for_sound_after_a_commit_was_damaged() {
     delete(&inner, &names(&inner, "/commit/").await.pop().unwrap()).await;
     assert!(chain.poll().await.is_err() || chain.head().number < vault.head().number);
 }
+
+#[tokio::test]
+async fn a_command_asks_once_for_a_small_object_and_keeps_none_that_is_damaged() {
+    let inner = memory();
+    let (counter, (_, etcd)) = (Arc::new(Faulty::new(inner.clone())), started(&inner, 0).await);
+    let open = async || {
+        Vault::open(over(counter.clone()).keeping_small_objects(), options(2)).await.unwrap()
+    };
+    let (mut vault, segment) = (open().await, names(&inner, "/seg/").await.remove(0));
+    let number = vault.snapshots()[0].number;
+    let read = async |vault: &mut Vault| {
+        assert_eq!(read_inline(vault, number).await.unwrap().0, etcd.plain());
+    };
+    // The body, the segment and the wrap of their data seed.
+    assert_eq!(requests(&counter, read(&mut vault)).await, 3);
+    assert_eq!(requests(&counter, read(&mut vault)).await, 0);
+
+    let (mut vault, sound) = (open().await, get(&inner, &segment).await);
+    put(&inner, &segment, vec![0; sound.len()]).await;
+    assert!(read_inline(&mut vault, number).await.is_err());
+    put(&inner, &segment, sound).await;
+    read(&mut vault).await;
+}
+
+#[tokio::test]
+async fn a_page_has_the_first_names_after_a_given_one() {
+    let inner = memory();
+    for number in 0..1_500 {
+        put(&inner, &format!("folder/{number:04}"), "").await;
+    }
+    for (after, first, count) in [(None, "0000", 1_000), (Some("folder/0999"), "1000", 500)] {
+        let page = over(inner.clone()).list_page("folder", after).await.unwrap().unwrap();
+        assert_eq!((&page[0].name["folder/".len()..], page.len()), (first, count));
+    }
+}

@@ -203,6 +203,7 @@ impl Log<'_> {
             outage.ended();
             let head = open.vault.head();
             self.link.saw_commit(head.number);
+            self.is_packed.set(head.packs_log);
             let is_listed = head.log_epochs().iter().any(|epoch| epoch.epoch == own.epoch);
             let is_current =
                 head.lineage.as_ref().is_some_and(|now| now.lineage_id == own.lineage_id);

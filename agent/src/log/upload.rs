@@ -1,21 +1,23 @@
 //! Moves the spool into the vault's own store, in order, whichever agent is active by now.
 
-use super::{Incident, Log};
-
+use super::{Incident, Log, Place};
 use crate::report::metrics::gauge;
 use holdfast_vault::StoreError;
-use holdfast_vault::log::store_verified;
+use holdfast_vault::log::{Bundler, store_verified};
 use std::time::Duration;
 
 /// The time limit of the first attempt. It doubles, so that a slow line gets through too.
 const FIRST_LIMIT: Duration = Duration::from_secs(10);
+
+/// The next log object waits no longer than this for the upload of a bundle.
+const BUNDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Log<'_> {
     /// Never ends.
     pub(super) async fn upload(&self) {
         let (store, metrics) = (self.access.store(), &self.context.metrics.log);
         let mut outage = self.context.outage("the revision log waits in the spool");
-        let mut limit = FIRST_LIMIT;
+        let (mut limit, mut bundler) = (FIRST_LIMIT, Bundler::default());
         loop {
             metrics.spool_bytes.set(gauge(self.spool.bytes()));
             let (place, waiting) = self.spool.oldest().await;
@@ -51,6 +53,7 @@ impl Log<'_> {
                         self.spool.keep(place, &bytes);
                     }
                     self.spool.remove(place);
+                    self.bundle(&mut bundler, place, &bytes).await;
                 }
                 Ok(Err(StoreError::AlreadyExists { .. })) => {
                     give_up("the store has another object of this name");
@@ -60,6 +63,21 @@ impl Log<'_> {
                     limit = (limit * 2).min(FIRST_LIMIT * 32);
                     outage.failed("the store did not answer in time").await;
                 }
+            }
+        }
+    }
+
+    /// Stores the bundle that ends with an object. Without it, readers only need more requests.
+    async fn bundle(&self, bundler: &mut Bundler, place: Place, object: &[u8]) {
+        let store = self.access.store();
+        if self.is_packed.get()
+            && store.local_file("").is_none()
+            && let Some(bundle) = bundler.add(place, object)
+        {
+            let name = self.access.names().bundle(place);
+            let stored = tokio::time::timeout(BUNDLE_TIMEOUT, store.put_new(&name, bundle)).await;
+            if !matches!(stored, Ok(Ok(()))) {
+                tracing::debug!(name, ?stored, "Cannot store a bundle of log objects.");
             }
         }
     }

@@ -206,7 +206,9 @@ impl Replica<'_> {
         let mut report = vault.copy_since(&store, CopyMode::Mirror, &suspects, last.mark).await?;
         if !report.unsound_packs.is_empty() {
             tracing::warn!(packs = ?report.unsound_packs, "Copying damaged packs to the replica again.");
-            vault.copy_since(&store, CopyMode::Mirror, &report.unsound_packs, report.mark).await?;
+            let (packs, mark) = (&report.unsound_packs, report.mark);
+            let healed = vault.copy_since(&store, CopyMode::Mirror, packs, mark).await?;
+            report.unavailable.extend(healed.unavailable.into_iter().chain(healed.unsound_packs));
         }
         if let Some(error) = &report.denied {
             tracing::warn!(%error, "Pruned objects stay in the replica until a `vault copy` may delete them.");

@@ -184,7 +184,7 @@ impl<'a> Points<'a> {
     /// Like [`Points::find`], if only the newest state will be selected.
     #[holdfast_vault::boxed]
     async fn of_newest(chain: &'a Chain) -> Result<Points<'a>, PointError> {
-        let log = async { Ok(Log::list_ends(chain).await?.caching()) };
+        let log = async { Ok(Log::list_ends_for_newest(chain).await?.caching()) };
         let (found, ()) =
             futures::join!(Restorable::newest_only(chain, log, &[]), open_newest_seeds(chain));
         Ok(Points { chain, restorable: found? })

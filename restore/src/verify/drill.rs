@@ -200,6 +200,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
             let earlier = Reports::default().update(vault.chain()).await;
             let earlier = earlier.map_err(|error| error.to_string())?;
             message.standing = earlier.standing(vault.chain(), report.finished_ms);
+            message.standing_through = vault.head().number;
             vault.chain().check_head().await.map_err(|error| error.to_string())?;
             vault.report(&message).await.map_err(|error| error.to_string())
         };

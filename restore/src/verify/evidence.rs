@@ -1,7 +1,7 @@
 //! The observations that a vault holds: those of each agent, those of the drills, and the problems
 //! that agents of earlier versions have put into the status.
 
-use holdfast_policies::health::{Check, Inventory, Observation, Outcome, Stamp, Subject};
+use holdfast_policies::health::{Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::agents::{self, AgentRecord};
 use holdfast_vault::chain::{Chain, ChainError};
@@ -37,9 +37,28 @@ impl Evidence {
     /// Reads all but the reports that are `known`.
     #[holdfast_vault::boxed]
     pub async fn read(chain: &Chain, known: Reports) -> Result<Evidence, ChainError> {
+        Evidence::with_reports(chain, known.update(chain)).await
+    }
+
+    /// Reads what a verdict depends on. Older reports count only if they may hold or end a failure.
+    #[holdfast_vault::boxed]
+    pub(crate) async fn read_current(chain: &Chain, now_ms: i64) -> Result<Evidence, ChainError> {
+        let mut evidence = Evidence::with_reports(chain, Reports::latest(chain)).await?;
+        let observations = evidence.observations(chain, now_ms);
+        let has_all_passed = observations.iter().all(|seen| seen.outcome == Outcome::Passed);
+        if !has_all_passed || !evidence.reports.cover_all(chain) {
+            evidence.reports = evidence.reports.update(chain).await?;
+        }
+        Ok(evidence)
+    }
+
+    async fn with_reports(
+        chain: &Chain,
+        reports: impl Future<Output = Result<Reports, ChainError>>,
+    ) -> Result<Evidence, ChainError> {
         let access = chain.access();
         let (reports, records, status) =
-            futures::join!(known.update(chain), agents::read(access), status::read(access));
+            futures::join!(reports, agents::read(access), status::read(access));
         match status {
             Err(AccessError::Store(error)) if error.is_temporary() => Err(error.into()),
             status => Ok(Evidence { reports: reports?, records: records?, status: status.ok() }),
@@ -192,8 +211,13 @@ pub fn suspects(chain: &Chain, records: &[AgentRecord]) -> Vec<String> {
     all.filter_map(|seen| damaged_object(chain, &seen)).collect()
 }
 
+/// The names of the objects that a verdict calls damaged.
+pub fn damaged_objects(chain: &Chain, verdict: &Verdict) -> Vec<String> {
+    verdict.damage.iter().filter_map(|found| damaged_object(chain, found)).collect()
+}
+
 /// The name of the object that an observation calls damaged.
-pub(super) fn damaged_object(chain: &Chain, seen: &Observation) -> Option<String> {
+fn damaged_object(chain: &Chain, seen: &Observation) -> Option<String> {
     match &seen.subject {
         Subject::Object(id) if seen.outcome != Outcome::Passed => object_name(chain, id),
         _ => None,

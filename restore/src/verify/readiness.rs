@@ -22,8 +22,8 @@ use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::status::AgentStatus;
 
-use super::drill::{Reports, stored_reports};
-use super::evidence::{Evidence, damaged_object, inventory};
+use super::drill::stored_reports;
+use super::evidence::{Evidence, damaged_objects, inventory};
 use crate::node::control_plane::coverage::Coverage;
 use crate::read::fetch::candidate;
 use crate::support::text;
@@ -259,7 +259,7 @@ impl Findings {
     /// Also gives the names of the objects that were found damaged.
     async fn read_evidence(&mut self, vault: &Vault, now_ms: i64) -> (Evidence, Vec<String>) {
         let chain = vault.chain();
-        let evidence = Evidence::read(chain, Reports::default()).await.unwrap_or_else(|error| {
+        let evidence = Evidence::read_current(chain, now_ms).await.unwrap_or_else(|error| {
             self.gaps.push(format!("cannot read what agents and drills have found: {error}"));
             Evidence::default()
         });
@@ -287,7 +287,7 @@ impl Findings {
         self.failed = reports.iter().find(stands).cloned();
         self.proven = reports.iter().find(|report| report.passed).cloned();
         self.newest_passed_ms = reports.newest_passed().map_or(0, |report| report.finished_ms);
-        (evidence, verdict.damage.iter().filter_map(|found| damaged_object(chain, found)).collect())
+        (evidence, damaged_objects(chain, &verdict))
     }
 
     /// Tries to open every seed that a stored object uses.

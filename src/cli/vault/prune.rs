@@ -10,6 +10,7 @@ use holdfast_agent::vaults::manual_prune::{
 };
 use holdfast_policies::duration;
 use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
+use holdfast_restore::evidence::damaged_objects;
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::prune::{Plan, PruneReport};
@@ -120,7 +121,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         );
     }
     let state = config.as_ref().map(|config| config.state_directory.as_path());
-    options.broken = broken(&mut vault, state, arguments.plan_only).await?;
+    (options.broken, options.suspects) = damage(&mut vault, state, arguments.plan_only).await?;
     let plan = vault.plan_prune(&options).await?;
     print_plan(&vault, &plan);
     for pin in plan.verdicts.iter().filter(|it| !it.is_kept()).filter_map(|it| pins.get(&it.number))
@@ -153,12 +154,12 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
 }
 
 /// Snapshots that drills, checks or this machine's agent found to be broken. They do not count for
-/// a retention rule, so that they do not replace a good snapshot.
-async fn broken(
+/// a retention rule, so that they do not replace a good snapshot. Also gives the damaged objects.
+async fn damage(
     vault: &mut Vault,
     state: Option<&Path>,
     plan_only: bool,
-) -> anyhow::Result<BTreeSet<u64>> {
+) -> anyhow::Result<(BTreeSet<u64>, Vec<String>)> {
     let mut noted = Vec::new();
     if let Some(directory) = state.filter(|directory| directory.is_dir()) {
         noted = match notes::noted(directory) {
@@ -173,7 +174,8 @@ async fn broken(
             noted => noted?,
         };
     }
-    let mut broken = findings::examine(vault, &noted).await?.0.broken;
+    let verdict = findings::examine(vault, &noted).await?.0;
+    let (objects, mut broken) = (damaged_objects(vault.chain(), &verdict), verdict.broken);
     // What `status` finds by itself. The prune reports a store that cannot be read.
     broken
         .extend(Restorable::find(vault.chain()).await.iter().flat_map(|found| found.broken.keys()));
@@ -181,7 +183,7 @@ async fn broken(
         let numbers: Vec<String> = broken.iter().map(u64::to_string).collect();
         outln!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));
     }
-    Ok(broken)
+    Ok((broken, objects))
 }
 
 fn print_plan(vault: &Vault, plan: &Plan) {

@@ -80,7 +80,7 @@ pub(crate) async fn list_outside_log(
 ) -> Result<Vec<ObjectInfo>, StoreError> {
     let mut folders = store.folders(&names.folder()).await?;
     folders.iter_mut().for_each(|folder| *folder = format!("{}/{folder}", names.folder()));
-    folders.retain(|folder| ![names.logs(), names.agents()].contains(folder));
+    folders.retain(|folder| ![names.logs(), names.bundles(), names.agents()].contains(folder));
     folders.retain(|folder| with_packs || *folder != names.objects(ObjectKind::Pack));
     let listings: Vec<_> =
         folders.iter().map(|folder| store.list_all(folder, MAX_LISTED)).collect();

@@ -63,6 +63,22 @@ impl Names {
         (self.log(epoch, number) == name).then_some((epoch, number))
     }
 
+    /// The folder of the bundles of log objects.
+    pub fn bundles(&self) -> String {
+        format!("{}bundle", cluster_prefix(self.cluster))
+    }
+
+    /// The name of the bundle that ends with this log object.
+    pub fn bundle(&self, (epoch, number): (u64, u64)) -> String {
+        format!("{}/{epoch}-{number:020}", self.bundles())
+    }
+
+    /// The last log object of the bundle with this name.
+    pub fn parse_bundle(&self, name: &str) -> Option<(u64, u64)> {
+        let (epoch, number) = name.rsplit('/').next()?.split_once('-')?;
+        Some((epoch.parse().ok()?, number.parse().ok()?)).filter(|last| self.bundle(*last) == name)
+    }
+
     /// The name of an object with a random id.
     ///
     /// # Panics

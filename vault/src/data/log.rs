@@ -11,6 +11,7 @@
 //! enters an epoch only if that has the same last record as the state which it continues.
 
 mod backward;
+mod bundles;
 mod cache;
 mod cursor;
 mod expired;
@@ -28,6 +29,8 @@ mod times;
 mod writer;
 
 pub use backward::{KeyFilter, Writes};
+pub use bundles::Bundler;
+pub(crate) use bundles::unneeded_bundles;
 pub use cursor::LogCursor;
 pub(crate) use expired::OldObjects;
 pub use listing::Run;

@@ -12,14 +12,13 @@ use crate::data::log::{Log, Obstacle, Place, Route};
 use crate::data::snapshot::SnapshotError;
 use crate::format::{ObjectId, SeedId};
 use crate::proto::{CatalogueEntry, LogEpoch, ObjectKind};
-use crate::store::StoreError;
 use crate::store::digest::has_digest;
+use crate::store::{MAX_LISTED, StoreError};
 use bytes::Bytes;
 use futures::future::{OptionFuture, join_all, try_join_all};
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use std::collections::BTreeMap;
 
-const MAX_OBJECTS: usize = 4_000_000;
 /// After this many objects that are really lost, the listing is believed.
 const LOSSES_ASKED: usize = 16;
 /// Up to so many objects of a snapshot are asked for by name; for more, a listing is cheaper.
@@ -270,7 +269,7 @@ impl Restorable {
 }
 
 /// The newest snapshot that is not from the future.
-fn latest(chain: &Chain) -> Option<&CatalogueEntry> {
+pub(crate) fn latest(chain: &Chain) -> Option<&CatalogueEntry> {
     let horizon_ms = chain.access().clock().now_ms().saturating_add(RESTORE_FUTURE_MS);
     chain.catalogue().entries().rfind(|entry| entry.moment_ms() <= horizon_ms)
 }
@@ -286,7 +285,11 @@ async fn has_objects(chain: &Chain, number: u64) -> Result<bool, ChainError> {
     let objects = chain.state().objects().iter().filter(|(_, one)| is_of_snapshot(one, number));
     let ask = |(id, one): (&ObjectId, &StoredObject)| {
         let (name, size_bytes) = (names.object(one.object.kind(), *id), one.object.size_bytes);
-        async move { store.head(&name).await.is_ok_and(|found| found.size_bytes == size_bytes) }
+        let sha256 = one.object.sha256.clone();
+        async move {
+            store.keep(&name, size_bytes, &sha256).await
+                || store.head(&name).await.is_ok_and(|found| found.size_bytes == size_bytes)
+        }
     };
     let asked: Vec<_> = objects.map(ask).collect();
     Ok(match asked.len() <= OBJECTS_ASKED {
@@ -393,7 +396,7 @@ pub(crate) async fn broken_snapshots(chain: &Chain) -> Result<BTreeMap<u64, Stri
     let folders: Vec<String> =
         KINDS.into_iter().filter(has).map(|kind| names.objects(kind)).collect();
     let listings: Vec<_> =
-        folders.iter().map(|folder| store.list_all(folder, MAX_OBJECTS)).collect();
+        folders.iter().map(|folder| store.list_all(folder, MAX_LISTED)).collect();
     let listed = try_join_all(listings).await?.into_iter().flatten();
     let sizes: BTreeMap<String, u64> = listed.map(|item| (item.name, item.size_bytes)).collect();
     let (numbers, mut broken, mut losses) = (chain.catalogue().numbers(), BTreeMap::new(), 0);

@@ -183,7 +183,9 @@ pub(crate) async fn read_body(
         detail: format!("the catalogue and the chain name different bodies for snapshot {number}"),
     })?;
     access.ensure_index_seed(&reference).await?;
-    let bytes = access.store().get(&body_name(access, entry)?, reference.size_bytes).await?;
+    let name = body_name(access, entry)?;
+    access.store().keep(&name, reference.size_bytes, &reference.sha256).await;
+    let bytes = access.store().get(&name, reference.size_bytes).await?;
     let expected = access.expected(ObjectKind::Body, Some(&reference));
     let opened = open_body(&bytes, &expected, &access.keyring())?;
     let body = &opened.body;

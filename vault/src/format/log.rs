@@ -88,8 +88,10 @@ pub struct OpenedLog {
     pub message: LogObject,
     /// Its position, with the digest that its successor names.
     pub position: LogPosition,
-    /// The object itself with its bytes; `None`: a pack has given the message.
-    pub(super) original: Option<(OpenedObject, Bytes)>,
+    /// The object that contains it. Of a pack, it has neither the frames nor the payload.
+    pub object: OpenedObject,
+    /// Its bytes; `None`: a pack has given the message.
+    pub(super) original: Option<Bytes>,
     pub(super) size_bytes: u64,
 }
 
@@ -118,7 +120,8 @@ pub fn open_log(
         message,
         position,
         size_bytes: bytes.len() as u64,
-        original: Some((object, bytes)),
+        object,
+        original: Some(bytes),
     })
 }
 
@@ -151,7 +154,7 @@ impl OpenedLog {
     /// Its bytes as stored; none if it comes from a pack.
     pub fn bytes(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
-        self.original.as_ref().map_or(&NONE, |(_, bytes)| bytes)
+        self.original.as_ref().unwrap_or(&NONE)
     }
 
     /// Its length as stored, or its share of a pack.
@@ -161,13 +164,13 @@ impl OpenedLog {
 
     /// The seed of its own records, if it has any.
     pub fn data_seed(&self) -> Option<SeedId> {
-        self.original.as_ref()?.0.header.data_seed
+        self.object.header.data_seed.filter(|_| self.original.is_some())
     }
 
-    pub(super) fn original(&self) -> Result<&(OpenedObject, Bytes), FormatError> {
+    pub(super) fn original(&self) -> Result<(&OpenedObject, &Bytes), FormatError> {
         let object = ObjectName { kind: ObjectKind::Log, id: None };
         let reason = "its content must be read from its pack".into();
-        self.original.as_ref().ok_or(FormatError::Refused { object, reason })
+        Ok((&self.object, self.original.as_ref().ok_or(FormatError::Refused { object, reason })?))
     }
 
     /// Each revision with the time at which the writer received it.

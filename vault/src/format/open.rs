@@ -125,6 +125,19 @@ impl OpenedObject {
         &self.plain[self.payload.clone()]
     }
 
+    /// A copy without frames and payload.
+    pub(super) fn envelope(&self) -> OpenedObject {
+        let (header, index) = (self.header.clone(), self.index.clone());
+        OpenedObject {
+            header,
+            index,
+            frames: Vec::new(),
+            plain: Vec::new(),
+            payload: 0..0,
+            ..*self
+        }
+    }
+
     /// The key of record digests in this object.
     pub fn digest_key(&self) -> DigestKey {
         self.index.digest_key()

@@ -107,7 +107,13 @@ impl OpenedPack {
             message.previous = Some(position_of(&self.messages[before]));
         }
         let size_bytes = self.size_bytes / self.messages.len() as u64;
-        Some(OpenedLog { message, position, original: None, size_bytes })
+        Some(OpenedLog {
+            message,
+            position,
+            object: self.object.envelope(),
+            original: None,
+            size_bytes,
+        })
     }
 
     /// The number of the log object that has a revision.

@@ -53,6 +53,8 @@ pub struct PruneOptions {
     pub orphans: bool,
     /// Snapshots that a check found to be broken. They don't count as kept by a retention rule.
     pub broken: BTreeSet<u64>,
+    /// The names of objects that a check found damaged. Such a pack replaces no snapshot.
+    pub suspects: Vec<String>,
     /// Snapshots that the log's window does not need, since packs lead to them. A prune finds them
     /// by itself.
     pub replaced: BTreeSet<u64>,
@@ -72,6 +74,7 @@ impl PruneOptions {
             grace,
             orphans: false,
             broken: BTreeSet::new(),
+            suspects: Vec::new(),
             replaced: BTreeSet::new(),
             log_window_ms: None,
             precautions: Precautions::default(),

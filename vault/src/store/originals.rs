@@ -36,7 +36,7 @@ impl Usage {
         match name.strip_prefix("c/").and_then(|rest| rest.split('/').nth(1)) {
             _ if name == ROOT_NAME => Usage::Root,
             Some("commit") => Usage::Commit,
-            Some("log") => Usage::Log,
+            Some("log" | "bundle") => Usage::Log,
             Some("keys" | "keys2") => Usage::Wrap,
             None | Some("hint" | "status" | "statuses" | "agents" | "replica" | "probe") => {
                 Usage::Changing

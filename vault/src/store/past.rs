@@ -153,13 +153,16 @@ impl Store {
 
     /// The same from a listing of [`Store::originals`].
     pub(crate) fn with_versions_at(&self, versions: &[ObjectVersion], time_ms: i64) -> Store {
-        Store { past: Some(Arc::new(Past::at(versions, time_ms))), ..self.clone() }
+        self.showing(Past::at(versions, time_ms))
     }
 
     /// This bucket with nothing but one version.
     pub(super) fn with_only(&self, version: &ObjectVersion) -> Store {
-        let past = Past::of([version].into_iter(), version.modified_ms);
-        Store { past: Some(Arc::new(past)), ..self.clone() }
+        self.showing(Past::of([version].into_iter(), version.modified_ms))
+    }
+
+    fn showing(&self, past: Past) -> Store {
+        Store { past: Some(Arc::new(past)), small_objects: None, ..self.clone() }
     }
 
     /// The earlier moment that it shows, if any.

@@ -59,10 +59,10 @@ pub(super) struct Listed {
     pub(super) has_more: bool,
 }
 
-/// The folder of the revision log that has this name.
+/// The folder of the revision log, or of its bundles, that has this name.
 pub(super) fn log_folder(name: &str) -> Option<&str> {
-    let end = name.find("/log").filter(|_| Usage::of(name) == Usage::Log)?;
-    Some(&name[..end + "/log".len()])
+    let end = name.match_indices('/').nth(2).map_or(name.len(), |(at, _)| at);
+    (Usage::of(name) == Usage::Log).then(|| &name[..end])
 }
 
 impl Store {

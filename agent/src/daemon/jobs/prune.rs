@@ -12,6 +12,7 @@ use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::stores::findings;
 use holdfast_policies::prune::Grace;
+use holdfast_restore::evidence::damaged_objects;
 use holdfast_vault::Vault;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::prune::{PruneOptions, PruneReport};
@@ -33,6 +34,7 @@ impl Worker {
             let Some(mut options) = prune_options(&context, vault, now_ms) else { return Ok(None) };
             let verdict = findings::examine(&context, vault, 0).await?;
             options.broken.clone_from(&verdict.broken);
+            options.suspects = damaged_objects(vault.chain(), &verdict);
             let report = vault.prune(&options).await?;
             if report.stopped.is_none() {
                 findings::sweep(&context, vault.chain(), &verdict).await;
@@ -46,12 +48,12 @@ impl Worker {
             Ok(Some((report, orphans))) => match report.stopped.clone() {
                 None => {
                     self.pruned(&report, orphans.then_some(now_ms));
-                    return JobResult {
-                        job: Job::Prune,
-                        ending: Ending::Done,
-                        report: None,
-                        error: None,
+                    let Some(reason) = report.unsound_packs.first() else {
+                        metrics.done("prune");
+                        let (job, ending) = (Job::Prune, Ending::Done);
+                        return JobResult { job, ending, report: None, error: None };
                     };
+                    ("chain", format!("the log objects of a damaged pack stay: {reason}"))
                 }
                 Some(reason) => ("clocks", format!("nothing was deleted: {reason}")),
             },
@@ -71,10 +73,6 @@ impl Worker {
                  minutes."
             );
         }
-        for reason in &report.unsound_packs {
-            tracing::error!(reason, "A pack is unsound, so its log objects stay.");
-        }
-        metrics.done("prune");
         metrics.forgotten.inc_by(report.forgotten.len() as u64);
         metrics.swept.inc_by(report.swept as u64);
         if let Some(vault) = &self.vault {

@@ -27,7 +27,7 @@ use crate::read::fetch::blocking;
 pub enum Keys {
     /// All changes of this key.
     Exact(Vec<u8>),
-    /// All changes of the keys with this prefix.
+    /// Those of the keys with this prefix. Snapshots give only deletions and terminating objects.
     Prefix(Vec<u8>),
     /// The writes that a filter chooses.
     Chosen(KeyFilter),
@@ -361,7 +361,8 @@ impl<'a> KeyHistory<'a> {
                 {
                     let change =
                         keys.change(&record, &lineage, served_ms).filter(|_| record.main > after);
-                    found.extend(change);
+                    let is_prefix = matches!(keys.keys, Keys::Prefix(_));
+                    found.extend(change.filter(|change| !is_prefix || change.is_of_deletion()));
                     // One more than the limit shows that it was exceeded.
                     if found.len().saturating_sub(1) > keys.limit {
                         found.pop_front();

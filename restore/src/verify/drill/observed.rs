@@ -7,10 +7,13 @@ use holdfast_policies::health::{Check, Observation, Stamp, Subject, standing};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::format::ObjectId;
-use holdfast_vault::proto::{self, ObjectKind, Report};
+use holdfast_vault::proto::{self, ObjectKind, ObjectRef, Report};
 
 use super::report::API_SERVER_STEP;
 use super::{DrillReport, DrillRequest, Level};
+
+/// A scheduled drill restores the newest state and an older one.
+const PER_DRILL: usize = 2;
 
 const UNSEARCHED: &str =
     "it is not known which objects a drill has found damaged; run `holdfast drill`";
@@ -24,19 +27,29 @@ pub struct Reports(BTreeMap<(u64, ObjectId), Option<Report>>);
 
 impl Reports {
     /// Reads those that it does not have yet.
+    pub async fn update(self, chain: &Chain) -> Result<Reports, ChainError> {
+        self.with_newest(chain, usize::MAX).await
+    }
+
+    /// Reads those of the last scheduled drill.
+    pub(crate) async fn latest(chain: &Chain) -> Result<Reports, ChainError> {
+        Reports::default().with_newest(chain, PER_DRILL).await
+    }
+
+    /// Whether they show a passed drill of the newest state, and repeat the failures of all others.
+    pub(crate) fn cover_all(&self, chain: &Chain) -> bool {
+        let covered = self.iter().map(|report| report.standing_through).max().unwrap_or(0);
+        self.newest_passed().is_some()
+            && stored(chain).keys().all(|key| key.0 <= covered || self.0.contains_key(key))
+    }
+
     #[holdfast_vault::boxed]
-    pub async fn update(mut self, chain: &Chain) -> Result<Reports, ChainError> {
-        let stored =
-            chain.state().live().filter(|(_, one)| one.object.kind() == ObjectKind::Report);
+    async fn with_newest(mut self, chain: &Chain, count: usize) -> Result<Reports, ChainError> {
         let (mut all, mut reads) = (BTreeMap::new(), Vec::new());
-        for (id, one) in stored {
-            let key = (one.added, *id);
+        for (key, object) in stored(chain).into_iter().rev().take(count) {
             match self.0.remove(&key).flatten() {
                 Some(known) => drop(all.insert(key, Some(known))),
-                None => {
-                    reads
-                        .push(async move { (key, chain.access().read_message(&one.object).await) });
-                }
+                None => reads.push(async move { (key, chain.access().read_message(object).await) }),
             }
         }
         let mut reads = futures::stream::iter(reads).buffer_unordered(32);
@@ -94,6 +107,11 @@ impl Reports {
             .map(|found| proto::Observation::of(found, 0))
             .collect()
     }
+}
+
+fn stored(chain: &Chain) -> BTreeMap<(u64, ObjectId), &ObjectRef> {
+    let reports = chain.state().live().filter(|(_, one)| one.object.kind() == ObjectKind::Report);
+    reports.map(|(id, one)| ((one.added, *id), &one.object)).collect()
 }
 
 fn unknown(at: Stamp, check: Check, text: &str) -> Observation {

@@ -18,6 +18,7 @@ use holdfast_tests::etcd::Etcd;
 use holdfast_tests::objects::{Object, Random, object};
 use holdfast_tests::recorder::Recorder;
 use holdfast_tests::s3::{Kind, S3};
+use holdfast_vault::log::Bundler;
 use http::Method;
 use object_store::ObjectStoreExt;
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ const CASES: [Case; 7] = [
     ("get", &["get", BUSY], [Some(5.0), None]),
     ("ls", &["ls", "/registry/pods/"], [Some(5.0), None]),
     ("log KEY, deleted at the start", &["log", DELETED], [Some(10.0); 2]),
-    ("log KEY, in every object", &["log", BUSY], [Some(10.0); 2]),
+    ("log KEY, in every object", &["log", BUSY], [Some(3.0); 2]),
     ("get --before-delete", &["get", DELETED, "--before-delete", DELETED], [Some(10.0); 2]),
     ("status", &["status"], [Some(1.5), None]),
 ];
@@ -74,7 +75,8 @@ pub(crate) async fn compare(setup: &Setup, window: Window, runs: usize) -> Resul
     vault.backup()?;
     let (folder, keys) = (vault.path("store"), vault.path("keys.yaml"));
     let length = Duration::from_secs(3600 * window.hours.max(24));
-    let recorder = Recorder::begin(&folder, &keys, client.clone(), length).await;
+    let mut recorder = Recorder::begin(&folder, &keys, client.clone(), length).await;
+    recorder.bundler = Some(Bundler::default());
     let request = DeleteRangeRequest { key: DELETED.into(), ..DeleteRangeRequest::default() };
     client.kv().delete_range(request).await?;
     let mut source = Source { client, recorder, random: Random::new(SEED), objects: 0 };
@@ -83,6 +85,7 @@ pub(crate) async fn compare(setup: &Setup, window: Window, runs: usize) -> Resul
         if hour > 1 {
             source.recorder.compact().await;
             vault.backup()?;
+            vault.pack()?;
         }
         source.write(window.objects_per_hour).await?;
         if hour == 1 || hour == window.hours {

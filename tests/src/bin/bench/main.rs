@@ -4,8 +4,8 @@
 //! restores (compared with etcdutl), the growth of the vault (compared with the new records alone
 //! and with restic), a day of hourly backups, the bundled server under load (compared with etcd
 //! 3.6), incremental backups (compared with whole streams), restores with a long revision log, and
-//! the cost of an hour of protection. The parts `far`, `kubernetes` and `objects` have data of
-//! their own.
+//! the cost of an hour of protection. The parts `far`, `kubernetes`, `objects` and `year` have
+//! data of their own.
 //!
 //! The benchmark prints results and their bounds. A result outside its bound is no failure; a
 //! program that fails is. Compared programs run alternately, and the medians count. All processes
@@ -36,6 +36,7 @@ mod server;
 mod store;
 mod traffic;
 mod vault;
+mod year;
 
 use clap::{Parser, ValueEnum};
 use cluster::Cluster;
@@ -77,6 +78,9 @@ struct Arguments {
     /// Log objects in an hour, for the store that is far away
     #[arg(long, value_name = "N", default_value_t = 720)]
     log_objects: u64,
+    /// The windows of the revision log for the part `year`, in days
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,35,365")]
+    days: Vec<u32>,
     /// Share of the operations in each load test, and of the writes in a simulated hour, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 100)]
     share: u64,
@@ -122,6 +126,8 @@ enum Part {
     Replay,
     /// The processor time of an hour of protection, against `etcdctl snapshot save`.
     Protection,
+    /// The requests of agents and commands with --days of log. Takes an hour of real time.
+    Year,
 }
 
 /// The working folder and the holdfast binary.
@@ -180,7 +186,11 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         let scale = Scale { runs: arguments.runs, share: arguments.share };
         kubernetes::compare(&setup, 150 * arguments.size_mb, &arguments.layouts, scale).await?;
     }
-    let needs_no_store = |part: &Part| matches!(part, Part::Far | Part::Kubernetes | Part::Objects);
+    if !arguments.huge && wanted(Part::Year) {
+        year::compare(&setup, &arguments.days, arguments.share).await?;
+    }
+    let needs_no_store =
+        |part: &Part| matches!(part, Part::Far | Part::Kubernetes | Part::Objects | Part::Year);
     if !arguments.only.is_empty() && arguments.only.iter().all(needs_no_store) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }

@@ -22,6 +22,7 @@ use holdfast_tests::etcd::{Etcd, Options, run};
 use holdfast_tests::pki::Pki;
 use holdfast_tests::recorder::Recorder;
 use holdfast_tests::s3::{self, S3};
+use holdfast_vault::log::Bundler;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -83,13 +84,15 @@ impl Bench<'_> {
         vault.backup()?;
         let (folder, keys) = (vault.path("store"), vault.path("keys.yaml"));
         let length = Duration::from_secs(3600 * window.hours.max(24));
-        let recorder = Recorder::begin(&folder, &keys, client.clone(), length).await;
+        let mut recorder = Recorder::begin(&folder, &keys, client.clone(), length).await;
+        recorder.bundler = Some(Bundler::default());
         let mut activity = Activity::new(templates, client.clone(), recorder, self.namespaces);
         activity.delete_namespace().await?;
         for hour in 1..=window.hours {
             if hour > 1 {
                 activity.recorder.compact().await;
                 vault.backup()?;
+                vault.pack()?;
             }
             activity.write(window.objects_per_hour).await?;
             if hour == 1 {

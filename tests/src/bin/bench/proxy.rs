@@ -2,9 +2,11 @@
 
 use crate::figures::Result;
 use http::{Method, Request, Response, header};
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -19,6 +21,7 @@ type Requests = Arc<Mutex<Vec<(Method, String)>>>;
 pub(crate) struct Proxy {
     address: SocketAddr,
     requests: Requests,
+    downloaded: Arc<AtomicU64>,
     _task: JoinSet<()>,
 }
 
@@ -32,8 +35,9 @@ impl Proxy {
         let (listener, requests, mut task) =
             (socket.listen(1024)?, Requests::default(), JoinSet::new());
         let address = listener.local_addr()?;
-        task.spawn(serve(listener, server, requests.clone()));
-        Ok(Proxy { address, requests, _task: task })
+        let downloaded = Arc::<AtomicU64>::default();
+        task.spawn(serve(listener, server, requests.clone(), downloaded.clone()));
+        Ok(Proxy { address, requests, downloaded, _task: task })
     }
 
     pub(crate) fn url(&self) -> String {
@@ -44,15 +48,25 @@ impl Proxy {
     pub(crate) fn take_requests(&self) -> Vec<(Method, String)> {
         std::mem::take(&mut self.requests.lock().expect("no panic while it is held"))
     }
+
+    /// The bytes of the answers' bodies since the last call.
+    pub(crate) fn take_downloaded(&self) -> u64 {
+        self.downloaded.swap(0, Ordering::Relaxed)
+    }
 }
 
-async fn serve(listener: TcpListener, server: SocketAddr, requests: Requests) {
+async fn serve(
+    listener: TcpListener,
+    server: SocketAddr,
+    requests: Requests,
+    downloaded: Arc<AtomicU64>,
+) {
     while let Ok((client, _)) = listener.accept().await {
-        let requests = requests.clone();
+        let (requests, downloaded) = (requests.clone(), downloaded.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let line = (request.method().clone(), request.uri().to_string());
             requests.lock().expect("no panic while it is held").push(line);
-            forward(request, server)
+            forward(request, server, downloaded.clone())
         });
         _ = client.set_nodelay(true);
         let builder = hyper::server::conn::http1::Builder::new();
@@ -64,7 +78,11 @@ async fn serve(listener: TcpListener, server: SocketAddr, requests: Requests) {
 async fn forward(
     request: Request<Incoming>,
     server: SocketAddr,
-) -> std::result::Result<Response<Incoming>, Box<dyn std::error::Error + Send + Sync>> {
+    downloaded: Arc<AtomicU64>,
+) -> std::result::Result<
+    Response<impl Body<Data = bytes::Bytes, Error = hyper::Error>>,
+    Box<dyn std::error::Error + Send + Sync>,
+> {
     let stream = TcpStream::connect(server).await?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) =
@@ -74,5 +92,11 @@ async fn forward(
     // The client keeps its connection, as it does with S3.
     response.headers_mut().remove(header::CONNECTION);
     tokio::time::sleep(DELAY).await;
-    Ok(response)
+    Ok(response.map(|body| {
+        body.map_frame(move |frame| {
+            let bytes = frame.data_ref().map_or(0, bytes::Bytes::len);
+            downloaded.fetch_add(bytes as u64, Ordering::Relaxed);
+            frame
+        })
+    }))
 }

@@ -100,6 +100,11 @@ impl Vault {
         Ok(Backup { run, added: self.stored()?.since(before) })
     }
 
+    /// Packs the log at once. An agent would wait until it is old enough.
+    pub(crate) fn pack(&self) -> Result<()> {
+        self.run("pack", &["vault", "pack", "--yes", "--config", "agent.yaml"]).map(drop)
+    }
+
     /// Runs one backup and also measures the member. Returns the agent's log line, too.
     pub(crate) fn backup_beside(&self, member: u32) -> Result<(Backup, Beside, LoggedRound)> {
         let before = self.stored()?;

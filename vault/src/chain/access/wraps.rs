@@ -155,8 +155,11 @@ impl Access {
         wrap: WrapId,
         attempts: &mut Attempts,
     ) -> Option<Opened> {
-        let mut before: Option<Bytes> = None;
-        for name in self.names.wrap(seed, wrap) {
+        let (names, mut before) = (self.names.wrap(seed, wrap), None::<Bytes>);
+        if let Some((_, sha256)) = self.known_wraps(seed).iter().find(|(id, _)| *id == wrap) {
+            self.store.keep(&names[0], 0, sha256).await;
+        }
+        for name in names {
             let bytes = match self.store.get(&name, WRAP_LIMIT).await {
                 Ok(bytes) if before.as_ref() == Some(&bytes) => continue,
                 Ok(bytes) => bytes,
@@ -309,7 +312,8 @@ impl Access {
     /// Whether a seed in use has no wrap left: every copy of every wrap that the head lists is
     /// missing by name. After any other error the answer is no.
     pub(crate) async fn is_seed_lost(&self, seed: &crate::proto::Seed) -> bool {
-        !seed.wraps.is_empty()
+        let Some(first) = seed.wraps.first() else { return false };
+        !self.store.keep(&self.wrap_names(seed, first)[0], 0, &first.sha256).await
             && self.are_lost(seed, seed.wraps.iter().chain(&seed.condemned_wraps)).await
     }
 

@@ -58,6 +58,8 @@ pub(super) enum Extent {
     From(Place),
     /// The ends of this epoch and of all later ones.
     Ends(u64),
+    /// The same, but from the oldest epoch on that has objects outside of packs.
+    EndsWithUnpacked(u64),
 }
 
 /// What a store has of the log.
@@ -226,13 +228,11 @@ pub(super) async fn list_numbers(
     epoch: u64,
     numbers: Range<u64>,
 ) -> Result<Sizes, StoreError> {
-    let (store, names) = (access.store(), access.names());
+    let store = access.store();
     let page = |first: u64| {
         let end = numbers.end.min(first + store.page_objects() as u64);
         async move {
-            let (after, last) = (names.log(epoch, first - 1), names.log(epoch, end - 1));
-            let objects =
-                store.list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED).await?;
+            let objects = access.list_log(store, epoch, first..end).await?;
             Ok::<_, StoreError>(sizes_among(access, &objects, first..end))
         }
     };
@@ -294,12 +294,16 @@ impl Listing {
         if epochs.is_empty() {
             return Ok(Listing::default());
         }
-        let (Extent::From((first, _)) | Extent::Ends(first)) = extent;
+        let (Extent::From((mut first, _))
+        | Extent::Ends(mut first)
+        | Extent::EndsWithUnpacked(mut first)) = extent;
+        let needs_folders = first == 0 || matches!(extent, Extent::EndsWithUnpacked(_));
         let folders =
-            OptionFuture::from((first == 0).then(|| access.epoch_folders(access.store())));
+            OptionFuture::from(needs_folders.then(|| access.epoch_folders(access.store())));
         let (status, folders) = futures::join!(status::read(access), folders);
         let end = status.ok().and_then(|status| status.log_end).unwrap_or_default();
         let known = Known { end, folders: folders.transpose()?, packs: chain.packs() };
+        first = known.folders.iter().flatten().copied().fold(first, u64::min);
         let wanted = epochs.iter().filter(|listed| listed.epoch >= first);
         let runs: Vec<_> = wanted.map(|listed| Run::list(chain, listed, extent, &known)).collect();
         let runs = futures::stream::iter(runs).buffered(32).try_collect();
@@ -330,6 +334,18 @@ async fn unlisted_end(chain: &Chain, folders: &[u64]) -> Result<Option<LogPositi
 }
 
 impl Access {
+    /// The log objects with these numbers that a store lists.
+    pub(crate) async fn list_log(
+        &self,
+        store: &Store,
+        epoch: u64,
+        numbers: Range<u64>,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
+        let before = |number: u64| self.names().log(epoch, number.saturating_sub(1));
+        let (after, last) = (before(numbers.start), before(numbers.end));
+        store.list_between(&self.names().epoch(epoch), (&after, &last), MAX_LISTED).await
+    }
+
     /// The epochs that have a folder in a store, ascending.
     pub(crate) async fn epoch_folders(&self, store: &Store) -> Result<Vec<u64>, StoreError> {
         let folders = store.folders(&self.names().logs()).await?;

@@ -1,6 +1,7 @@
 //! Reads log objects: single ones, and many ahead of their consumer.
 
 use super::Place;
+use super::bundles::Bundles;
 use super::cache::{Cache, Key};
 use super::listing::{Listing, Run};
 use super::packed::PackReader;
@@ -37,6 +38,10 @@ pub struct Log {
     listing: Arc<Listing>,
     learned: Arc<Mutex<Learned>>,
     cache: Option<Arc<Mutex<Cache>>>,
+    /// Whether the store may have bundles that count: a view of its past has none.
+    has_bundles: bool,
+    /// `None`: it reads the objects themselves, as every check must.
+    pub(super) bundles: Option<Arc<Mutex<Bundles>>>,
     /// How many objects a reader asks for before it has consumed any.
     pub(super) first_requests: usize,
 }
@@ -117,13 +122,19 @@ impl LogSummary {
 impl Log {
     pub(super) fn new(chain: &Chain, listing: Listing) -> Log {
         let (access, listing) = (chain.access().clone(), listing.into());
-        Log { access, listing, learned: Arc::default(), cache: None, first_requests: 8 }
+        let has_bundles = chain.head().packs_log && access.store().past_ms().is_none();
+        let (learned, cache, bundles) = (Arc::default(), None, None);
+        Log { access, listing, learned, cache, has_bundles, bundles, first_requests: 8 }
     }
 
-    /// Makes it keep what it fetches from a remote store.
+    /// Makes it spare a remote store requests: it uses bundles, and keeps what it fetches.
     #[must_use]
     pub fn caching(self) -> Log {
-        Log { cache: self.is_remote().then(Arc::default), ..self }
+        Log { cache: self.is_remote().then(Arc::default), ..self.with_bundles() }
+    }
+
+    pub(super) fn with_bundles(self) -> Log {
+        Log { bundles: (self.has_bundles && self.is_remote()).then(Arc::default), ..self }
     }
 
     /// Takes over what an earlier listing has read of objects that are still there.
@@ -137,7 +148,7 @@ impl Log {
             earlier.learned().snapshots.iter().next_back().map(|(n, d)| (*n, d.clone()));
         *self.learned() =
             Learned { summaries, snapshots: snapshots.into_iter().collect(), ..Learned::default() };
-        self
+        if earlier.cache.is_some() { self.caching() } else { self }
     }
 
     /// Reads these objects, so that routes avoid those that are damaged. No listing shows that.
@@ -264,7 +275,11 @@ impl Log {
         {
             return Ok(log);
         }
-        let read = self.note(place, self.access.read_log(place.0, place.1).await);
+        let bundled = async { self.access.open_log(place, self.bundled(place).await?).await.ok() };
+        let read = match bundled.await {
+            Some(log) => Ok(log),
+            None => self.note(place, self.access.read_log(place.0, place.1).await),
+        };
         if read.as_ref().is_err_and(ChainError::is_loss) {
             // Its neighbours may be lost too.
             self.list_part(place.0, place.1..place.1 + 1).await?;

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 /// The most packs in one commit.
 const PACKS_AT_ONCE: usize = 64;
-/// A pack is cut after this time. Its loss costs no more.
+/// A pack is cut after this time. Its loss costs the revisions up to the next snapshot.
 const LONGEST_PACK_MS: i64 = 90 * 60_000;
 
 /// Gives the key of a record's value, and says whether the record is sensitive.
@@ -129,7 +129,7 @@ impl Vault {
             return Ok(PackReport::default());
         }
         self.chain().check_writable()?;
-        let log = Log::list_ends(self.chain()).await?;
+        let log = Log::list_ends(self.chain()).await?.with_bundles();
         let mut packer =
             Packer { chain: self.chain(), log: log.clone(), options, stored: Vec::new() };
         for run in log.runs().iter().filter(|run| !run.lacks_seed) {

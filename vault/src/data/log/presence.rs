@@ -16,6 +16,14 @@ use std::ops::Range;
 /// A page has the numbers from its index times this.
 const PAGE: u64 = PAGE_OBJECTS as u64;
 
+/// The last epoch that begins at or before a snapshot; 0: none.
+fn epoch_at(chain: &Chain, base: &CatalogueEntry) -> u64 {
+    let found = chain.head().log_epochs().iter().rfind(|listed| {
+        listed.lineage_id == base.lineage_id && listed.after_revision <= base.revision
+    });
+    found.map_or(0, |listed| listed.epoch)
+}
+
 impl Log {
     /// Lists all of the log. Without one, the store is not asked.
     pub async fn list(chain: &Chain) -> Result<Log, ChainError> {
@@ -41,10 +49,20 @@ impl Log {
     /// Like [`Log::list_ends`], without the epochs that were replaced before a snapshot was taken.
     /// What their writers stored late is left out too, so this is not for a restore.
     pub async fn list_ends_after(chain: &Chain, base: &CatalogueEntry) -> Result<Log, ChainError> {
-        let first = chain.head().log_epochs().iter().rfind(|listed| {
-            listed.lineage_id == base.lineage_id && listed.after_revision <= base.revision
-        });
-        Log::listed(chain, Extent::Ends(first.map_or(0, |listed| listed.epoch))).await
+        Log::listed(chain, Extent::Ends(epoch_at(chain, base))).await
+    }
+
+    /// Like [`Log::list_ends`], without the old epochs that are packed and end before the newest
+    /// snapshot. A long window has many of them.
+    pub async fn list_ends_for_newest(chain: &Chain) -> Result<Log, ChainError> {
+        let Some(base) = crate::data::restorable::latest(chain).filter(|_| chain.head().packs_log)
+        else {
+            return Log::list_ends(chain).await;
+        };
+        let packs = chain.packs();
+        let later = packs.iter().find(|pack| pack.range.through_revision >= base.revision);
+        let first = epoch_at(chain, base).min(later.map_or(u64::MAX, |pack| pack.range.epoch));
+        Log::listed(chain, Extent::EndsWithUnpacked(first)).await
     }
 
     #[crate::boxed]

@@ -66,11 +66,11 @@ impl Vault {
         let (round, access) = (self.round(), self.access().clone());
         let keys = WriterKeys::create(&access).await?;
         // A store that was rolled back may have objects of epochs that its chain does not know.
-        let folders = access.store().folders(&access.names().logs()).await?;
-        let used = folders.iter().filter_map(|name| name.parse::<u32>().ok()).max().unwrap_or(0);
-        let mut used = self.head().epoch.max(used.into());
+        let mut folders = access.epoch_folders(access.store()).await?;
+        folders.retain(|epoch| u32::try_from(*epoch).is_ok());
+        let mut used = folders.into_iter().fold(self.head().epoch, u64::max);
         // Or had them: the names that a versioned bucket hides are not used again either.
-        let folder = |epoch: u64| format!("{}/{epoch}/", access.names().logs());
+        let folder = |epoch: u64| access.names().epoch(epoch) + "/";
         while access
             .store()
             .versions(&folder(used + 1))

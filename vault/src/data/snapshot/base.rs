@@ -249,6 +249,7 @@ pub async fn read_index(
     let name = access.names().object(ObjectKind::Segment, id_of(segment)?);
     access.ensure_index_seed(&object).await?;
 
+    access.store().keep(&name, object.size_bytes, &object.sha256).await;
     let end = segment.index_offset.saturating_add(segment.index_length);
     let read = |range| access.store().get_range(&name, range);
     let (header, sealed) =

@@ -6,7 +6,7 @@
 use super::CopyReport;
 use crate::chain::{Chain, ChainError};
 use crate::maintain::prune::{Page, Unneeded, unnamed};
-use crate::store::{Deletions, MAX_LISTED, ObjectInfo, Store, StoreError};
+use crate::store::{Deletions, ObjectInfo, Store, StoreError};
 use std::collections::BTreeSet;
 
 /// `listed`: the target's objects outside of the log.
@@ -42,9 +42,8 @@ pub(super) async fn delete_pruned(
         let mut places =
             expired.iter().chain(&packed).filter_map(|item| names.parse_log(&item.name));
         let Some((epoch, first)) = places.next() else { continue };
-        let last = names.log(epoch, places.next_back().map_or(first, |place| place.1));
-        let after = names.log(epoch, first.saturating_sub(1));
-        let kept = source.list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED).await?;
+        let end = places.next_back().map_or(first, |place| place.1).saturating_add(1);
+        let kept = chain.access().list_log(source, epoch, first..end).await?;
         let kept = BTreeSet::from_iter(kept.iter().map(|item| &item.name));
         // The source deletes from the lowest number up, so it keeps the later ones too.
         if packed.last().is_some_and(|item| kept.contains(&item.name)) {

@@ -5,7 +5,7 @@ use crate::chain::inventory::Item;
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{Log, Place};
 use crate::proto::ObjectKind;
-use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
+use crate::store::{ObjectInfo, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
 use std::ops::Range;
 
@@ -49,10 +49,7 @@ pub(super) async fn compare(
         unpacked.extend(parts.map(|numbers| (run.epoch(), numbers)));
     }
     let list = |(epoch, numbers): &(u64, Range<u64>)| {
-        let (after, last) =
-            (names.log(*epoch, numbers.start - 1), names.log(*epoch, numbers.end - 1));
-        let folder = names.epoch(*epoch);
-        async move { target.list_between(&folder, (&after, &last), MAX_LISTED).await }
+        chain.access().list_log(target, *epoch, numbers.clone())
     };
     let listings = futures::stream::iter(Vec::from_iter(unpacked.iter().map(list))).buffered(16);
     let mut found =

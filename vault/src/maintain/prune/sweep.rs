@@ -13,12 +13,12 @@ use crate::chain::draft::Draft;
 use crate::chain::inventory::list_outside_log;
 use crate::chain::rules::{FIRST_EPOCH, ORPHAN_AGE_MS};
 use crate::chain::{Chain, ChainError};
-use crate::data::log::ORIGINALS_KEPT_MS;
+use crate::data::log::{ORIGINALS_KEPT_MS, unneeded_bundles};
 use crate::data::vault::Vault;
 use crate::format::ObjectId;
 use crate::proto::action::Kind;
 use crate::proto::{self, ObjectKind, SeedKind};
-use crate::store::{Deletions, MAX_LISTED, ObjectInfo, StoreError};
+use crate::store::{Deletions, ObjectInfo, StoreError};
 use bytes::Bytes;
 use holdfast_policies::duration;
 use holdfast_policies::prune::{CommitFact, PrunePlan, Target};
@@ -145,15 +145,14 @@ impl Sweeper {
                 self.count(true, item.size_bytes);
             }
         }
+        let bundles = unneeded_bundles(vault.chain()).await?;
+        // Bundles are young, so a retention policy that keeps them may let the rest go.
+        for item in Deletions::default().delete_all(vault.store(), &bundles).await? {
+            self.count(true, item.size_bytes);
+        }
         for (pack, reason) in unneeded.unsound {
-            let (names, epoch, numbers) =
-                (vault.access().names(), pack.range.epoch, pack.numbers());
-            let (after, last) =
-                (names.log(epoch, numbers.start - 1), names.log(epoch, numbers.end - 1));
-            let left = vault
-                .store()
-                .list_between(&names.epoch(epoch), (&after, &last), MAX_LISTED)
-                .await?;
+            let (epoch, numbers) = (pack.range.epoch, pack.numbers());
+            let left = vault.access().list_log(vault.store(), epoch, numbers.clone()).await?;
             self.given_up.extend((left.len() == numbers.count()).then_some(pack.id));
             self.unsound_packs.push(reason);
         }

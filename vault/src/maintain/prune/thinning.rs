@@ -53,6 +53,7 @@ pub(super) async fn replaced_by_packs(
     if entries.len() < 2 {
         return Ok(replaced);
     }
+    log.reread_packs(&options.suspects).await?;
     log.list_packs().await?;
     let (rows, mut base) = (rows(chain, log), None::<&CatalogueEntry>);
     for entry in entries {
