@@ -83,3 +83,5 @@ pub use stream::{EndParts, ObjectDescription, StreamCheck};
     reason = "small numbers and long tables of cases"
 )]
 mod tests;
+pub(crate) use log::Verified;
+pub(crate) use seal::sha256;

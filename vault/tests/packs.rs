@@ -632,3 +632,32 @@ async fn the_requests_of_a_restore_do_not_grow_with_the_packed_epochs() {
     }
     assert!(requests[11] <= requests[2], "{requests:?}");
 }
+
+#[tokio::test]
+async fn an_object_that_changes_between_two_readings_gives_no_other_records() {
+    let (folder, mut etcd) = (tempfile::tempdir().unwrap(), Etcd::filled(5, 40));
+    let mut vault = Vault::init(local_store(folder.path()), options(1)).await.unwrap();
+    small_snapshot(&mut vault, &etcd).await;
+    let mut writer = begin(&mut vault, 5).await.unwrap();
+    etcd.put_keys(3, 40);
+    append(&vault, &mut writer, &etcd, 8).await.unwrap();
+    let file = folder.path().join(vault.access().names().log(writer.last().epoch, 1));
+    let (sound, base, mut refused) = (std::fs::read(&file).unwrap(), &vault.snapshots()[0], 0);
+    std::fs::remove_file(&file).unwrap();
+    for offset in (0..sound.len()).step_by(7) {
+        std::fs::write(&file, &sound).unwrap();
+        let log = Log::list_ends(vault.chain()).await.unwrap().caching();
+        let tail = LogTail::find(&log, vault.chain(), base, Until::End).await.unwrap();
+        let mut bytes = sound.clone();
+        bytes[offset] ^= 1;
+        std::fs::write(&file, bytes).unwrap();
+        let mut cursor = tail.cursor();
+        if let Some((_, records)) = cursor.next_records(8).await.unwrap() {
+            let found = Vec::from_iter(records.iter().map(|record| plain(&record.as_record())));
+            assert_eq!(found, between(&etcd, 5, 8), "{offset}");
+        }
+        refused += usize::from(tail.check_reached(&cursor).is_err());
+    }
+    // Only the digest in the trailer is not read again.
+    assert!(refused >= (sound.len() - 32) / 7, "{refused}");
+}

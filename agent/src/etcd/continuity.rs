@@ -15,15 +15,16 @@ use holdfast_vault::log::{Log, LogSummary, record_digest};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
 use std::sync::Arc;
+use zeroize::Zeroizing;
 
 /// The end of a history.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct HistoryEnd {
     pub(crate) revision: i64,
     /// 0: unknown.
     pub(crate) cluster_id: u64,
-    /// The digest of the last record of its revision; empty: unknown.
-    pub(crate) digest: Bytes,
+    /// The last record of its revision; empty: unknown.
+    last_record: Zeroizing<Vec<u8>>,
     last_records: Sample,
     /// The keys of its revision so far.
     written: Vec<Vec<u8>>,
@@ -42,6 +43,12 @@ pub enum Continuity {
     },
     /// It has another one, for this reason.
     Differs(String),
+}
+
+impl std::fmt::Debug for HistoryEnd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "HistoryEnd({})", self.revision)
+    }
 }
 
 impl HistoryEnd {
@@ -76,8 +83,15 @@ impl HistoryEnd {
 
     fn advance(&mut self, revision: i64) {
         if revision > self.revision {
-            (self.revision, self.digest, self.written) = (revision, Bytes::new(), Vec::new());
+            self.revision = revision;
+            self.last_record.clear();
+            self.written.clear();
         }
+    }
+
+    /// The digest of the last record of its revision; empty: unknown.
+    pub(crate) fn digest(&self) -> Bytes {
+        if self.last_record.is_empty() { Bytes::new() } else { record_digest(&self.last_record) }
     }
 
     /// Adds the next record; of one revision at most the last [`MARKS`].
@@ -94,7 +108,7 @@ impl HistoryEnd {
         self.deleted.truncate(MARKS.into());
         self.written.push(content.key.to_vec());
         self.last_records.add_newest(content.key, version(record.main, &content));
-        self.digest = record_digest(record.value);
+        record.value.clone_into(&mut self.last_record);
     }
 
     /// Goes on at `revision`, after records that are not known.

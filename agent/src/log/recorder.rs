@@ -51,7 +51,7 @@ pub(super) struct Recorder<'a> {
 fn following(before: &LogObject, end: &HistoryEnd) -> LogObject {
     LogObject {
         after_revision: end.revision,
-        after_record_digest: end.digest.clone(),
+        after_record_digest: end.digest(),
         complete_ms: before.complete_ms,
         served_revision: before.served_revision,
         unbroken_after: before.unbroken_after,
@@ -199,7 +199,7 @@ impl<'a> Recorder<'a> {
         let message = LogObject {
             used_leases,
             lease_list,
-            last_record_digest: self.end.digest.clone(),
+            last_record_digest: self.end.digest(),
             etcd_cluster_id: self.end.cluster_id,
             ..self.object.clone()
         };

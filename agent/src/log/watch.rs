@@ -36,7 +36,7 @@ const RESPONSE_REVISIONS: i64 = 1_000;
 /// So many deletions in one response take upstream's etcd about a second to split.
 const FRAGMENTED_DELETIONS: i64 = 10_000;
 /// How long revisions wait beyond their time for a read or for a lease.
-const PATIENCE: Duration = Duration::from_millis(500);
+const MAX_DELAY: Duration = Duration::from_millis(500);
 /// After this many faults at one revision, it counts as lost.
 const FAULTS: u32 = 3;
 
@@ -157,22 +157,20 @@ impl Recorder<'_> {
         let mut lists = pin!(lease_lists(member, every));
         let (mut wanted, mut due) = (self.log.link.wanted.subscribe(), None::<Mark>);
         loop {
-            let latest = self.unsealed_since.unwrap_or_else(Instant::now) + every + PATIENCE;
+            let latest = self.unsealed_since.unwrap_or_else(Instant::now) + every + MAX_DELAY;
             tokio::select! {
-                           response = responses.message() => {
-                               if response.as_ref().is_err_and(is_too_large) {
-              return Err(self.oversized(member).await?);
-            }
-            let response = member.check("Watch", response.map(tonic::Response::new))?;
-                               self.receive(member, &mut session, response).await?;
-                           }
-                           Some(mark) = marks.next() => {
-                    due = Some(self.next_mark(due, mark?, &session)?);
+                response = responses.message() => {
+                    if response.as_ref().is_err_and(is_too_large) {
+                        return Err(self.oversized(member).await?);
+                    }
+                    let response = member.check("Watch", response.map(tonic::Response::new))?;
+                    self.receive(member, &mut session, response).await?;
                 }
-                           Some(list) = lists.next() => self.add_leases(list),
-                           _ = wanted.changed() => {}
-                           () = tokio::time::sleep_until(latest) => {}
-                       }
+                Some(mark) = marks.next() => due = Some(self.next_mark(due, mark?, &session)?),
+                Some(list) = lists.next() => self.add_leases(list),
+                _ = wanted.changed() => {}
+                () = tokio::time::sleep_until(latest) => {}
+            }
             let (after, through) = (self.object.after_revision, self.through());
             let is_wanted = (after + 1..=through).contains(&wanted.borrow());
             let mut seals = is_wanted || self.has_news() && Instant::now() >= latest;
@@ -182,7 +180,7 @@ impl Recorder<'_> {
                 let is_first = self.writer.last().number == 0;
                 seals |= is_first
                     || self.has_news()
-                    || self.sealed_at.elapsed() + PATIENCE >= self.log.config.heartbeat();
+                    || self.sealed_at.elapsed() + MAX_DELAY >= self.log.config.heartbeat();
             }
             if seals {
                 self.seal_and_wait().await?;
@@ -298,7 +296,7 @@ impl Recorder<'_> {
         let revisions = session.assembler.add(response.events, response.fragment)?;
         // The agent was paused, or has waited for its spool.
         if let Some(last) = revisions.last()
-            && session.marked.elapsed() > 2 * (self.log.config.recovery_point + PATIENCE)
+            && session.marked.elapsed() > 2 * (self.log.config.recovery_point + MAX_DELAY)
         {
             self.late_through(last.main);
         }
@@ -310,7 +308,7 @@ impl Recorder<'_> {
         let new = new.filter(|id| has_deletion || !self.current_leases.contains(id));
         let ids = new.chain(earlier.into_iter().flatten());
         // At once, because a lease may end soon. Without an answer a restore creates the lease.
-        let learned = timeout(PATIENCE, leases::learn(member, &mut self.leases, ids)).await;
+        let learned = timeout(MAX_DELAY, leases::learn(member, &mut self.leases, ids)).await;
         session.lacks_leases = !matches!(learned, Ok(Ok(())));
         for revision in &revisions {
             self.add(revision, now_ms);

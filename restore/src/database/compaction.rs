@@ -8,11 +8,11 @@
 //! change, and forgets keys that are created and deleted again.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::num::NonZeroU32;
 
 use holdfast_core::compaction::ScanError;
 use holdfast_core::record::KeyValue;
-use sha2::{Digest, Sha256};
 
 use crate::database::rebuild::SourceRecord;
 
@@ -31,7 +31,7 @@ pub(crate) struct Bounds {
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub(crate) bounds: Bounds,
-    keys: HashMap<[u8; 16], Recent>,
+    keys: HashMap<[u64; 2], Recent>,
     ordinal: Ordinal,
     /// About how many records the compaction removes, and their bytes.
     pub(crate) removed: (u64, u64),
@@ -77,6 +77,12 @@ impl Compaction {
         Compaction { bounds, keys, ordinal, removed: (0, 0), mean_bytes }
     }
 
+    /// 128 bits tell keys apart. The table's hasher has a random key, so nobody can choose keys that
+    /// collide.
+    fn digest(&self, key: &[u8]) -> [u64; 2] {
+        [0u8, 1].map(|half| self.keys.hasher().hash_one((half, key)))
+    }
+
     /// The first pass can end after this revision.
     pub(crate) fn last_needed(&self) -> i64 {
         self.bounds.snapshot.max(self.bounds.compacted)
@@ -92,7 +98,7 @@ impl Compaction {
         if record.main <= snapshot_compacted {
             return Ok(());
         }
-        let (ordinal, digest) = (self.ordinal.next()?, digest(content.key));
+        let (ordinal, digest) = (self.ordinal.next()?, self.digest(content.key));
         let is_new = content.version == 1 && record.main > snapshot;
         let recent = self.keys.entry(digest).or_insert(Recent { is_new, ..Recent::default() });
         if record.main <= snapshot {
@@ -130,19 +136,12 @@ impl Compaction {
         if record.main > self.last_needed() {
             return Ok(Fate { stays: true, is_superseded: false });
         }
-        let recent = self.keys.get(&digest(key)).copied().unwrap_or_default();
+        let recent = self.keys.get(&self.digest(key)).copied().unwrap_or_default();
         let own = if record.main > self.bounds.snapshot_compacted { ordinal.next()? } else { None };
         let is_dropped = record.tombstone && record.main < self.bounds.compacted;
         let stays = record.main > self.bounds.compacted || recent.compacted == own && !is_dropped;
         Ok(Fate { stays, is_superseded: recent.in_snapshot != own })
     }
-}
-
-/// 128 bits tell keys apart, as in `holdfast_core`'s table of keys.
-fn digest(key: &[u8]) -> [u8; 16] {
-    let mut digest = [0; 16];
-    digest.copy_from_slice(&Sha256::digest(key)[..16]);
-    digest
 }
 
 #[cfg(test)]

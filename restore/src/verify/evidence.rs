@@ -20,7 +20,7 @@ pub const DRILL_LEASE_MS: i64 = 2 * 86_400_000;
 /// that they do not know when they add to it.
 pub const REPEATED: char = '+';
 /// A greater difference between the clocks of an agent and the store is an alarm.
-const MAX_SKEW_MS: i64 = 60_000;
+pub const MAX_SKEW_MS: i64 = 60_000;
 
 /// What was read from a vault.
 #[derive(Debug, Clone, Default)]

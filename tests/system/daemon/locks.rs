@@ -11,6 +11,7 @@ use holdfast_tests::s3::{KINDS, Kind, S3};
 use holdfast_tests::site::{Login, Site};
 use holdfast_tests::workload::eventually;
 use jiff::{SignedDuration, Timestamp};
+use object_store::ObjectStoreExt;
 use serde_json::Value;
 
 const PERIOD: SignedDuration = SignedDuration::from_secs(20);
@@ -338,4 +339,32 @@ async fn standby_locks_what_the_writer_of_the_log_does_not() {
         s3.lock("backups", &root).await.filter(|(_, until)| *until > first).ok_or("not extended")
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn a_bundle_serves_a_restore_and_hides_nothing_from_a_check() {
+    let (s3, etcd) = servers(Kind::Minio).await;
+    let site = Site::on_s3(&s3, "backups/prod");
+    prepare(&site, &etcd).await;
+    let (mut agent, client) = (active(&site).await, etcd.client());
+    let named = async |part: &str| {
+        let keys = s3.versions("backups").await.into_iter().map(|(key, _)| key);
+        Vec::from_iter(keys.filter(|key| key.contains(part)))
+    };
+    let mut writes = 0;
+    while named("/bundle/").await.is_empty() {
+        writes += 1;
+        assert!(writes < 70, "two bundles were due");
+        agent.stored(write(&client, [put("key", &writes.to_string(), 0)]).await).await;
+    }
+    drop(agent);
+    // Other bytes of the same length: only a reader of the bundle does not meet them.
+    let (bucket, object) = (s3.client("backups"), named("/log/").await.remove(20).into());
+    let length = bucket.get(&object).await.unwrap().bytes().await.unwrap().len();
+    bucket.put(&object, vec![0; length].into()).await.unwrap();
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+    assert!(!site.run(&site.on_vault(&["vault", "check"])).await.succeeded);
+    let past = format!("get key --as-of {}", Timestamp::now());
+    assert_eq!(printed(&site, &past).await, writes.to_string());
 }

@@ -25,7 +25,6 @@ use crate::proto::{AgentPolicy, Commit, ObjectRef, WrapRef};
 use crate::store::Store;
 use crate::store::clock::Clock;
 use bytes::Bytes;
-use sha2::Digest as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
@@ -286,5 +285,5 @@ impl Access {
 
 /// SHA-256 of some bytes.
 pub fn sha256(bytes: &[u8]) -> Digest {
-    sha2::Sha256::digest(bytes).into()
+    crate::format::sha256(bytes)
 }

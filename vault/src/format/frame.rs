@@ -225,15 +225,11 @@ pub(super) fn decompress(
         }
     };
     plain.clear();
-    // The target is a slice and not the Vec, so that its length is the limit and not the capacity
-    // left by an earlier frame.
-    plain.resize(plain_len, 0);
-    match context.decompress_to_buffer(encoded, &mut plain[..]) {
-        Ok(written) => {
-            plain.truncate(written);
-            Ok(())
-        }
-        Err(_) => {
+    // The capacity is zstd's limit. An earlier frame may have left more than is needed.
+    plain.reserve_exact(plain_len);
+    match context.decompress_to_buffer(encoded, plain) {
+        Ok(written) if written <= plain_len => Ok(()),
+        _ => {
             plain.clear();
             Err("it does not decompress to the recorded length")
         }

@@ -3,10 +3,11 @@
 //! The records of an opened object are complete: each revision of its range is there, and the sub
 //! revisions count from 0 without a gap.
 
+use super::open::reopen_object;
 use super::{
     Bound, ChangedKeys, Compression, Expected, FormatError, FrameBuffer, FrameClass, FrameRecords,
-    NewObject, ObjectContext, ObjectName, ObjectWriter, OpenedObject, OwnedRecord, Record, SeedId,
-    open_message,
+    NewObject, ObjectContext, ObjectId, ObjectName, ObjectWriter, OpenedObject, OwnedRecord,
+    Record, SeedId, open_object,
 };
 use crate::format::keys::Keyring;
 use crate::proto::{LogObject, LogPosition, ObjectKind};
@@ -102,7 +103,43 @@ pub fn open_log(
     name: (u64, u64),
     keyring: &Keyring,
 ) -> Result<OpenedLog, FormatError> {
-    let (message, object) = open_message::<LogObject>(&bytes, expected, keyring)?;
+    checked_log(open_object(&bytes, expected, keyring)?, bytes, name)
+}
+
+/// What is remembered of a sound log object, so that a second reading need not hash it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Verified {
+    id: ObjectId,
+    sha256: [u8; 32],
+}
+
+impl Verified {
+    /// `None`: a pack has given it.
+    pub(crate) fn of(log: &OpenedLog) -> Option<Verified> {
+        let (object, _) = log.original().ok()?;
+        Some(Verified { id: object.header.object, sha256: object.sha256? })
+    }
+
+    /// Like [`open_log`]; `None`: these bytes are not that object.
+    pub(crate) fn reopen(
+        self,
+        bytes: Bytes,
+        expected: &Expected<'_>,
+        name: (u64, u64),
+        keyring: &Keyring,
+    ) -> Option<OpenedLog> {
+        let object = reopen_object(&bytes, expected, keyring, self.sha256).ok()?;
+        checked_log(object, bytes, name).ok().filter(|log| log.object.header.object == self.id)
+    }
+}
+
+fn checked_log(
+    object: OpenedObject,
+    bytes: Bytes,
+    name: (u64, u64),
+) -> Result<OpenedLog, FormatError> {
+    let message = LogObject::decode(object.payload())
+        .map_err(|error| object.index_error(format!("its message cannot be decoded: {error}")))?;
     let mut position = message.position.clone().unwrap_or_default();
     position.sha256 = object.sha256.unwrap_or_default().to_vec().into();
     if (position.epoch, position.number) != name {

@@ -223,6 +223,17 @@ pub fn open_object(
     Ok(OpenedObject { sha256: Some(whole), ..opened })
 }
 
+/// Like [`open_object`], for bytes that are read again after they had this SHA-256. It is not
+/// computed again: the index section, and each frame when it is opened, still prove themselves.
+pub(super) fn reopen_object(
+    bytes: &[u8],
+    expected: &Expected<'_>,
+    keyring: &Keyring,
+    sha256: [u8; 32],
+) -> Result<OpenedObject, FormatError> {
+    Ok(OpenedObject { sha256: Some(sha256), ..open_parts(bytes, expected, keyring)? })
+}
+
 /// Opens a whole object and decodes its message.
 pub fn open_message<M: prost::Message + Default>(
     bytes: &[u8],

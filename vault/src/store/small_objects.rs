@@ -7,7 +7,6 @@ use super::Store;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -45,7 +44,8 @@ impl Store {
             let fetch = async move {
                 let bytes = store.get(&own, SMALL_BYTES).await.ok()?;
                 // A copy, because the response may lie in a larger buffer.
-                (Sha256::digest(&bytes)[..] == sha256[..]).then(|| Bytes::copy_from_slice(&bytes))
+                (crate::format::sha256(&bytes)[..] == sha256[..])
+                    .then(|| Bytes::copy_from_slice(&bytes))
             };
             all.entry(name.to_owned()).or_insert_with(|| fetch.boxed().shared()).clone()
         };

@@ -10,11 +10,9 @@ use crate::stores::findings;
 use holdfast_policies::duration::millis;
 use holdfast_policies::health::{Check, Outcome};
 use holdfast_policies::schedule::Schedule;
+use holdfast_restore::evidence::MAX_SKEW_MS;
 use holdfast_vault::proto::Report;
 use jiff::Timestamp;
-
-/// How far the clock of another agent may be ahead.
-const SKEW_MS: i64 = 60_000;
 
 impl Worker {
     /// Whether another agent prunes after each round. A prune begins by writing the hint, and one
@@ -79,7 +77,8 @@ impl Turn<'_> {
             next.map(Timestamp::as_millisecond)
         };
         let is_current = |report: &&Report| {
-            report.started_ms <= now_ms + SKEW_MS && next_after(report.started_ms) > Some(now_ms)
+            report.started_ms <= now_ms + MAX_SKEW_MS
+                && next_after(report.started_ms) > Some(now_ms)
         };
         if let Some(report) = passed.filter(is_current) {
             let has_api_server =

@@ -2,13 +2,15 @@
 
 use super::{advised_time, backed_up, servers, status};
 use crate::daemon::logged::*;
+use crate::daemon::recorded::Recorded;
 use crate::daemon::running::{Agent, configure};
+use futures::{StreamExt, TryStreamExt};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::kms::KeyPlugin;
 use holdfast_tests::s3::{KINDS, Kind, S3};
 use holdfast_tests::site::{Login, Provider, Site};
-use object_store::ObjectStoreExt;
+use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -567,5 +569,29 @@ async fn relief_chain_counts_as_a_backup_until_it_is_removed() {
         site.succeed(&site.on_vault(&[&own[..], &chosen].concat())).await;
         site.succeed(&["get", "first", "--from", &copy, "--keys", &keys]).await;
         site.succeed(&[&["get", "relieved", "--from", &copy][..], &chosen].concat()).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn as_of_reads_a_log_with_more_versions_than_one_listing_has() {
+    let (s3, mut log) = (S3::start(Kind::Minio, &["backups"]).await, Recorded::start().await);
+    s3.keep_versions("backups").await;
+    let mut revisions = Vec::new();
+    for number in 0..1_100 {
+        revisions.push(log.write([put("key", &number.to_string(), 0)]).await.0);
+    }
+    let site = Site::on_s3(&s3, "backups/prod");
+    std::fs::copy(log.site.keys(), site.keys()).unwrap();
+    let keys = site.keys().display().to_string();
+    site.succeed(&["vault", "copy", "--from", log.site.url(), "--to", site.url(), "--keys", &keys])
+        .await;
+    let bucket = s3.client("backups");
+    let names = bucket.list(None).map_ok(|object| object.location).boxed();
+    bucket.delete_stream(names).try_collect::<Vec<_>>().await.unwrap();
+    let time = advised_time(&site.refuse(&site.on_vault(&["status"])).await).unwrap();
+    for number in [3, 999, 1_099] {
+        let line = format!("get key --as-of {time} --revision {}", revisions[number]);
+        assert_eq!(printed(&site, &line).await, number.to_string());
     }
 }

@@ -5,13 +5,15 @@
 //! a name. What finds no room is fetched again.
 
 use super::Place;
-use crate::format::ObjectId;
+use crate::format::{ObjectId, OpenedLog, Verified};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 const MEMORY_BYTES: usize = 32 << 20;
+/// Further objects are fetched and hashed again.
+const MAX_VERIFIED: usize = 1 << 17;
 
 /// What was fetched.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,7 @@ pub(super) enum Key {
 #[derive(Default)]
 pub(super) struct Cache {
     objects: BTreeMap<Key, Kept>,
+    verified: BTreeMap<Place, Verified>,
     memory_bytes: usize,
     file: Option<Overflow>,
 }
@@ -40,6 +43,16 @@ struct Overflow {
 }
 
 impl Cache {
+    /// Remembers that an object was sound.
+    pub(super) fn note(&mut self, place: Place, log: &OpenedLog) {
+        let has_room = self.verified.len() < MAX_VERIFIED;
+        self.verified.extend(Verified::of(log).filter(|_| has_room).map(|known| (place, known)));
+    }
+
+    pub(super) fn verified(&self, place: Place) -> Option<Verified> {
+        self.verified.get(&place).copied()
+    }
+
     pub(super) fn get(&self, key: Key) -> Option<Bytes> {
         match self.objects.get(&key)? {
             Kept::Memory(bytes) => Some(bytes.clone()),

@@ -127,10 +127,11 @@ impl Log {
         Log { access, listing, learned, cache, has_bundles, bundles, first_requests: 8 }
     }
 
-    /// Makes it spare a remote store requests: it uses bundles, and keeps what it fetches.
+    /// For a command that reads objects several times. It hashes each of them once, and of a remote
+    /// store it uses bundles and keeps what it fetches.
     #[must_use]
     pub fn caching(self) -> Log {
-        Log { cache: self.is_remote().then(Arc::default), ..self.with_bundles() }
+        Log { cache: Some(Arc::default()), ..self.with_bundles() }
     }
 
     pub(super) fn with_bundles(self) -> Log {
@@ -188,7 +189,7 @@ impl Log {
     }
 
     pub(super) fn cache(&self) -> Option<Arc<Mutex<Cache>>> {
-        self.cache.clone()
+        self.cache.clone().filter(|_| self.is_remote())
     }
 
     /// All epochs, oldest first.
@@ -269,10 +270,7 @@ impl Log {
                 reader => return Ok(reader?.object(place.1)),
             }
         }
-        if let Some(bytes) =
-            self.cache.as_ref().and_then(|cache| lock(cache).get(Key::Object(place)))
-            && let Ok(log) = self.access.open_log(place, bytes).await
-        {
+        if let Some(log) = self.read_again(place).await {
             return Ok(log);
         }
         let bundled = async { self.access.open_log(place, self.bundled(place).await?).await.ok() };
@@ -294,9 +292,25 @@ impl Log {
                 None => error,
             })?;
         if let Some(cache) = &self.cache {
-            lock(cache).put(Key::Object(place), log.bytes());
+            let mut cache = lock(cache);
+            cache.note(place, &log);
+            if self.is_remote() {
+                cache.put(Key::Object(place), log.bytes());
+            }
         }
         Ok(log)
+    }
+
+    /// An object that was read before, from the cache or from its file.
+    async fn read_again(&self, place: Place) -> Option<OpenedLog> {
+        let (cache, access) = (self.cache.as_ref()?, &self.access);
+        let verified = lock(cache).verified(place)?;
+        let name = access.names().log(place.0, place.1);
+        let bytes = match self.is_remote() {
+            true => lock(cache).get(Key::Object(place))?,
+            false => access.store().get(&name, MAX_LOG_BYTES).await.ok()?,
+        };
+        verified.reopen(bytes, &access.expected(ObjectKind::Log, None), place, &access.keyring())
     }
 
     /// The objects at these places, in this order, each with its place.
