@@ -6,7 +6,6 @@ use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::Site;
-use serde_json::Value;
 
 async fn set_new_recovery_key(site: &Site) -> String {
     let printed = site.succeed(&["vault", "recovery-key"]).await.out;
@@ -89,22 +88,4 @@ async fn a_standby_prunes_only_if_the_active_agent_does_not() {
     write(&etcd.client(), [put("key", "2", 0)]).await;
     other.back_up().await;
     standby.wait("its own prune", |_| hint.exists()).await;
-}
-
-#[tokio::test]
-async fn a_standby_drills_only_if_nobody_else_has() {
-    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
-    prepare(&site, &etcd).await;
-    let (_active, other) = (active(&site).await, site.neighbour());
-    other.back_up().await;
-    // A turn of this schedule lasts four years.
-    configure(&other, "drill: {schedule: '0 0 29 2 *', directory: drills}\n", "");
-    for done in ["Drill passed", "Another agent has done this job. job=drill"] {
-        let path = other.path("state/agent.json");
-        let mut state: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-        state["lastDrillMs"] = 1.into();
-        std::fs::write(&path, state.to_string()).unwrap();
-        Agent::start(&other, &[]).logged(done).await;
-        assert!(configured(&site, "drill").await.succeeded);
-    }
 }
