@@ -1,7 +1,7 @@
 //! What agents and commands ask of an S3 server when the log fills a long window.
 //!
 //! For each window, three agents with one replica run in real time on a tiny database, which gets
-//! one write in every five seconds. An hour with its backup is counted, and then a drill.
+//! one write in every five seconds. A drill is counted, and then an hour with its backup.
 
 mod bill;
 mod past;
@@ -26,6 +26,7 @@ use tokio::process::{Child, Command};
 
 const BUCKETS: [&str; 2] = ["main", "replica"];
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
+const UNIT: &str = "[Service]\nExecStart=/usr/bin/etcd --name default --data-dir /var/lib/etcd\n";
 /// The agents get this time to start, and to finish a backup.
 const SETTLING: SignedDuration = SignedDuration::from_mins(5);
 const DOLLARS_BOUND: f64 = 9.0;
@@ -59,6 +60,10 @@ pub(crate) async fn compare(setup: &Setup, windows: &[u32], share: u64) -> Resul
         site.start_agents(backup)?;
     }
     let end = backup + SETTLING;
+    write_until(&sites, Timestamp::now() + SETTLING / 2).await?;
+    // A scheduled drill restores two states.
+    let drills = sites.iter().map(|site| Ok(2.0 * site.command(&["drill"])?.0.dollars()));
+    let drills = drills.collect::<Result<Vec<_>>>()?;
     write_until(&sites, end - counted.max(SETTLING * 2)).await?;
     let starts = Vec::from_iter(sites.iter().map(|site| Bill::take(&site.proxy)));
     write_until(&sites, backup - SignedDuration::from_secs(90)).await?;
@@ -78,14 +83,12 @@ pub(crate) async fn compare(setup: &Setup, windows: &[u32], share: u64) -> Resul
     write_until(&sites, end).await?;
     let hours = Vec::from_iter(sites.iter().map(|site| Bill::take(&site.proxy)));
     let mut rows = Vec::new();
-    for (((site, start), hour), backups) in sites.iter().zip(starts).zip(hours).zip(backups) {
-        if site.logged("Round complete.") == backups || site.logged(" ERROR ") > 0 {
+    for (at, (site, hour)) in sites.iter().zip(hours).enumerate() {
+        if site.logged("Round complete.") == backups[at] || site.logged(" ERROR ") > 0 {
             return Err(
                 format!("the agents for {} d have failed; see their logs", site.days).into()
             );
         }
-        // A scheduled drill restores two states.
-        let drills = 2.0 * site.command(&["drill"])?.0.dollars();
         println!("the agents, {} d: {}", site.days, hour.profile());
         rows.push([
             format!("{} d", site.days),
@@ -93,12 +96,16 @@ pub(crate) async fn compare(setup: &Setup, windows: &[u32], share: u64) -> Resul
             hour.lists.to_string(),
             hour.reads.to_string(),
             mebibytes(hour.downloaded),
-            against(720.0 * hour.dollars() + 30.0 * drills, Some(DOLLARS_BOUND)),
-            format!("{:.4}", start.dollars()),
+            against(720.0 * hour.dollars() + 30.0 * drills[at], Some(DOLLARS_BOUND)),
+            format!("{:.4}", starts[at].dollars()),
         ]);
     }
     let header = ["window", "PUT", "LIST", "GET, HEAD", "downloads", "$ in 30 days", "$ to start"];
-    figures::print(&format!("Three agents and one replica in {counted:#}"), header, &rows);
+    figures::print(
+        &format!("Three agents and one replica in {:#}", counted.max(SETTLING * 2)),
+        header,
+        &rows,
+    );
     Ok(())
 }
 
@@ -134,9 +141,10 @@ impl<'a> Site<'a> {
     /// The first one takes its hourly backup at this time, and the others a minute apart.
     fn start_agents(&mut self, backup: Timestamp) -> Result<()> {
         let (days, endpoint, root) = (self.days, self.etcd.endpoint(), self.folder.path("root"));
-        std::fs::create_dir_all(root.join("etc/kubernetes/pki"))?;
+        std::fs::create_dir_all(root.join("etc/systemd/system"))?;
+        std::fs::write(root.join("etc/systemd/system/etcd.service"), UNIT)?;
         // As much as the files of a kubeadm node.
-        std::fs::write(root.join("etc/kubernetes/pki/files"), "0123456789".repeat(6_000))?;
+        std::fs::write(root.join("etc/files"), "0123456789".repeat(6_000))?;
         for (later, node) in (0..).zip(NODES) {
             let minute = (backup.as_second() / 60 + later) % 60;
             let config = format!(
@@ -144,7 +152,7 @@ impl<'a> Site<'a> {
                  vault: {{url: 's3://main/{days}', replicas: ['s3://replica/{days}'], \
                  encryptionConfig: keys.yaml}}\n\
                  stateDirectory: {node}\n\
-                 controlPlane: {{root: '{}', node: {node}, paths: [/etc/kubernetes/pki]}}\n\
+                 controlPlane: {{root: '{}', node: {node}, paths: [/etc/files]}}\n\
                  revisionLog: {{window: {days}d}}\n\
                  schedule: {{rounds: '{minute} * * * *', jitter: 0s}}\n",
                 root.display()
