@@ -34,7 +34,7 @@ use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::ClusterId;
 pub(crate) use holdfast_vault::log::Place;
-
+use holdfast_vault::proto::LogEpoch;
 use holdfast_vault::snapshot::SnapshotError;
 use spool::LogSpool;
 use std::cell::{Cell, RefCell};
@@ -77,8 +77,8 @@ struct Log<'a> {
     renewals: RefCell<election::Renewals>,
     /// An epoch whose writer has just been watched, and has added nothing.
     silent_epoch: Cell<u64>,
-    /// Whether the vault packs its log, as far as this writer knows.
-    is_packed: Cell<bool>,
+    /// The epoch that this agent writes, if the vault packs its log.
+    bundled_epoch: RefCell<Option<LogEpoch>>,
 }
 
 /// The vault, and the key file with which it was opened.
@@ -105,7 +105,7 @@ pub(crate) async fn run(
         access: vault.access().clone(),
         renewals: RefCell::default(),
         silent_epoch: Cell::default(),
-        is_packed: Cell::new(vault.head().packs_log),
+        bundled_epoch: RefCell::default(),
         spool: Arc::new(spool),
     };
     tokio::select! {

@@ -138,7 +138,8 @@ impl Recorder {
         let (names, place) =
             (self.vault.access().names(), (sealed.position.epoch, sealed.position.number));
         if let Some(bundle) = self.bundler.as_mut().and_then(|own| own.add(place, &sealed.bytes)) {
-            write(self.vault.store(), &names.bundle(place), bundle).await;
+            let epoch = self.vault.head().log_epochs().last().expect("its epoch");
+            write(self.vault.store(), &names.bundle(epoch, place.1), bundle).await;
         }
         write(self.vault.store(), &names.log(place.0, place.1), sealed.bytes).await
     }

@@ -549,7 +549,7 @@ async fn bundled() -> Scene {
         if let Some(bundle) =
             bundler.add((epoch, number), &get(inner, &names.log(epoch, number)).await)
         {
-            put(inner, &names.bundle((epoch, number)), bundle).await;
+            put(inner, &names.bundle(&vault.head().log_epochs()[0], number), bundle).await;
         }
     }
     scene
@@ -660,4 +660,27 @@ async fn an_object_that_changes_between_two_readings_gives_no_other_records() {
     }
     // Only the digest in the trailer is not read again.
     assert!(refused >= (sound.len() - 32) / 7, "{refused}");
+}
+
+#[tokio::test]
+async fn bundles_that_a_rollback_has_left_are_not_taken_for_those_of_the_next_epoch() {
+    let (mut scene, given_up) = (Scene::new().await, bundled().await);
+    for name in
+        [names(&given_up.inner, "/bundle/").await, names(&given_up.inner, "/keys/").await].concat()
+    {
+        put(&scene.inner, &name, get(&given_up.inner, &name).await).await;
+    }
+    // Another process, with other randomness, writes other values under the same names.
+    scene.vault = scene.open(&scene.inner).await;
+    let Scene { vault, etcd, .. } = &mut scene;
+    let mut writer = begin(vault, 5).await.unwrap();
+    etcd.noise += 1;
+    for _ in 0..100 {
+        etcd.put_keys(1, 40);
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+    }
+    assert_eq!(names(&scene.inner, "/log/").await, names(&given_up.inner, "/log/").await);
+    assert_eq!(restored(&scene).await.0, between(&scene.etcd, 5, i64::MAX));
+    scene.prune().await;
+    assert_eq!(names(&scene.inner, "/bundle/").await, [""; 0]);
 }

@@ -203,15 +203,15 @@ impl Log<'_> {
             outage.ended();
             let head = open.vault.head();
             self.link.saw_commit(head.number);
-            self.is_packed.set(head.packs_log);
-            let is_listed = head.log_epochs().iter().any(|epoch| epoch.epoch == own.epoch);
+            let listed = head.log_epochs().iter().find(|epoch| epoch.epoch == own.epoch);
+            self.bundled_epoch.replace(listed.filter(|_| head.packs_log).cloned());
             let is_current =
                 head.lineage.as_ref().is_some_and(|now| now.lineage_id == own.lineage_id);
             // The writer of another lineage may be in another cluster, with a lease of its own.
             if is_current && head.epoch > own.epoch {
                 return End::Replaced;
             }
-            if !is_listed
+            if listed.is_none()
                 || !is_current
                 || index_seed(&open.vault) != first_seed
                 || began.elapsed() > log::LONGEST_EPOCH

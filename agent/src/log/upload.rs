@@ -70,11 +70,11 @@ impl Log<'_> {
     /// Stores the bundle that ends with an object. Without it, readers only need more requests.
     async fn bundle(&self, bundler: &mut Bundler, place: Place, object: &[u8]) {
         let store = self.access.store();
-        if self.is_packed.get()
-            && store.local_file("").is_none()
-            && let Some(bundle) = bundler.add(place, object)
+        let epoch = self.bundled_epoch.borrow().clone().filter(|own| own.epoch == place.0);
+        if store.local_file("").is_none()
+            && let Some((epoch, bundle)) = epoch.zip(bundler.add(place, object))
         {
-            let name = self.access.names().bundle(place);
+            let name = self.access.names().bundle(&epoch, place.1);
             let stored = tokio::time::timeout(BUNDLE_TIMEOUT, store.put_new(&name, bundle)).await;
             if !matches!(stored, Ok(Ok(()))) {
                 tracing::debug!(name, ?stored, "Cannot store a bundle of log objects.");

@@ -1,10 +1,10 @@
 //! The names of one cluster's objects, and the ids that such names contain.
 
 use crate::format::{
-    ClusterId, ObjectId, SeedId, WrapId, cluster_prefix, commit_name, hint_name, object_name,
+    ClusterId, ObjectId, SeedId, WrapId, cluster_prefix, commit_name, hex, hint_name, object_name,
     parse_commit_name, status_name, wrap_folders, wrap_names,
 };
-use crate::proto::ObjectKind;
+use crate::proto::{LogEpoch, ObjectKind};
 
 /// The folder of all clusters.
 pub const CLUSTERS: &str = "c";
@@ -68,15 +68,16 @@ impl Names {
         format!("{}bundle", cluster_prefix(self.cluster))
     }
 
-    /// The name of the bundle that ends with this log object.
-    pub fn bundle(&self, (epoch, number): (u64, u64)) -> String {
-        format!("{}/{epoch}-{number:020}", self.bundles())
+    /// The name of the bundle that ends with this log object. The data seed stands for the epoch,
+    /// whose number can be used again after a rollback.
+    pub fn bundle(&self, epoch: &LogEpoch, number: u64) -> String {
+        format!("{}/{}-{number:020}", self.bundles(), hex(&epoch.data_seed_id))
     }
 
-    /// The last log object of the bundle with this name.
-    pub fn parse_bundle(&self, name: &str) -> Option<(u64, u64)> {
-        let (epoch, number) = name.rsplit('/').next()?.split_once('-')?;
-        Some((epoch.parse().ok()?, number.parse().ok()?)).filter(|last| self.bundle(*last) == name)
+    /// The data seed and the number in the name of a bundle.
+    pub fn parse_bundle(&self, name: &str) -> Option<(SeedId, u64)> {
+        let (seed, number) = name.strip_prefix(&(self.bundles() + "/"))?.split_once('-')?;
+        Some((seed.parse().ok()?, number.parse().ok()?))
     }
 
     /// The name of an object with a random id.

@@ -43,7 +43,7 @@ impl Kind {
     }
 
     fn of(names: &Names, name: &str) -> Kind {
-        if names.parse_log(name).or(names.parse_bundle(name)).is_some() {
+        if names.parse_log(name).is_some() || names.parse_bundle(name).is_some() {
             return Kind::LogObjects;
         }
         match names.parse_object(name).map(|(kind, _)| kind) {

@@ -8,6 +8,7 @@
 use super::Place;
 use super::objects::{Log, lock};
 use crate::chain::Chain;
+use crate::format::SeedId;
 use crate::store::{Fetch, MAX_LISTED, ObjectInfo, StoreError};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -64,14 +65,15 @@ impl Log {
     /// The bytes of an object, if this reader uses bundles and one has them.
     pub(super) async fn bundled(&self, place @ (epoch, number): Place) -> Option<Bytes> {
         let (bundles, size) = (self.bundles.as_ref()?, self.size(place)?);
-        let last = (epoch, number.next_multiple_of(OBJECTS));
-        if last.1 >= self.run(epoch)?.numbers.end || last.1 < self.packs().end_of(epoch) {
+        let (run, last) = (self.run(epoch)?, (epoch, number.next_multiple_of(OBJECTS)));
+        if last.1 >= run.numbers.end || last.1 < self.packs().end_of(epoch) {
             return None;
         }
         let fetch = {
             let mut bundles = lock(bundles);
             if !bundles.iter().any(|(own, _)| *own == last) {
-                let (store, name) = (self.access.store().clone(), self.access.names().bundle(last));
+                let (store, name) =
+                    (self.access.store().clone(), self.access.names().bundle(&run.listed, last.1));
                 let fetch = async move { store.get(&name, MAX_BYTES as u64).await.ok() };
                 if bundles.len() == KEPT {
                     bundles.pop_front();
@@ -94,7 +96,10 @@ pub(crate) async fn unneeded_bundles(chain: &Chain) -> Result<Vec<ObjectInfo>, S
     }
     let (packs, mut listed) =
         (chain.packs(), chain.access().store().list_all(&names.bundles(), MAX_LISTED).await?);
-    let is_unneeded = |last: Place| head.has_expired(last) || last.1 < packs.end_of(last.0);
+    let is_unneeded = |(seed, last): (SeedId, u64)| {
+        let own = head.log_epochs().iter().find(|listed| listed.data_seed_id == seed.to_bytes());
+        own.is_none_or(|own| last < own.first_number.max(packs.end_of(own.epoch)))
+    };
     listed.retain(|item| names.parse_bundle(&item.name).is_some_and(is_unneeded));
     Ok(listed)
 }
