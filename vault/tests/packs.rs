@@ -684,3 +684,28 @@ async fn bundles_that_a_rollback_has_left_are_not_taken_for_those_of_the_next_ep
     scene.prune().await;
     assert_eq!(names(&scene.inner, "/bundle/").await, [""; 0]);
 }
+
+#[tokio::test]
+async fn one_snapshot_with_a_wrong_date_neither_ends_the_window_nor_stops_its_expiry() {
+    for error_ms in [-700 * DAY_MS, 700 * DAY_MS] {
+        let mut scene = Scene::new().await;
+        let mut writer = begin(&mut scene.vault, 5).await.unwrap();
+        for day in 1..=14 {
+            let Scene { vault, etcd, clock, .. } = &mut scene;
+            clock.forward(DAY_MS);
+            etcd.put_keys(1, 40);
+            append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+            etcd.compact(etcd.revision);
+            let error_ms = if day == 3 { error_ms } else { 0 };
+            clock.forward(error_ms);
+            small_snapshot(vault, etcd).await;
+            clock.forward(-error_ms);
+            scene.prune().await;
+            // The window has ten days.
+            let found = Restorable::find(scene.vault.chain()).await.unwrap().intervals();
+            let whole = found.last().unwrap();
+            assert!(whole.first <= 5.max(day - 5) && whole.last == 5 + day, "day {day}: {found:?}");
+        }
+        assert!(scene.vault.snapshots()[0].revision > 6, "{error_ms}");
+    }
+}

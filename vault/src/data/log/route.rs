@@ -302,6 +302,10 @@ impl Log {
         chain: &Chain,
     ) -> Result<Vec<(Place, String)>, ChainError> {
         let mut lost = Vec::new();
+        // A chain with a gap does not know its packs, which may hold these objects.
+        if chain.head().packs_log && !chain.gaps().is_empty() {
+            return Ok(lost);
+        }
         for runs in self.runs().chunk_by(|a, b| a.listed.lineage_id == b.listed.lineage_id) {
             let mut reached = 0;
             for (run, next) in runs.iter().zip(&runs[1..]) {

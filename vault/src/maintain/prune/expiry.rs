@@ -36,16 +36,16 @@ fn window_start_ms(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option
     Some(now_ms.saturating_sub(window_ms.max(options.precautions.window_ms.unwrap_or(0))))
 }
 
+/// A snapshot that follows one inside the window is inside it too, whatever its date: a clock was
+/// wrong. One from the future says nothing.
 fn anchor<'c>(
     chain: &'c Chain,
-    start_ms: i64,
+    (start_ms, now_ms): (i64, i64),
     broken: &BTreeSet<u64>,
 ) -> Option<&'c CatalogueEntry> {
-    chain
-        .catalogue()
-        .entries()
-        .rev()
-        .find(|entry| entry.time_ms <= start_ms && !broken.contains(&entry.number))
+    let dated = chain.catalogue().entries().filter(|entry| entry.time_ms <= now_ms);
+    let before = dated.take_while(|entry| entry.time_ms <= start_ms);
+    before.filter(|entry| !broken.contains(&entry.number)).last()
 }
 
 /// The number of the oldest snapshot that the window needs; `None`: there is no log.
@@ -55,7 +55,7 @@ pub(crate) fn first_needed(chain: &Chain, options: &PruneOptions, now_ms: i64) -
         chain.catalogue().entries().rev().find(|entry| {
             entry.number < first.since_number && entry.revision <= first.after_revision
         });
-    let anchor = anchor(chain, window_start_ms(chain, options, now_ms)?, &options.broken);
+    let anchor = anchor(chain, (window_start_ms(chain, options, now_ms)?, now_ms), &options.broken);
     Some(anchor.into_iter().chain(before_log).map(|entry| entry.number).max().unwrap_or(0))
 }
 
@@ -101,7 +101,9 @@ impl Expiry {
     ) -> Result<Expiry, ChainError> {
         let mut expiry = Expiry { window_ms: options.log_window_ms, ..Expiry::default() };
         let Some(start_ms) = window_start_ms(chain, options, now_ms) else { return Ok(expiry) };
-        let Some(anchor) = anchor(chain, start_ms, &options.broken) else { return Ok(expiry) };
+        let Some(anchor) = anchor(chain, (start_ms, now_ms), &options.broken) else {
+            return Ok(expiry);
+        };
         expiry.anchor = anchor.number;
         let mut bases = kept_ends(chain, log, options, now_ms).await?;
         bases.insert(&anchor.lineage_id, anchor.revision);
