@@ -109,6 +109,8 @@ pub(crate) struct VaultPlace {
     /// The configuration file that supplied what no flag gave.
     config_file: Option<PathBuf>,
     as_of: Option<Timestamp>,
+    /// Whether every object must be read under its own name, and not from a cache.
+    pub(crate) is_drilled: bool,
 }
 
 impl VaultArguments {
@@ -210,6 +212,7 @@ impl KeyArguments {
             credentials: self.credentials.or(usual)?,
         };
         Ok(VaultPlace {
+            is_drilled: false,
             place,
             config,
             config_file: config_file.filter(|_| vault.is_some()),
@@ -330,10 +333,9 @@ impl VaultPlace {
             store = store.as_of(time.as_millisecond()).await?;
             errln!("Reading {} as it was at {time}.", store.address());
         }
-        let (opened, reliefs) = tokio::join!(
-            Vault::open(store.clone().keeping_small_objects(), options),
-            reliefs(&store)
-        );
+        let read =
+            if self.is_drilled { store.clone() } else { store.clone().keeping_small_objects() };
+        let (opened, reliefs) = tokio::join!(Vault::open(read, options), reliefs(&store));
         let vault = match opened {
             Ok(vault) => vault,
             Err(error) => return Err(self.explain(&store, error).await),

@@ -149,7 +149,8 @@ async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<Exit
 
 async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
-    let Backup { mut vault, place, has_checksum } = arguments.backup.open_in(&parent).await?;
+    let Backup { mut vault, place, has_checksum } =
+        arguments.backup.open_for_drill(&parent).await?;
     let config = place.as_ref().and_then(|place| place.config.as_ref());
     let agent = config.map(|config| config.state_directory.clone());
     let is_replica = match &place {

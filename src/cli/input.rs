@@ -41,17 +41,22 @@ pub(crate) struct Backup {
 impl InputArguments {
     /// Opens the vault, or imports the file.
     pub(crate) async fn open(&self) -> anyhow::Result<Backup> {
-        self.open_in(&std::env::temp_dir()).await
+        self.open_in(&std::env::temp_dir(), false).await
     }
 
-    /// The same, with the temporary files in `directory`.
-    pub(crate) async fn open_in(&self, directory: &Path) -> anyhow::Result<Backup> {
+    /// The same for a drill, with the temporary files in `directory`.
+    pub(crate) async fn open_for_drill(&self, directory: &Path) -> anyhow::Result<Backup> {
+        self.open_in(directory, true).await
+    }
+
+    async fn open_in(&self, directory: &Path, is_drilled: bool) -> anyhow::Result<Backup> {
         if let Some(Import { vault, has_checksum, .. }) =
             self.file.import(&self.vault, directory).await?
         {
             return Ok(Backup { vault, place: None, has_checksum });
         }
-        let place = self.vault.resolve()?;
+        let mut place = self.vault.resolve()?;
+        place.is_drilled = is_drilled;
         Ok(Backup { vault: place.open().await?, place: Some(place), has_checksum: true })
     }
 

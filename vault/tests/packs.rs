@@ -333,6 +333,15 @@ async fn damage_anywhere_in_a_pack_is_named_and_a_replica_heals_it() {
 
 #[tokio::test]
 async fn the_revisions_of_any_lost_pack_are_not_called_restorable() {
+    assert_lost_packs_show(true).await;
+}
+
+#[tokio::test]
+async fn a_lost_pack_shows_also_if_later_snapshots_have_its_revisions() {
+    assert_lost_packs_show(false).await;
+}
+
+async fn assert_lost_packs_show(compacts: bool) {
     let mut scene = Scene::new().await;
     let mut writer = begin(&mut scene.vault, 5).await.unwrap();
     for _ in 0..5 {
@@ -342,7 +351,9 @@ async fn the_revisions_of_any_lost_pack_are_not_called_restorable() {
             append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
         }
         append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
-        etcd.compact(etcd.revision);
+        if compacts {
+            etcd.compact(etcd.revision);
+        }
         small_snapshot(vault, etcd).await;
         vault.pack(&packing()).await.unwrap();
     }
@@ -359,7 +370,8 @@ async fn the_revisions_of_any_lost_pack_are_not_called_restorable() {
         let suspects = Vec::from_iter((!is_lost).then(|| pack.name.clone()));
         let found = Restorable::suspecting(chain, Log::list_ends(chain), &suspects).await.unwrap();
         let intervals = Vec::from_iter(found.intervals().iter().map(|one| (one.first, one.last)));
-        assert_eq!(intervals, [(1, *after_revision), (*through_revision, 35)], "{is_lost}");
+        let next = if compacts { *through_revision } else { after_revision + 1 };
+        assert_eq!(intervals, [(1, *after_revision), (next, 35)], "{is_lost}");
         assert!(matches!(found.intervals()[0].obstacle, Some(Obstacle::Lost(_))), "{found:?}");
         put(&scene.inner, &pack.name, bytes).await;
     }
@@ -558,7 +570,8 @@ async fn bundled() -> Scene {
 /// What a restore takes from the log, and its requests.
 async fn restored(scene: &Scene) -> (Vec<Plain>, u64) {
     let counter = Arc::new(Faulty::new(scene.inner.clone()));
-    let vault = scene.open(&(counter.clone() as Inner)).await;
+    let store = over(counter.clone()).keeping_small_objects();
+    let vault = Vault::open(store, options_with(9, scene.clock.clone())).await.unwrap();
     let (before, log) = (counter.calls(), Log::list_ends_for_newest(vault.chain()).await.unwrap());
     let base = vault.snapshots().pop().unwrap();
     let tail = LogTail::find(&log.caching(), vault.chain(), &base, Until::End).await.unwrap();
@@ -708,4 +721,13 @@ async fn one_snapshot_with_a_wrong_date_neither_ends_the_window_nor_stops_its_ex
         }
         assert!(scene.vault.snapshots()[0].revision > 6, "{error_ms}");
     }
+}
+
+#[tokio::test]
+async fn the_plan_of_a_prune_counts_the_packs_that_expire() {
+    let mut scene = Scene::packed().await;
+    scene.prune().await;
+    scene.clock.forward(11 * DAY_MS);
+    let plan = scene.vault.plan_prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+    assert_eq!((plan.log.0, plan.expiring_log.0), (3, 1));
 }

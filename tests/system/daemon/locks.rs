@@ -343,7 +343,7 @@ async fn standby_locks_what_the_writer_of_the_log_does_not() {
 
 #[tokio::test]
 #[ignore = "needs S3 servers"]
-async fn a_bundle_serves_a_restore_and_hides_nothing_from_a_check() {
+async fn a_bundle_serves_a_restore_and_hides_nothing_from_a_drill_or_a_check() {
     let (s3, etcd) = servers(Kind::Minio).await;
     let site = Site::on_s3(&s3, "backups/prod");
     prepare(&site, &etcd).await;
@@ -364,6 +364,8 @@ async fn a_bundle_serves_a_restore_and_hides_nothing_from_a_check() {
     let length = bucket.get(&object).await.unwrap().bytes().await.unwrap().len();
     bucket.put(&object, vec![0; length].into()).await.unwrap();
     State::of(&etcd).await.assert_restored(&site, &[]).await;
+    let drill = site.run(&site.on_vault(&["drill"])).await;
+    assert!(!drill.succeeded && drill.out.contains("FAILED"), "{}{}", drill.out, drill.err);
     assert!(!site.run(&site.on_vault(&["vault", "check"])).await.succeeded);
     let past = format!("get key --as-of {}", Timestamp::now());
     assert_eq!(printed(&site, &past).await, writes.to_string());

@@ -256,6 +256,11 @@ impl Restorable {
                     .filter(|obstacle| !matches!(obstacle, Obstacle::BeginsAfter(_))),
             };
             match intervals.last_mut() {
+                // An uncompacted snapshot has the revisions of a lost pack, but not their times.
+                Some(last) if last.lineage == next.lineage && self.has_lost_pack_after(last) => {
+                    let first = next.first.max(last.last + 1).min(next.last);
+                    intervals.push(Interval { first, ..next });
+                }
                 Some(last) if last.lineage == next.lineage && next.first <= last.last + 1 => {
                     let (first, first_ms) = (last.first, last.first_ms);
                     *last =
@@ -265,6 +270,15 @@ impl Restorable {
             }
         }
         intervals
+    }
+
+    fn has_lost_pack_after(&self, interval: &Interval) -> bool {
+        let lost = self.log.lost_packs();
+        matches!(interval.obstacle, Some(Obstacle::Lost(_)))
+            && self.log.packs().iter().any(|pack| {
+                (pack.range.after_revision..pack.range.through_revision).contains(&interval.last)
+                    && lost.contains_key(&pack.name)
+            })
     }
 }
 

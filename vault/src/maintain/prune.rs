@@ -93,7 +93,7 @@ pub struct Plan {
     pub objects: PrunePlan,
     /// This machine's and the store's clock.
     pub clocks: Clocks,
-    /// The number and the bytes of the revision log's objects; see [`Log::bytes`].
+    /// The number and the bytes of the revision log's objects and packs; see [`Log::bytes`].
     pub log: (usize, u64),
     /// The same for those that expire.
     pub expiring_log: (usize, u64),
@@ -169,16 +169,15 @@ impl Vault {
         let all: Vec<u64> = self.chain().catalogue().numbers().into_iter().collect();
         let pinned = pinned_bytes(&all, &facts.objects);
         let objects = plan(facts.chain(self.chain(), &kept, &commits), options.grace, clocks);
-        let expiring = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?.objects;
-        let expiring_log = (expiring.len(), expiring.iter().map(|(_, size)| size).sum());
-        Ok(Plan {
-            verdicts,
-            pinned,
-            objects,
-            clocks,
-            log: (log.objects(), log.bytes()),
-            expiring_log,
-        })
+        let expiry = Expiry::find(self.chain(), &log, options, clocks.now_ms()).await?;
+        let add = |(count, bytes): (usize, u64), size: u64| (count + 1, bytes + size);
+        let expiring_packs = log.packs().iter().filter(|pack| expiry.covers(pack.last()));
+        let expiring = expiry.objects.iter().map(|(_, size)| *size);
+        let expiring_log =
+            expiring.chain(expiring_packs.map(|pack| pack.object.size_bytes)).fold((0, 0), add);
+        let packs = log.packs().iter().map(|pack| pack.object.size_bytes);
+        let log = packs.fold((log.objects(), log.bytes()), add);
+        Ok(Plan { verdicts, pinned, objects, clocks, log, expiring_log })
     }
 
     /// Sweeps what is due, then forgets and condemns in one commit.

@@ -21,10 +21,15 @@ pub(crate) type Fetch<T> = Shared<BoxFuture<'static, Option<T>>>;
 pub(super) type SmallObjects = Arc<Mutex<HashMap<String, Fetch<Bytes>>>>;
 
 impl Store {
-    /// Makes a remote store keep the small objects that readers of a vault ask for.
+    /// Makes a remote store keep the small objects that readers of a vault ask for. Such readers
+    /// also take log objects from bundles, so this is not for a drill.
     #[must_use]
     pub fn keeping_small_objects(self) -> Store {
         Store { small_objects: self.directory.is_none().then(Arc::default), ..self }
+    }
+
+    pub(crate) fn keeps_small_objects(&self) -> bool {
+        self.small_objects.is_some()
     }
 
     /// Fetches a small object, unless that was done before, and says whether it is kept. Then

@@ -40,7 +40,7 @@ pub struct Log {
     cache: Option<Arc<Mutex<Cache>>>,
     /// Whether the store may have bundles that count: a view of its past has none.
     has_bundles: bool,
-    /// `None`: it reads the objects themselves, as every check must.
+    /// `None`: it reads the objects themselves, as checks and drills must.
     pub(super) bundles: Option<Arc<Mutex<Bundles>>>,
     /// How many objects a reader asks for before it has consumed any.
     pub(super) first_requests: usize,
@@ -127,11 +127,12 @@ impl Log {
         Log { access, listing, learned, cache, has_bundles, bundles, first_requests: 8 }
     }
 
-    /// For a command that reads objects several times. It hashes each of them once, and of a remote
-    /// store it uses bundles and keeps what it fetches.
+    /// For a command that reads objects several times. It hashes each of them once, and keeps what
+    /// it fetches from a remote store. See also [`Store::keeping_small_objects`].
     #[must_use]
     pub fn caching(self) -> Log {
-        Log { cache: Some(Arc::default()), ..self.with_bundles() }
+        let log = Log { cache: Some(Arc::default()), ..self };
+        if log.access.store().keeps_small_objects() { log.with_bundles() } else { log }
     }
 
     pub(super) fn with_bundles(self) -> Log {

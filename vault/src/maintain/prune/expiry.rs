@@ -146,6 +146,11 @@ impl Expiry {
         Ok(expiry)
     }
 
+    /// Whether this object expires.
+    pub(crate) fn covers(&self, (epoch, number): Place) -> bool {
+        self.first_numbers.get(&epoch).is_some_and(|first| number < *first)
+    }
+
     /// The log of `head` without what has expired; `None`: nothing changes.
     pub(crate) fn apply(&self, head: &Commit) -> Option<RevisionLog> {
         let before = head.revision_log.as_ref()?;
