@@ -77,8 +77,8 @@ impl Compaction {
         Compaction { bounds, keys, ordinal, removed: (0, 0), mean_bytes }
     }
 
-    /// 128 bits tell keys apart. The table's hasher has a random key, so nobody can choose keys that
-    /// collide.
+    /// 128 bits tell keys apart. The table's hasher has a random key, so nobody can choose keys
+    /// that collide.
     fn digest(&self, key: &[u8]) -> [u64; 2] {
         [0u8, 1].map(|half| self.keys.hasher().hash_one((half, key)))
     }

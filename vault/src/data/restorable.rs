@@ -257,8 +257,12 @@ impl Restorable {
             };
             match intervals.last_mut() {
                 // An uncompacted snapshot has the revisions of a lost pack, but not their times.
-                Some(last) if last.lineage == next.lineage && self.has_lost_pack_after(last) => {
-                    let first = next.first.max(last.last + 1).min(next.last);
+                Some(last)
+                    if last.lineage == next.lineage
+                        && last.last < next.last
+                        && self.has_lost_pack_after(last) =>
+                {
+                    let first = next.first.max(last.last + 1);
                     intervals.push(Interval { first, ..next });
                 }
                 Some(last) if last.lineage == next.lineage && next.first <= last.last + 1 => {

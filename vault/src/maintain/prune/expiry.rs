@@ -36,16 +36,19 @@ fn window_start_ms(chain: &Chain, options: &PruneOptions, now_ms: i64) -> Option
     Some(now_ms.saturating_sub(window_ms.max(options.precautions.window_ms.unwrap_or(0))))
 }
 
-/// A snapshot that follows one inside the window is inside it too, whatever its date: a clock was
-/// wrong. One from the future says nothing.
+/// A snapshot has a wrong date if that is in the future, or before that of an earlier one.
 fn anchor<'c>(
     chain: &'c Chain,
     (start_ms, now_ms): (i64, i64),
     broken: &BTreeSet<u64>,
 ) -> Option<&'c CatalogueEntry> {
-    let dated = chain.catalogue().entries().filter(|entry| entry.time_ms <= now_ms);
-    let before = dated.take_while(|entry| entry.time_ms <= start_ms);
-    before.filter(|entry| !broken.contains(&entry.number)).last()
+    let mut latest_ms = i64::MIN;
+    let dated = chain.catalogue().entries().filter(|entry| {
+        let is_dated = (latest_ms..=now_ms).contains(&entry.time_ms);
+        latest_ms = if is_dated { entry.time_ms } else { latest_ms };
+        is_dated
+    });
+    dated.filter(|entry| entry.time_ms <= start_ms && !broken.contains(&entry.number)).last()
 }
 
 /// The number of the oldest snapshot that the window needs; `None`: there is no log.
