@@ -114,6 +114,11 @@ pub(crate) async fn first(setup: &Setup, cluster: &Cluster, huge: bool) -> Resul
         (Vault::create(setup, "vault", cluster)?, setup.dir.join("plain/snapshot.db"));
     std::fs::create_dir_all(setup.dir.join("plain"))?;
     let theirs = measure(&mut upstream_save(cluster.etcd(), &plain), &setup.dir.join("save.log"))?;
+    let plain_bytes = std::fs::metadata(&plain)?.len();
+    if huge {
+        // No other part reads it, and both programs should have the same room in the page cache.
+        std::fs::remove_file(&plain)?;
+    }
     let first = vault.backup()?;
     let again = vault.backup()?;
     let within = first.run.peak_anonymous.max(again.run.peak_anonymous) <= bound_mib << 20;
@@ -123,7 +128,7 @@ pub(crate) async fn first(setup: &Setup, cluster: &Cluster, huge: bool) -> Resul
         [what.to_owned(), took, processor, mebibytes(run.peak_anonymous), mebibytes(stored)]
     };
     let rows = [
-        row("etcdctl snapshot save", theirs, std::fs::metadata(&plain)?.len()),
+        row("etcdctl snapshot save", theirs, plain_bytes),
         row("holdfast agent --once, first", first.run, first.added.bytes),
         row("holdfast agent --once, nothing new", again.run, again.added.bytes),
     ];

@@ -75,6 +75,9 @@ struct Arguments {
     /// Number of simulated hours
     #[arg(long, default_value_t = 24)]
     hours: u64,
+    /// Hours of the long log in the part `replay`
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    replay_hours: u32,
     /// Log objects in an hour, for the store that is far away
     #[arg(long, value_name = "N", default_value_t = 720)]
     log_objects: u64,
@@ -122,7 +125,7 @@ enum Part {
     Far,
     /// `holdfast kube` and a drill on Kubernetes objects, against etcdutl, etcd and kube-apiserver.
     Objects,
-    /// Restores with one hour of log and with ten, against etcdutl.
+    /// Restores with one hour of log and with --replay-hours, against etcdutl.
     Replay,
     /// The processor time of an hour of protection, against `etcdctl snapshot save`.
     Protection,
@@ -263,7 +266,7 @@ async fn compare_apart(
         }
         let mut cluster = Cluster::boot(setup, plain, spec).await?;
         match part {
-            Part::Replay => replay::compare(setup, &cluster, scale).await?,
+            Part::Replay => replay::compare(setup, &cluster, scale, arguments.replay_hours).await?,
             _ => protection::compare(setup, &cluster, scale).await?,
         }
         cluster.stop().await;

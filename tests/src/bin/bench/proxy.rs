@@ -15,13 +15,13 @@ use tokio::task::JoinSet;
 /// What is added to the time that the server takes for an answer.
 pub(crate) const DELAY: Duration = Duration::from_millis(100);
 
-type Requests = Arc<Mutex<Vec<(Method, String)>>>;
+/// The method and the target of each request, with the bytes of its answer's body so far.
+type Requests = Arc<Mutex<Vec<(Method, String, Arc<AtomicU64>)>>>;
 
 /// A running proxy. Dropping it ends it.
 pub(crate) struct Proxy {
     address: SocketAddr,
     requests: Requests,
-    downloaded: Arc<AtomicU64>,
     _task: JoinSet<()>,
 }
 
@@ -35,9 +35,8 @@ impl Proxy {
         let (listener, requests, mut task) =
             (socket.listen(1024)?, Requests::default(), JoinSet::new());
         let address = listener.local_addr()?;
-        let downloaded = Arc::<AtomicU64>::default();
-        task.spawn(serve(listener, server, requests.clone(), downloaded.clone()));
-        Ok(Proxy { address, requests, downloaded, _task: task })
+        task.spawn(serve(listener, server, requests.clone()));
+        Ok(Proxy { address, requests, _task: task })
     }
 
     pub(crate) fn url(&self) -> String {
@@ -46,27 +45,25 @@ impl Proxy {
 
     /// The method and the target of each request since the last call.
     pub(crate) fn take_requests(&self) -> Vec<(Method, String)> {
-        std::mem::take(&mut self.requests.lock().expect("no panic while it is held"))
+        self.take_with_bytes().into_iter().map(|(method, target, _)| (method, target)).collect()
     }
 
-    /// The bytes of the answers' bodies since the last call.
-    pub(crate) fn take_downloaded(&self) -> u64 {
-        self.downloaded.swap(0, Ordering::Relaxed)
+    /// The same, each with the bytes of its answer's body.
+    pub(crate) fn take_with_bytes(&self) -> Vec<(Method, String, u64)> {
+        let all = std::mem::take(&mut *self.requests.lock().expect("no panic while it is held"));
+        let all = all.into_iter();
+        all.map(|(method, target, bytes)| (method, target, bytes.load(Ordering::Relaxed))).collect()
     }
 }
 
-async fn serve(
-    listener: TcpListener,
-    server: SocketAddr,
-    requests: Requests,
-    downloaded: Arc<AtomicU64>,
-) {
+async fn serve(listener: TcpListener, server: SocketAddr, requests: Requests) {
     while let Ok((client, _)) = listener.accept().await {
-        let (requests, downloaded) = (requests.clone(), downloaded.clone());
+        let requests = requests.clone();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let line = (request.method().clone(), request.uri().to_string());
+            let downloaded = Arc::<AtomicU64>::default();
+            let line = (request.method().clone(), request.uri().to_string(), downloaded.clone());
             requests.lock().expect("no panic while it is held").push(line);
-            forward(request, server, downloaded.clone())
+            forward(request, server, downloaded)
         });
         _ = client.set_nodelay(true);
         let builder = hyper::server::conn::http1::Builder::new();

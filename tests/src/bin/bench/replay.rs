@@ -1,4 +1,4 @@
-//! The restore of the store with an hour of log after its snapshot, and with ten hours, beside
+//! The restore of the store with an hour of log after its snapshot, and with several, beside
 //! etcdutl's restore of a plain snapshot of the same revision.
 //!
 //! The two take turns. A first round fills the page cache and is not counted.
@@ -15,8 +15,6 @@ use std::process::Command;
 use std::time::Duration;
 
 const WRITES_PER_SECOND: u64 = 200;
-/// The hours of the long log.
-const LONG: u32 = 10;
 const PEAK_BYTES: u64 = 256 << 20;
 /// The bound for the restored file, as a ratio to the source's bytes in use.
 const FILE_BOUND: f64 = 1.1;
@@ -32,15 +30,21 @@ struct Restores {
     theirs: Vec<Run>,
 }
 
-pub(crate) async fn compare(setup: &Setup, cluster: &Cluster, scale: Scale) -> Result<()> {
+/// `hours`: the length of the long log.
+pub(crate) async fn compare(
+    setup: &Setup,
+    cluster: &Cluster,
+    scale: Scale,
+    hours: u32,
+) -> Result<()> {
     let vault = Vault::create(setup, "replay", cluster)?;
     vault.backup()?;
     let (snapshot, writes) = (vault.stored()?, WRITES_PER_SECOND * 3600 * scale.share / 100);
     let mut daemon = Daemon::start(&vault, cluster.revision().await?).await?;
     let (mut traffic, mut measured) = (Traffic::new(cluster), Vec::new());
-    for hour in 1..=LONG {
+    for hour in 1..=hours {
         traffic.hour(writes, &mut daemon).await?;
-        if hour != 1 && hour != LONG {
+        if hour != 1 && hour != hours {
             continue;
         }
         // The second of these objects follows a question of the agent about the last compaction.
@@ -54,7 +58,7 @@ pub(crate) async fn compare(setup: &Setup, cluster: &Cluster, scale: Scale) -> R
         measured.push(restore(setup, cluster, (&vault, stored_bytes), scale.runs).await?);
     }
     daemon.stop().await?;
-    print(writes, &measured[0], &measured[1]);
+    print(writes, hours, &measured[0], &measured[measured.len() - 1]);
     vault.remove()
 }
 
@@ -95,7 +99,7 @@ fn peak(runs: &[Run]) -> u64 {
     runs.iter().map(|run| run.peak_anonymous).max().unwrap_or(0)
 }
 
-fn print(writes: u64, short: &Restores, long: &Restores) {
+fn print(writes: u64, hours: u32, short: &Restores, long: &Restores) {
     let row = |name: &str, figure: &dyn Fn(&Restores) -> String| {
         [name.to_owned(), figure(short), figure(long)]
     };
@@ -116,7 +120,7 @@ fn print(writes: u64, short: &Restores, long: &Restores) {
         ["ratio to one hour".to_owned(), String::new(), against(larger, Some(FLAT))],
         row("holdfast restore, CPU time", &|one| seconds(median(&processor(&one.ours)))),
         row("holdfast restore", &|one| seconds(median(&took(&one.ours)))),
-        ["ratio to one hour".to_owned(), String::new(), against(slower, Some(LONG.into()))],
+        ["ratio to one hour".to_owned(), String::new(), against(slower, Some(hours.into()))],
         row("etcdutl snapshot restore", &|one| seconds(median(&took(&one.theirs)))),
         [
             "ratio to etcdutl".to_owned(),
@@ -125,5 +129,5 @@ fn print(writes: u64, short: &Restores, long: &Restores) {
         ],
     ];
     let title = format!("Restore with a log of {writes} writes of 3 kB and 12 compactions an hour");
-    figures::print(&title, ["", "1 hour", &format!("{LONG} hours")], &rows);
+    figures::print(&title, ["", "1 hour", &format!("{hours} hours")], &rows);
 }

@@ -16,21 +16,22 @@ pub(super) struct Bill {
     pub(super) lists: u64,
     pub(super) reads: u64,
     pub(super) downloaded: u64,
-    /// The requests by verb and folder.
-    kinds: BTreeMap<String, u64>,
+    /// The requests and downloaded bytes by verb and folder.
+    kinds: BTreeMap<String, (u64, u64)>,
 }
 
 impl Bill {
     /// Since the last call.
     pub(super) fn take(proxy: &Proxy) -> Bill {
-        let mut bill = Bill { downloaded: proxy.take_downloaded(), ..Bill::default() };
-        for (method, target) in proxy.take_requests() {
-            bill.add(&method, &target);
+        let mut bill = Bill::default();
+        for (method, target, bytes) in proxy.take_with_bytes() {
+            bill.add(&method, &target, bytes);
         }
         bill
     }
 
-    fn add(&mut self, method: &Method, target: &str) {
+    fn add(&mut self, method: &Method, target: &str, bytes: u64) {
+        self.downloaded += bytes;
         let (verb, count) = match *method {
             // Deleting is free.
             Method::DELETE => return,
@@ -44,7 +45,8 @@ impl Bill {
         let name = target.rsplit("prefix=").next().unwrap_or_default();
         let below = name.split_once("/c/").and_then(|(_, rest)| rest.split(['/', '&', '?']).nth(1));
         let folder = below.filter(|name| !name.is_empty() && !name.contains('='));
-        *self.kinds.entry(format!("{verb} {}", folder.unwrap_or("other"))).or_default() += 1;
+        let kind = self.kinds.entry(format!("{verb} {}", folder.unwrap_or("other"))).or_default();
+        *kind = (kind.0 + 1, kind.1 + bytes);
     }
 
     pub(super) fn requests(&self) -> u64 {
@@ -61,7 +63,11 @@ impl Bill {
     pub(super) fn profile(&self) -> String {
         let mut kinds = Vec::from_iter(&self.kinds);
         kinds.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-        Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ")
+        let texts = kinds.iter().map(|(kind, (count, bytes))| match bytes >> 10 {
+            0 => format!("{count} {kind}"),
+            kibibytes => format!("{count} {kind} ({kibibytes} KiB)"),
+        });
+        Vec::from_iter(texts).join(", ")
     }
 }
 
@@ -72,12 +78,12 @@ mod tests {
     #[test]
     fn requests_are_sorted_by_their_price() {
         let mut bill = Bill::default();
-        bill.add(&Method::GET, "/main?list-type=2&prefix=v%2Fc%2Fab%2Fpack%2F");
-        bill.add(&Method::HEAD, "/main/v/c/ab/log/2/0001");
-        bill.add(&Method::GET, "/main/v/c/ab/log/2/0002");
-        bill.add(&Method::PUT, "/main/v/vault");
-        bill.add(&Method::POST, "/main?delete");
-        assert_eq!(bill.profile(), "2 GET log, 1 LIST pack, 1 PUT other");
-        assert!((bill.dollars() - 10.8e-6).abs() < 1e-12);
+        bill.add(&Method::GET, "/main?list-type=2&prefix=v%2Fc%2Fab%2Fpack%2F", 0);
+        bill.add(&Method::HEAD, "/main/v/c/ab/log/2/0001", 0);
+        bill.add(&Method::GET, "/main/v/c/ab/log/2/0002", 1 << 30);
+        bill.add(&Method::PUT, "/main/v/vault", 0);
+        bill.add(&Method::POST, "/main?delete", 0);
+        assert_eq!(bill.profile(), "2 GET log (1048576 KiB), 1 LIST pack, 1 PUT other");
+        assert!((bill.dollars() - 0.09 - 10.8e-6).abs() < 1e-12);
     }
 }
