@@ -56,6 +56,7 @@ pub use ids::{
     hex,
 };
 pub use key_index::{BLOCK_OBJECTS, ChangedKeys, block_bit};
+pub(crate) use log::Verified;
 pub use log::{LogRecords, MAX_LOG_BYTES, OpenedLog, open_log, seal_log};
 pub use names::{
     ROOT_NAME, cluster_prefix, commit_name, commit_prefix, hint_name, object_name,
@@ -69,6 +70,7 @@ pub use pack::{OpenedPack, PackBuilder, PackedKey, PackedRecord, open_pack, open
 pub use padding::padme;
 pub use record::{FrameRecords, LiveHash, OwnedRecord, Record, RecordError, TagKey};
 
+pub(crate) use seal::sha256;
 pub use seal::{DIGEST_KEY_BYTES, DigestKey};
 pub use segment::{
     Compressor, IndexRecord, SegmentFrame, SegmentIndex, SegmentSettings, SegmentWriter,
@@ -83,5 +85,3 @@ pub use stream::{EndParts, ObjectDescription, StreamCheck};
     reason = "small numbers and long tables of cases"
 )]
 mod tests;
-pub(crate) use log::Verified;
-pub(crate) use seal::sha256;

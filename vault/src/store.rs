@@ -386,6 +386,19 @@ impl Store {
         Ok(ObjectInfo { version, ..info(name.to_owned(), &meta) })
     }
 
+    /// The ETag of `name`, which changes when it is replaced. A directory has none, because its
+    /// files cost nothing to read again.
+    #[crate::boxed]
+    pub(crate) async fn etag(&self, name: &str) -> Result<Option<String>, StoreError> {
+        if self.directory.is_some() || self.past.is_some() {
+            return Ok(None);
+        }
+        let (path, objects) = (self.path(name), self.objects());
+        let meta = self.retry(name, || objects.head(&path)).await?;
+        // A gateway keeps the ETag of a file that was changed behind its back.
+        Ok(meta.e_tag.map(|etag| format!("{etag} {} {}", meta.size, meta.last_modified)))
+    }
+
     /// Whether `name` exists.
     pub async fn exists(&self, name: &str) -> Result<bool, StoreError> {
         match self.head(name).await {

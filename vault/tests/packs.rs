@@ -77,6 +77,24 @@ impl Scene {
         scene
     }
 
+    /// So many packs of two revisions, each followed by a snapshot. Their originals are deleted.
+    async fn with_packs(count: usize) -> Scene {
+        let mut scene = Scene::new().await;
+        let mut writer = begin(&mut scene.vault, 5).await.unwrap();
+        for _ in 0..count {
+            let Scene { vault, etcd, .. } = &mut scene;
+            etcd.put_keys(2, 40);
+            for _ in 0..2 {
+                append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+            }
+            etcd.compact(etcd.revision);
+            small_snapshot(vault, etcd).await;
+            vault.pack(&packing()).await.unwrap();
+        }
+        scene.prune().await;
+        scene
+    }
+
     async fn open(&self, inner: &Inner) -> Vault {
         Vault::open(over(inner.clone()), options_with(9, self.clock.clone())).await.unwrap()
     }
@@ -522,31 +540,81 @@ async fn a_long_window_keeps_every_revision_with_daily_snapshots_and_old_packs_e
 }
 
 #[tokio::test]
-async fn a_pack_that_was_found_damaged_replaces_no_snapshot() {
-    for is_damaged in [false, true] {
-        let mut scene = Scene::new().await;
-        let mut writer = begin(&mut scene.vault, 5).await.unwrap();
-        for _ in 0..4 {
-            let Scene { vault, etcd, .. } = &mut scene;
-            etcd.put_keys(2, 40);
-            for _ in 0..2 {
-                append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
-            }
-            etcd.compact(etcd.revision);
-            small_snapshot(vault, etcd).await;
-            vault.pack(&packing()).await.unwrap();
-        }
-        scene.prune().await;
+async fn a_pack_that_is_lost_or_was_found_damaged_replaces_no_snapshot() {
+    for fault in ["none", "flipped", "lost", "cut"] {
+        let mut scene = Scene::with_packs(4).await;
         let pack = scene.vault.chain().packs().iter().nth(1).unwrap().name.clone();
-        if is_damaged {
-            flip(&scene.inner, &pack, 300).await;
+        match fault {
+            "flipped" => flip(&scene.inner, &pack, 300).await,
+            "lost" => delete(&scene.inner, &pack).await,
+            "cut" => put(&scene.inner, &pack, "cut").await,
+            _ => {}
         }
+        let suspects = Vec::from_iter((fault == "flipped").then_some(pack));
         scene.clock.forward(3 * DAY_MS);
-        let options = PruneOptions { suspects: vec![pack], ..prune_all_but_newest(Duration::ZERO) };
+        let options = PruneOptions { suspects, ..prune_all_but_newest(Duration::ZERO) };
         scene.vault.prune(&options).await.unwrap();
         let kept = Vec::from_iter(scene.vault.snapshots().iter().map(|entry| entry.revision));
-        assert_eq!(kept, if is_damaged { &[5, 9, 13][..] } else { &[5, 13] });
+        assert_eq!(kept, if fault == "none" { &[5, 13][..] } else { &[5, 9, 13] }, "{fault}");
     }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_the_policy_lets_go_stays_if_an_earlier_pack_is_lost_by_then() {
+    let mut scene = Scene::with_packs(4).await;
+    scene.clock.forward(3 * DAY_MS);
+    scene.vault.prune(&PruneOptions::new(keep_newest(2))).await.unwrap();
+    let first = scene.vault.chain().packs().iter().next().unwrap().name.clone();
+    delete(&scene.inner, &first).await;
+    scene.prune().await;
+    let kept = Vec::from_iter(scene.vault.snapshots().iter().map(|entry| entry.revision));
+    assert_eq!(kept, [5, 11, 13]);
+}
+
+#[tokio::test]
+async fn a_prune_that_forgets_nothing_asks_for_no_pack() {
+    let mut costs = Vec::new();
+    for packs in [4, 20] {
+        let mut scene = Scene::with_packs(packs).await;
+        scene.clock.forward(3 * DAY_MS);
+        for _ in 0..2 {
+            scene.prune().await;
+        }
+        let counter = Arc::new(Faulty::new(scene.inner.clone()));
+        let mut vault = scene.open(&(counter.clone() as Inner)).await;
+        let (calls, listed) = (counter.calls(), counter.listed());
+        vault.plan_prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap();
+        let commits = names(&scene.inner, "/commit/").await.len() as u64;
+        costs.push((counter.calls() - calls, counter.listed() - listed - commits));
+    }
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[tokio::test]
+async fn a_lost_log_object_ends_an_interval_also_if_a_later_snapshot_has_its_revision() {
+    let mut scene = Scene::new().await;
+    let Scene { vault, etcd, inner, .. } = &mut scene;
+    let mut writer = begin(vault, 5).await.unwrap();
+    for _ in 0..4 {
+        etcd.put_keys(1, 40);
+        append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+    }
+    small_snapshot(vault, etcd).await;
+    delete(inner, &names(inner, "/log/").await[1]).await;
+    let found = Restorable::find(vault.chain()).await.unwrap().intervals();
+    assert_eq!(Vec::from_iter(found.iter().map(|one| (one.first, one.last))), [(1, 6), (7, 9)]);
+    assert!(matches!(found[0].obstacle, Some(Obstacle::Lost(_))), "{found:?}");
+}
+
+#[tokio::test]
+async fn with_a_lost_ledger_no_packed_log_object_is_called_missing() {
+    let scene = Scene::with_packs(5).await;
+    for ledger in names(&scene.inner, "/ledger/").await {
+        delete(&scene.inner, &ledger).await;
+    }
+    let findings = scene.open(&scene.inner).await.check(&check_all()).await.unwrap().findings;
+    let has = |folder: &str| findings.iter().any(|one| one.object.contains(folder));
+    assert!(has("/ledger/") && !has("/log/"), "{findings:?}");
 }
 
 /// The snapshot's revision and 100 log objects with their bundles.

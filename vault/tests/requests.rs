@@ -139,6 +139,17 @@ async fn a_loss_after_the_newest_snapshot_shows_at_once_and_an_older_one_when_al
 }
 
 #[tokio::test]
+async fn the_log_after_the_last_pack_is_entered_without_a_search() {
+    let mut counted = Counted::new(100).await;
+    counted.append(700, 1).await;
+    let Counted { vault, counter, .. } = &mut counted;
+    vault.begin_packs().await.unwrap();
+    vault.pack(&packing()).await.unwrap();
+    let count = requests(counter, problem(vault)).await;
+    assert!(count <= 18, "{count}");
+}
+
+#[tokio::test]
 async fn a_copy_does_not_trust_its_mark_in_a_store_that_was_emptied() {
     let (mut counted, replica) = (Counted::new(20).await, memory());
     let (target, mut mark) = (over(replica.clone()), CopyMark::default());
@@ -166,16 +177,25 @@ async fn a_copy_without_a_new_commit_still_notices_a_branch() {
 #[tokio::test]
 async fn a_known_chain_is_not_taken_for_sound_after_a_commit_was_damaged() {
     let Counted { inner, counter, vault, .. } = Counted::new(1).await;
-    let reopen = async || {
-        let options = VaultOptions { known: Some(vault.chain().clone()), ..options(2) };
-        Vault::open(over(inner.clone()), options).await.map(|vault| vault.chain().gaps().len())
+    let reopen = async |known: &Vault| {
+        let options = VaultOptions { known: Some(known.chain().clone()), ..options(2) };
+        Vault::open(over(inner.clone()), options).await.unwrap()
     };
-    assert_eq!(reopen().await.unwrap(), 0);
+    let first = reopen(&vault).await;
+    let second = reopen(&first).await;
+    let mut earlier_bytes = 0;
+    for commit in names(&inner, "/commit/").await.iter().rev().skip(1) {
+        earlier_bytes += get(&inner, commit).await.len() as u64;
+    }
+    assert_eq!(first.store().read_bytes() - second.store().read_bytes(), earlier_bytes);
+    assert_eq!(second.chain().gaps().len(), 0);
     let commit = names(&inner, "/commit/").await.remove(1);
     let mut bytes = get(&inner, &commit).await;
     bytes[300] ^= 1;
     put(&inner, &commit, bytes).await;
-    assert_eq!(reopen().await.unwrap(), 1);
+    for known in [&vault, &second] {
+        assert_eq!(reopen(known).await.chain().gaps().len(), 1);
+    }
 
     let (mut chain, bytes) = (vault.chain().clone(), vault.store().read_bytes());
     assert_eq!(requests(&counter, async { chain.poll().await.unwrap() }).await, 2);

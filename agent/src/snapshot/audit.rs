@@ -3,6 +3,7 @@
 //! HashKV is a CRC over the records, so it can be combined from one CRC per record. Those of the
 //! newest snapshot are kept in an encrypted file, and the log adds the others. Both are computed
 //! from bytes that were read back from the store, so an equal hash proves what a restore would get.
+//! That includes the bundles, which drills leave out, and from which the next pack is made.
 
 mod checksums;
 mod crc;
@@ -88,7 +89,7 @@ impl History {
         (entry, base): (&CatalogueEntry, Arc<Checksums>),
         revision: i64,
     ) -> Result<History, AuditError> {
-        let log = Log::list_ends(chain).await?;
+        let log = Log::list_ends(chain).await?.with_bundles();
         let mut cursor = LogCursor::new(&log, &log.route(chain, entry).await?);
         let (mut logged, mut values, mut leases) =
             (new_spool(config)?, new_spool(config)?, KnownLeases::new());

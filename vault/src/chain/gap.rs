@@ -77,14 +77,14 @@ pub(super) async fn open(access: Arc<Access>) -> Result<Option<Chain>, ChainErro
     }
     access.set_known_wraps(&head.commit.seeds);
     access.seal_under_newest(&head.commit.seeds).await;
-    let write_guard = head.write_guard;
+    let (write_guard, etags) = (head.write_guard, Default::default());
     if let Err((name, error)) = load::fold_up_to(&access, &head).await {
         add_gap(&mut gaps, Gap::of(name, error)?);
     }
     let (state, recent, catalogue) = read_head_only(&access, head, &mut gaps).await?;
     // No gap was found this time, so the chain must be read as a whole again.
     let whole = gaps.is_empty();
-    let chain = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps };
+    let chain = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags };
     Ok((!whole).then_some(chain))
 }
 

@@ -5,7 +5,7 @@ use super::gap;
 use super::rules::PROBE_LIMIT_MS;
 use super::state::StateError;
 use super::{Catalogue, Chain, ChainError, Digest, Names, State, StoredCommit};
-use crate::chain::access::{Access, AccessError, sha256};
+use crate::chain::access::{Access, AccessError};
 use crate::format::{ClusterId, HEADER_BYTES, Header, MAX_COMMIT_BYTES, ObjectId, ObjectName};
 use crate::proto::{Commit, ObjectKind, ObjectRef};
 use crate::store::{Store, StoreError};
@@ -55,8 +55,8 @@ impl Chain {
         let ((state, recent), catalogue) = (folded.map_err(bare)?, catalogue.map_err(bare)?);
         check_kept(&state, &catalogue)?;
         access.seal_under_newest(&state.head().seeds).await;
-        let (write_guard, gaps) = (head.write_guard, Vec::new());
-        Ok(Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps })
+        let (write_guard, gaps, etags) = (head.write_guard, Vec::new(), BTreeMap::new());
+        Ok(Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags })
     }
 
     /// Like `load`, but also opens a chain with a lost object, for reading only (see [`gap`]).
@@ -78,21 +78,12 @@ impl Chain {
         if !is_same || !self.gaps.is_empty() {
             return None;
         }
-        let head = self.head();
-        access.set_known_wraps(&head.seeds);
-        read(access, head.era, head.number).await.ok()?;
+        access.set_known_wraps(&self.head().seeds);
         let mut chain = Chain { access: access.clone(), ..self.clone() };
         chain.refresh().await.ok()?;
         access.seal_under_newest(&chain.head().seeds).await;
+        chain.etags = chain.check_earlier_commits().await.ok()?;
         let head = chain.head();
-        let first = head.ledger.as_ref().map_or(1, |ledger| ledger.number);
-        let commits: Vec<_> =
-            (first..head.number).map(|number| read(access, head.era, number)).collect();
-        futures::stream::iter(commits)
-            .buffered(WINDOW)
-            .try_for_each(|_| std::future::ready(Ok(())))
-            .await
-            .ok()?;
         let ledger = head.ledger.iter().map(|ledger| &ledger.object);
         let objects = ledger.chain(head.pages.iter().map(|page| &page.object));
         let needed = objects.map(|object| named_object(access, object.as_ref()));
@@ -103,21 +94,33 @@ impl Chain {
         is_whole.then_some(chain)
     }
 
+    /// Reads the commits from the ledger's up to the head, and gives their ETags. Each commit lists
+    /// every snapshot, so one that is unchanged since the last call is not downloaded.
+    async fn check_earlier_commits(&self) -> Result<BTreeMap<u64, String>, ChainError> {
+        let (access, head) = (&self.access, self.head());
+        let check = |number: u64| async move {
+            let etag = access.store().etag(&access.names().commit(head.era, number)).await?;
+            if etag.is_none() || etag.as_ref() != self.etags.get(&number) {
+                read(access, head.era, number).await?;
+            }
+            Ok::<_, ChainError>(etag.map(|etag| (number, etag)))
+        };
+        let first = head.ledger.as_ref().map_or(1, |ledger| ledger.number);
+        let checks = futures::stream::iter(Vec::from_iter((first..head.number).map(check)));
+        let etags: Vec<_> = checks.buffered(WINDOW).try_collect().await?;
+        Ok(etags.into_iter().flatten().collect())
+    }
+
     /// Like [`Chain::refresh`], for a loop that waits for commits: if there is no new one, it reads
     /// only the header of the head, which can be large.
     #[crate::boxed]
     pub async fn poll(&mut self) -> Result<(), ChainError> {
         let (head, store, names) = (self.head(), self.access.store(), self.access.names());
         let age_ms = self.access.clock().boot_ms() - self.read_boot_ms;
-        let is_own = |bytes: Bytes| {
-            let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Commit, id: None });
-            header.is_ok_and(|header| header.object.to_bytes() == head.attempt_id)
-        };
-        let name = names.commit(head.era, head.number);
         let is_unchanged = (0..PROBE_LIMIT_MS).contains(&age_ms)
             && self.gaps.is_empty()
             && !store.exists(&names.commit(head.era, head.number + 1)).await?
-            && store.get_range(&name, 0..HEADER_BYTES as u64).await.is_ok_and(is_own);
+            && has_header_of(&self.access, head).await;
         if is_unchanged { Ok(()) } else { self.refresh().await }
     }
 
@@ -149,13 +152,13 @@ impl Chain {
         // Commits that are newer than this view are not deleted yet, and numbers are deleted from
         // the lowest up. So if this commit still exists, the missing number after it is the end of
         // the chain. It is read, not only probed, because another commit may have replaced it.
-        let known = self.access.names().commit(era, state.number());
-        match self.access.store().get(&known, MAX_COMMIT_BYTES).await {
-            Ok(bytes) if sha256(&bytes) == *state.sha256() => {}
-            Ok(_) | Err(StoreError::NotFound { .. } | StoreError::Size { .. }) => {
-                return self.reload().await;
+        // The header is enough for one that has just been read.
+        if newer.is_none() || !has_header_of(&self.access, state.head()).await {
+            match read(&self.access, era, state.number()).await {
+                Ok(stored) if stored.sha256 == *state.sha256() => {}
+                Err(ChainError::Store(error)) if !error.is_loss() => return Err(error.into()),
+                _ => return self.reload().await,
             }
-            Err(error) => return Err(error.into()),
         }
         let Some((state, recent)) = newer else {
             self.read_boot_ms = read_boot_ms;
@@ -168,8 +171,8 @@ impl Chain {
         self.access.set_known_wraps(&state.head().seeds);
         self.access.seal_under_newest(&state.head().seeds).await;
         let access = self.access.clone();
-        let gaps = Vec::new();
-        *self = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps };
+        let (gaps, etags) = (Vec::new(), std::mem::take(&mut self.etags));
+        *self = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags };
         Ok(())
     }
 
@@ -185,6 +188,16 @@ impl Chain {
         *self = fresh;
         Ok(())
     }
+}
+
+/// Whether the object under a commit's name begins as that commit does.
+async fn has_header_of(access: &Access, commit: &Commit) -> bool {
+    let is_own = |bytes: Bytes| {
+        let header = Header::parse(&bytes, ObjectName { kind: ObjectKind::Commit, id: None });
+        header.is_ok_and(|header| header.object.to_bytes() == commit.attempt_id)
+    };
+    let name = access.names().commit(commit.era, commit.number);
+    access.store().get_range(&name, 0..HEADER_BYTES as u64).await.is_ok_and(is_own)
 }
 
 pub(super) fn remember(recent: &mut BTreeMap<u64, Digest>, number: u64, digest: Digest) {

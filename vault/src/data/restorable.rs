@@ -256,11 +256,11 @@ impl Restorable {
                     .filter(|obstacle| !matches!(obstacle, Obstacle::BeginsAfter(_))),
             };
             match intervals.last_mut() {
-                // An uncompacted snapshot has the revisions of a lost pack, but not their times.
+                // An uncompacted snapshot has the revisions that the log has lost, but not their times.
                 Some(last)
                     if last.lineage == next.lineage
                         && last.last < next.last
-                        && self.has_lost_pack_after(last) =>
+                        && matches!(last.obstacle, Some(Obstacle::Lost(_))) =>
                 {
                     let first = next.first.max(last.last + 1);
                     intervals.push(Interval { first, ..next });
@@ -274,15 +274,6 @@ impl Restorable {
             }
         }
         intervals
-    }
-
-    fn has_lost_pack_after(&self, interval: &Interval) -> bool {
-        let lost = self.log.lost_packs();
-        matches!(interval.obstacle, Some(Obstacle::Lost(_)))
-            && self.log.packs().iter().any(|pack| {
-                (pack.range.after_revision..pack.range.through_revision).contains(&interval.last)
-                    && lost.contains_key(&pack.name)
-            })
     }
 }
 

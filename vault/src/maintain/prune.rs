@@ -293,9 +293,9 @@ impl Vault {
         log: &Log,
         clocks: Clocks,
     ) -> Result<PruneOptions, ChainError> {
-        let (mut options, now_ms) = (options.clone(), clocks.now_ms());
+        let mut options = options.clone();
         options.broken.extend(broken_snapshots(self.chain()).await?.into_keys());
-        options.replaced = thinning::replaced_by_packs(self.chain(), log, &options, now_ms).await?;
+        options.replaced = thinning::replaced_by_packs(self.chain(), log, &options, clocks).await?;
         Ok(options)
     }
 

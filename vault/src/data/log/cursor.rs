@@ -78,7 +78,11 @@ impl LogCursor {
             || previous.is_some() && previous != log.message.previous
         {
             let name = self.log.access.names().log(epoch, number);
-            let detail = "it does not follow the object before it".to_owned();
+            let mut detail = "it does not follow the object before it".to_owned();
+            if self.log.bundles.is_some() {
+                let folder = self.log.access.names().bundles();
+                detail += &format!(". If `holdfast vault check` passes, delete the cache {folder}");
+            }
             return Err(ChainError::Damaged { name, detail });
         }
         if log.through() > self.reached() {

@@ -135,7 +135,9 @@ impl Log {
         if log.access.store().keeps_small_objects() { log.with_bundles() } else { log }
     }
 
-    pub(super) fn with_bundles(self) -> Log {
+    /// Takes small objects from their bundles, as a restore does.
+    #[must_use]
+    pub fn with_bundles(self) -> Log {
         Log { bundles: (self.has_bundles && self.is_remote()).then(Arc::default), ..self }
     }
 

@@ -90,22 +90,10 @@ impl Log {
         let (store, folder) = (self.access.store(), self.access.names().objects(ObjectKind::Pack));
         let listed = store.list_all(&folder, MAX_LISTED).await?;
         let sizes = BTreeMap::from_iter(listed.iter().map(|item| (&item.name, item.size_bytes)));
+        // The listing may be out of date.
         for pack in self.packs().iter() {
-            let (name, expected) = (&pack.name, pack.object.size_bytes);
-            if sizes.get(name) == Some(&expected) {
-                continue;
-            }
-            // The listing may be out of date.
-            match store.head(name).await.map(|found| found.size_bytes) {
-                Ok(size) if size == expected => {}
-                Ok(size) => {
-                    self.lose_pack(
-                        pack,
-                        format!("{name} has {size} bytes, but should have {expected}"),
-                    );
-                }
-                Err(error) if error.is_loss() => self.lose_pack(pack, format!("{name} is missing")),
-                Err(error) => return Err(error),
+            if sizes.get(&pack.name) != Some(&pack.object.size_bytes) {
+                self.has_pack(pack).await?;
             }
         }
         let lost = self.lost_packs();
@@ -113,6 +101,19 @@ impl Log {
             self.list_part(pack.range.epoch, pack.numbers()).await?;
         }
         Ok(())
+    }
+
+    /// Asks whether the store has a pack with its length, and remembers a loss.
+    pub(crate) async fn has_pack(&self, pack: &Pack) -> Result<bool, StoreError> {
+        let (name, expected) = (&pack.name, pack.object.size_bytes);
+        let reason = match self.access.store().head(name).await.map(|found| found.size_bytes) {
+            Ok(size) if size == expected => return Ok(true),
+            Ok(size) => format!("{name} has {size} bytes, but should have {expected}"),
+            Err(error) if error.is_loss() => format!("{name} is missing"),
+            Err(error) => return Err(error),
+        };
+        self.lose_pack(pack, reason);
+        Ok(false)
     }
 
     /// From now on its objects are looked for under their own names.

@@ -97,6 +97,10 @@ impl Log {
         if self.pack_of((run.epoch(), start)).is_some() {
             return vec![first_of(start.midpoint(left.end)..left.end).unwrap_or(start)];
         }
+        // Packs end at a snapshot and epochs begin near one, so most searches end here.
+        if start == run.numbers.start.max(self.packs().end_of(run.epoch())) {
+            return [start].into_iter().chain(first_of(start + 1..left.end)).collect();
+        }
         let width = if self.is_remote() { SEARCH_WIDTH } else { 2 };
         let step = (start..left.end).count().div_ceil(width);
         let parts = (start..left.end).step_by(step);

@@ -146,7 +146,8 @@ impl Sweeper {
             }
         }
         let bundles = unneeded_bundles(vault.chain()).await?;
-        // Bundles are young, so a retention policy that keeps them may let the rest go.
+        // A bucket's retention policy may refuse these young objects. With its own `Deletions`, that
+        // refusal does not make the prune skip other objects.
         for item in Deletions::default().delete_all(vault.store(), &bundles).await? {
             self.count(true, item.size_bytes);
         }

@@ -1,13 +1,16 @@
 //! Finds the snapshots in the log's window that packs make unnecessary.
 //!
 //! The window needs every snapshot of the last two days. Before that it needs the first of each
-//! day, and each one that the packs do not lead to from the last needed one.
+//! day, and each one that the packs do not lead to from the last needed one. A year has
+//! thousands of packs, so the store is asked only for those that lead to a snapshot which would go.
 
 use super::PruneOptions;
 use super::expiry::first_needed;
+use super::facts::verdicts;
 use crate::chain::{Chain, ChainError};
-use crate::data::log::{Log, Pack};
+use crate::data::log::{Log, Pack, Place};
 use crate::proto::CatalogueEntry;
+use holdfast_policies::clocks::Clocks;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -21,15 +24,17 @@ struct Row<'p> {
     packs: Vec<&'p Arc<Pack>>,
 }
 
-impl Row<'_> {
-    /// The pack that has the revision of `entry`, if the row leads there from `base`.
-    fn leads(&self, base: &CatalogueEntry, entry: &CatalogueEntry) -> Option<&Pack> {
+impl<'p> Row<'p> {
+    /// The packs that lead from `base` to `entry`, at least one; `None`: this row does not.
+    fn between(&self, base: &CatalogueEntry, entry: &CatalogueEntry) -> Option<&[&'p Arc<Pack>]> {
         let is_own = base.lineage_id == self.lineage
             && entry.lineage_id == self.lineage
             && (self.packs[0].range.after_revision..=entry.revision).contains(&base.revision);
-        let before =
-            self.packs.partition_point(|pack| pack.range.through_revision < entry.revision);
-        self.packs.get(before).filter(|_| is_own).map(|pack| &***pack)
+        let with = |revision: i64| {
+            self.packs.partition_point(|pack| pack.range.through_revision < revision)
+        };
+        let last = with(entry.revision);
+        self.packs.get(with(base.revision + 1).min(last)..=last).filter(|_| is_own)
     }
 }
 
@@ -38,9 +43,9 @@ pub(super) async fn replaced_by_packs(
     chain: &Chain,
     log: &Log,
     options: &PruneOptions,
-    now_ms: i64,
+    clocks: Clocks,
 ) -> Result<BTreeSet<u64>, ChainError> {
-    let (head, mut replaced) = (chain.head(), BTreeSet::new());
+    let (head, now_ms, mut replaced) = (chain.head(), clocks.now_ms(), BTreeSet::new());
     let Some(first) = first_needed(chain, options, now_ms).filter(|_| head.packs_log) else {
         return Ok(replaced);
     };
@@ -54,21 +59,47 @@ pub(super) async fn replaced_by_packs(
         return Ok(replaced);
     }
     log.reread_packs(&options.suspects).await?;
-    log.list_packs().await?;
+    let (retained, mut present) = (retained(chain, options, clocks), BTreeSet::new());
     let (rows, mut base) = (rows(chain, log), None::<&CatalogueEntry>);
     for entry in entries {
         let leading = base.filter(|base| {
             base.time_ms.div_euclid(DAY_MS) == entry.time_ms.div_euclid(DAY_MS)
                 && !head.has_failed_audit(&base.lineage_id, base.revision, entry.revision)
         });
-        let pack = leading.and_then(|base| rows.iter().find_map(|row| row.leads(base, entry)));
-        match pack {
-            Some(pack) if was_compared(chain, pack).await? => drop(replaced.insert(entry.number)),
+        match leading.and_then(|base| rows.iter().find_map(|row| row.between(base, entry))) {
+            Some(_) if retained.contains(&entry.number) => {}
+            Some(packs @ [.., last])
+                if was_compared(chain, last).await? && exist(log, packs, &mut present).await? =>
+            {
+                replaced.insert(entry.number);
+            }
             _ if options.broken.contains(&entry.number) || entry.contested => {}
             _ => base = chain.catalogue().get(entry.number).or(base),
         }
     }
     Ok(replaced)
+}
+
+/// The snapshots that stay even without the window.
+fn retained(chain: &Chain, options: &PruneOptions, clocks: Clocks) -> BTreeSet<u64> {
+    let options = PruneOptions { replaced: chain.catalogue().numbers(), ..options.clone() };
+    let verdicts = verdicts(chain, &options, clocks);
+    verdicts.iter().filter(|verdict| verdict.is_kept()).map(|verdict| verdict.number).collect()
+}
+
+/// Whether the store has these packs. `present` remembers those that it has.
+async fn exist(
+    log: &Log,
+    packs: &[&Arc<Pack>],
+    present: &mut BTreeSet<Place>,
+) -> Result<bool, ChainError> {
+    for pack in packs {
+        if !present.contains(&pack.last()) && !log.has_pack(pack).await? {
+            return Ok(false);
+        }
+        present.insert(pack.last());
+    }
+    Ok(true)
 }
 
 /// A prune deletes the originals, oldest first, once it has compared them.
