@@ -217,8 +217,9 @@ impl<'a> Past<'a> {
         let deleted = HashSet::from_iter(traces.iter().map(|trace| trace.key.clone()));
         let newest =
             async { self.versions(&self.points.newest().await?, wanted, Some(deleted)).await };
-        let (history, newest) = (self.end().history, self.or_damage(newest.await));
-        self.follow_writes(&mut traces, since_ms).await?;
+        let (newest, followed) = futures::join!(newest, self.follow_writes(&mut traces, since_ms));
+        let (history, newest) = (self.end().history, self.or_damage(newest));
+        followed?;
 
         // The disk of a terminating claim or volume can be saved, however long ago that began.
         let going = newest.iter().filter(|(_, version)| version.is_going);

@@ -33,7 +33,7 @@ use upstream::Upstream;
 /// The bounds in seconds for one object, for a namespace, and for the deletions of a day.
 const OBJECT: f64 = 1.0;
 const NAMESPACE: f64 = 3.0;
-const DELETED: f64 = 10.0;
+const DELETED: f64 = 3.0;
 /// The bound for the first answer of `kube serve`, as a ratio to upstream's programs.
 const SERVE: f64 = 0.2;
 /// The bound for the memory of each command.

@@ -6,7 +6,8 @@
 //! anything is wrong with it, the reader asks for the object itself.
 
 use super::Place;
-use super::objects::{Log, lock};
+use super::objects::{Log, lock, spawn};
+use super::stream::Stretch;
 use crate::chain::Chain;
 use crate::format::SeedId;
 use crate::store::{Fetch, MAX_LISTED, ObjectInfo, StoreError};
@@ -20,6 +21,8 @@ const OBJECTS: u64 = 32;
 const MAX_BYTES: usize = 1 << 20;
 /// The bundles that a reader keeps in memory.
 const KEPT: usize = 32;
+/// The bundles that a reader asks for at its start: those of an hour, with the usual recovery point.
+const REQUESTED: usize = 24;
 
 /// Those that a reader has asked for, each with its last place, oldest request first.
 pub(super) type Bundles = VecDeque<(Place, Fetch<Bytes>)>;
@@ -61,30 +64,46 @@ fn object_in(mut bundle: &[u8], number: u64) -> Option<&[u8]> {
     (0..=number.checked_sub(1)? % OBJECTS).try_fold(&[][..], |_, _| next())
 }
 
+impl Stretch {
+    /// The last place of each bundle that may have some of its objects.
+    pub(super) fn bundles(&self) -> impl DoubleEndedIterator<Item = Place> {
+        let (start, last) = (self.numbers.start, self.numbers.end.saturating_sub(1));
+        (start.div_ceil(OBJECTS)..=last.div_ceil(OBJECTS)).map(|at| (self.epoch, at * OBJECTS))
+    }
+}
+
 impl Log {
     /// The bytes of an object, if this reader uses bundles and one has them.
     pub(super) async fn bundled(&self, place @ (epoch, number): Place) -> Option<Bytes> {
-        let (bundles, size) = (self.bundles.as_ref()?, self.size(place)?);
-        let (run, last) = (self.run(epoch)?, (epoch, number.next_multiple_of(OBJECTS)));
-        if last.1 >= run.numbers.end || last.1 < self.packs().end_of(epoch) {
-            return None;
-        }
-        let fetch = {
-            let mut bundles = lock(bundles);
-            if !bundles.iter().any(|(own, _)| *own == last) {
-                let (store, name) =
-                    (self.access.store().clone(), self.access.names().bundle(&run.listed, last.1));
-                let fetch = async move { store.get(&name, MAX_BYTES as u64).await.ok() };
-                if bundles.len() == KEPT {
-                    bundles.pop_front();
-                }
-                bundles.push_back((last, fetch.boxed().shared()));
-            }
-            bundles.iter().find(|(own, _)| *own == last)?.1.clone()
-        };
-        let bundle = fetch.await?;
+        let size = self.size(place)?;
+        let bundle = self.bundle((epoch, number.next_multiple_of(OBJECTS)))?.await?;
         let object = object_in(&bundle, number).filter(|object| object.len() as u64 == size)?;
         Some(bundle.slice_ref(object))
+    }
+
+    /// Asks for the first of these bundles at once. Reading objects ahead reaches only four.
+    pub(super) fn request_bundles(&self, ends: impl Iterator<Item = Place>) {
+        ends.take(REQUESTED).for_each(|last| drop(self.bundle(last)));
+    }
+
+    /// The request for the bundle that ends with an object; `None`: this reader takes none there.
+    fn bundle(&self, last @ (epoch, number): Place) -> Option<Fetch<Bytes>> {
+        let (mut bundles, run) = (lock(self.bundles.as_ref()?), self.run(epoch)?);
+        if number >= run.numbers.end || number < self.packs().end_of(epoch) {
+            return None;
+        }
+        if let Some((_, known)) = bundles.iter().find(|(own, _)| *own == last) {
+            return Some(known.clone());
+        }
+        let (store, name) =
+            (self.access.store().clone(), self.access.names().bundle(&run.listed, number));
+        let fetch = spawn(async move { store.get(&name, MAX_BYTES as u64).await.ok() });
+        let fetch = fetch.boxed().shared();
+        if bundles.len() == KEPT {
+            bundles.pop_front();
+        }
+        bundles.push_back((last, fetch.clone()));
+        Some(fetch)
     }
 }
 

@@ -28,6 +28,21 @@ pub(crate) struct PackReader {
     pub(super) index: OpenedPack,
 }
 
+/// Records of a pack without their values, in the order of their streams.
+pub(super) struct Selection {
+    normal: Vec<PackedRecord>,
+    sensitive: Vec<PackedRecord>,
+    is_filtered: bool,
+}
+
+impl Selection {
+    /// The bytes from its first value to its last, in both streams.
+    pub(super) fn spanned_bytes(&self) -> u64 {
+        let span = |all: &[PackedRecord]| Some(all.last()?.value.end - all.first()?.value.start);
+        span(&self.normal).unwrap_or(0) + span(&self.sensitive).unwrap_or(0)
+    }
+}
+
 struct Source {
     access: Arc<Access>,
     store: Store,
@@ -165,6 +180,16 @@ impl PackReader {
         numbers: Range<u64>,
         wanted: Option<&KeyFilter>,
     ) -> Result<Vec<OwnedRecord>, ChainError> {
+        self.read(&self.select(numbers, wanted).await?).await
+    }
+
+    /// The first step of [`PackReader::records`], which reads only the keys.
+    #[crate::boxed]
+    pub(super) async fn select(
+        &self,
+        numbers: Range<u64>,
+        wanted: Option<&KeyFilter>,
+    ) -> Result<Selection, ChainError> {
         let (after, through) = (
             self.object(numbers.start).message.after_revision,
             self.object(numbers.end - 1).through(),
@@ -179,13 +204,19 @@ impl PackReader {
             });
             if class == FrameClass::Normal { &mut normal } else { &mut sensitive }.extend(records);
         }
+        Ok(Selection { normal, sensitive, is_filtered: wanted.is_some() })
+    }
+
+    /// The second step.
+    #[crate::boxed]
+    pub(super) async fn read(&self, selection: &Selection) -> Result<Vec<OwnedRecord>, ChainError> {
         let (normal, sensitive) = futures::try_join!(
-            self.with_values(FrameClass::Normal, &normal),
-            self.with_values(FrameClass::Sensitive, &sensitive)
+            self.with_values(FrameClass::Normal, &selection.normal),
+            self.with_values(FrameClass::Sensitive, &selection.sensitive)
         )?;
         let mut records = [normal, sensitive].concat();
         records.sort_unstable_by_key(|record| record.revision);
-        if wanted.is_some() {
+        if selection.is_filtered {
             // A few records must not keep whole frames in memory.
             records
                 .iter_mut()

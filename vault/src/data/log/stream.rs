@@ -127,6 +127,7 @@ impl Log {
     }
 
     fn read_unpacked(&self, group: Vec<Stretch>, with_records: bool) -> Objects {
+        self.request_bundles(group.iter().flat_map(Stretch::bundles));
         let places =
             group.into_iter().flat_map(|own| own.numbers.map(move |number| (own.epoch, number)));
         match with_records {
