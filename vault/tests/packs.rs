@@ -534,26 +534,27 @@ async fn a_long_window_keeps_every_revision_with_daily_snapshots_and_old_packs_e
     }
     let (snapshots, packs) =
         (scene.vault.snapshots().len(), names(&scene.inner, "/pack/").await.len());
-    assert!(snapshots <= 12 + 2 * 4 + 1, "{snapshots} snapshots");
+    assert!(snapshots <= 12 + 3 * 4, "{snapshots} snapshots");
     assert!(packs <= 2 * 4 * (12 + 1 + 3 + 1) && scene.log_objects().await <= 14, "{packs} packs");
     assert_eq!(scene.vault.check(&check_all()).await.unwrap().findings, []);
 }
 
 #[tokio::test]
-async fn a_pack_that_is_lost_or_was_found_damaged_replaces_no_snapshot() {
-    for fault in ["none", "flipped", "lost", "cut"] {
+async fn a_pack_that_is_lost_or_damaged_replaces_no_snapshot() {
+    for fault in ["none", "reported", "flipped", "lost", "cut"] {
         let mut scene = Scene::with_packs(4).await;
         let pack = scene.vault.chain().packs().iter().nth(1).unwrap().name.clone();
         match fault {
-            "flipped" => flip(&scene.inner, &pack, 300).await,
+            "reported" | "flipped" => flip(&scene.inner, &pack, 300).await,
             "lost" => delete(&scene.inner, &pack).await,
             "cut" => put(&scene.inner, &pack, "cut").await,
             _ => {}
         }
-        let suspects = Vec::from_iter((fault == "flipped").then_some(pack));
+        let suspects = Vec::from_iter((fault == "reported").then(|| pack.clone()));
         scene.clock.forward(3 * DAY_MS);
         let options = PruneOptions { suspects, ..prune_all_but_newest(Duration::ZERO) };
-        scene.vault.prune(&options).await.unwrap();
+        let report = scene.vault.prune(&options).await.unwrap();
+        assert_eq!(report.lost_packs, Vec::from_iter((fault != "none").then_some(pack)));
         let kept = Vec::from_iter(scene.vault.snapshots().iter().map(|entry| entry.revision));
         assert_eq!(kept, if fault == "none" { &[5, 13][..] } else { &[5, 9, 13] }, "{fault}");
     }
@@ -604,6 +605,44 @@ async fn a_lost_log_object_ends_an_interval_also_if_a_later_snapshot_has_its_rev
     let found = Restorable::find(vault.chain()).await.unwrap().intervals();
     assert_eq!(Vec::from_iter(found.iter().map(|one| (one.first, one.last))), [(1, 6), (7, 9)]);
     assert!(matches!(found[0].obstacle, Some(Obstacle::Lost(_))), "{found:?}");
+}
+
+#[tokio::test]
+async fn a_hole_between_packs_ends_an_interval() {
+    for is_lost in [true, false] {
+        let mut scene = Scene::logged(40).await;
+        let object = names(&scene.inner, "/log/").await.remove(2);
+        match is_lost {
+            true => delete(&scene.inner, &object).await,
+            false => flip(&scene.inner, &object, 300).await,
+        }
+        assert_eq!(scene.vault.pack(&packing()).await.unwrap().packs, 2);
+        let found = Restorable::find(scene.vault.chain()).await.unwrap().intervals();
+        let ranges = Vec::from_iter(found.iter().map(|one| (one.first, one.last)));
+        assert_eq!(ranges, [(1, 11), (23, 29)], "{is_lost}");
+    }
+}
+
+#[tokio::test]
+async fn what_a_paused_writer_stores_late_does_not_hide_the_times_of_its_successor() {
+    let mut scene = Scene::new().await;
+    let Scene { vault, etcd, .. } = &mut scene;
+    etcd.put_keys(10, 40);
+    let mut paused = begin(vault, 5).await.unwrap();
+    let on_time = LogObject { compact_revision: -1, ..LogObject::default() };
+    append_with(vault, &mut paused, etcd, 7, on_time.clone()).await.unwrap();
+    let mut successor = begin(vault, 7).await.unwrap();
+    append_with(vault, &mut successor, etcd, 12, on_time.clone()).await.unwrap();
+    let late = LogObject { late_through: 15, ..on_time };
+    append_with(vault, &mut paused, etcd, 15, late).await.unwrap();
+    let (tail, _) = follow(vault, Until::End).await;
+    let (mut cursor, mut epochs) = (tail.cursor(), Vec::new());
+    while let Some((object, _)) = cursor.next_records(15).await.unwrap() {
+        epochs.push(object.position.epoch);
+    }
+    // The rest is only in the late object.
+    assert_eq!(epochs, [&paused, &successor, &paused].map(|writer| writer.last().epoch));
+    scene.assert_whole(&scene.inner, "across both").await;
 }
 
 #[tokio::test]

@@ -397,6 +397,7 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
             .and_then(|text| text.split_once("; "))
             .map(|(detail, advice)| Finding::fail("revisionLog.window", detail, advice)),
     );
+    findings.extend(opened.as_ref().ok().and_then(|vault| shorter_window(config, vault)));
     findings.push(match opened {
         Ok(vault) => {
             let count = vault.snapshots().len();
@@ -414,6 +415,18 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
         ),
     });
     findings
+}
+
+/// A shorter window cannot be taken back, and `12m` may be meant as months.
+fn shorter_window(config: &Config, vault: &Vault) -> Option<Finding> {
+    let recorded_ms = vault.head().revision_log.as_ref()?.window_ms;
+    let own_ms = config.log_window_ms_for(vault).filter(|own_ms| *own_ms < recorded_ms)?;
+    let [own, recorded] = [own_ms, recorded_ms].map(holdfast_restore::text::span);
+    Some(Finding::warn(
+        "revisionLog.window",
+        format!("the next prune shortens the vault's window from {recorded} to {own}"),
+        "older revisions then expire for good; check the unit, since `m` means minutes",
+    ))
 }
 
 async fn object_locks(config: &Config, vault: &VaultPlace) -> Vec<Finding> {

@@ -112,6 +112,15 @@ fn newest_of_log(chain: &Chain, log: &Log, damaged: BTreeMap<Place, String>) -> 
     all.map(|(name, detail)| of_name(chain, name, detail)).collect()
 }
 
+/// The packs among the names of objects that cannot be read.
+pub(crate) fn of_packs(chain: &Chain, names: &[String]) -> Vec<DamagedObject> {
+    let packs = chain.packs();
+    let lost = packs.iter().map(|pack| &pack.name).filter(|name| names.contains(name));
+    let found =
+        |name: &String| of_name(chain, name.clone(), format!("{name} is missing or damaged"));
+    lost.take(MOST_OF_LOG).map(found).collect()
+}
+
 /// An object that no snapshot needs.
 fn of_name(chain: &Chain, id: String, detail: String) -> DamagedObject {
     DamagedObject { id, detail, repaired: true, found: stamp(chain) }

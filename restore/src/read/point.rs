@@ -268,7 +268,11 @@ impl<'a> Points<'a> {
                     && chain.head().has_failed_audit(&base.lineage_id, base.revision, revision))
             {
                 let tail = self.tail(base, Until::Revision(revision)).await?;
-                if tail.through == revision {
+                // A snapshot that has the revision too takes the place of a damaged pack.
+                if tail.through == revision
+                    && (!is_contained
+                        || tail.has_sound_packs().await.map_err(SnapshotError::from)?)
+                {
                     selected = Some(self.with_earlier(base, tail)?);
                     break;
                 }

@@ -260,6 +260,9 @@ fn print_report(report: &PruneReport) {
         report.orphans,
         text::bytes(report.freed_bytes),
     );
+    for name in &report.lost_packs {
+        outln!("DAMAGED {name}, so it replaces no snapshot; run `holdfast vault check`");
+    }
     for reason in &report.unsound_packs {
         outln!("DAMAGED pack, so its log objects stay: {reason}");
     }

@@ -117,5 +117,26 @@ async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
     assert_eq!(json(&site, "status").await["packs_log"], false);
     assert!(on_vault(&site, "vault pack --yes").await.succeeded);
     assert!(!printed(&site, "status").await.contains("is not packed"));
-    assert!(configured(&site, "config check --connect").await.succeeded);
+    let check = configured(&site, "config check --connect").await;
+    assert!(check.succeeded && !check.out.contains("shortens"), "{}", check.out);
+    reconfigure(&site, "90d", "12m");
+    let check = configured(&site, "config check --connect").await;
+    assert!(check.succeeded && check.out.contains("shortens"), "{}", check.out);
+}
+
+#[tokio::test]
+async fn a_snapshot_that_has_a_revision_takes_the_place_of_a_damaged_pack() {
+    let mut log = Recorded::start().await;
+    for revision in 3..7 {
+        log.write([put("key", &revision.to_string(), 0)]).await;
+    }
+    log.site.back_up().await;
+    pack_and_prune(&log.site).await;
+    let pack = files(&log.site.path("vault"), "/pack/").pop_first().unwrap().0;
+    let mut bytes = std::fs::read(&pack).unwrap();
+    // In the first frame, so that the index still opens.
+    bytes[holdfast_vault::format::HEADER_BYTES] ^= 1;
+    std::fs::remove_file(&pack).unwrap();
+    std::fs::write(&pack, bytes).unwrap();
+    assert_eq!(printed(&log.site, "get key --revision 4").await, "4");
 }

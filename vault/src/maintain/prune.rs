@@ -118,6 +118,8 @@ pub struct PruneReport {
     pub retained: usize,
     /// What is wrong with each pack that is damaged or differs from its log objects. Those stay.
     pub unsound_packs: Vec<String>,
+    /// The names of the packs that were to replace snapshots, but are lost or damaged.
+    pub lost_packs: Vec<String>,
     /// Snapshots that were forgotten against the policy, and whose objects were not deleted.
     pub spared: Vec<u64>,
     /// Deleted orphans, and files that crashed uploads left in a local directory. `swept` includes
@@ -194,6 +196,7 @@ impl Vault {
         let commits = self.list_commits().await?;
         let log = Log::list_ends(self.chain()).await?;
         let options = &self.knowing_store(options, &log, clocks).await?;
+        report.lost_packs = log.lost_packs().into_keys().collect();
         report.spared = spared(self.chain(), options, clocks);
         let due = self.due(&report.spared, &commits, options, clocks);
         if let Some(skew) = due.stopped {

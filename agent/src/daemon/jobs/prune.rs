@@ -11,6 +11,7 @@ use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::stores::findings;
+use crate::vaults::damage;
 use holdfast_policies::prune::Grace;
 use holdfast_restore::evidence::damaged_objects;
 use holdfast_vault::Vault;
@@ -36,6 +37,8 @@ impl Worker {
             options.broken.clone_from(&verdict.broken);
             options.suspects = damaged_objects(vault.chain(), &verdict);
             let report = vault.prune(&options).await?;
+            let lost = damage::of_packs(vault.chain(), &report.lost_packs);
+            damage::add(&mut context.shared.lock().state.damaged, lost);
             if report.stopped.is_none() {
                 findings::sweep(&context, vault.chain(), &verdict).await;
             }

@@ -5,7 +5,7 @@ use super::bundles::Bundles;
 use super::cache::{Cache, Key};
 use super::listing::{Listing, Run};
 use super::packed::PackReader;
-use super::packs::Packs;
+use super::packs::{Pack, Packs};
 use super::search::Mark;
 use crate::chain::access::{Access, AccessError};
 use crate::chain::{Chain, ChainError};
@@ -169,11 +169,18 @@ impl Log {
     /// The same for the packs among these names.
     pub(crate) async fn reread_packs(&self, names: &[String]) -> Result<(), ChainError> {
         for pack in self.packs().iter().filter(|pack| names.contains(&pack.name)) {
-            if !has_digest(self.access.store(), &pack.name, &pack.object.sha256).await? {
-                self.lose_pack(pack, format!("{} is missing or damaged", pack.name));
-            }
+            self.verify_pack(pack).await?;
         }
         Ok(())
+    }
+
+    /// Whether a pack has the digest that the chain names. If not, it counts as lost.
+    pub(crate) async fn verify_pack(&self, pack: &Pack) -> Result<bool, ChainError> {
+        let is_sound = has_digest(self.access.store(), &pack.name, &pack.object.sha256).await?;
+        if !is_sound {
+            self.lose_pack(pack, format!("{} is missing or damaged", pack.name));
+        }
+        Ok(is_sound)
     }
 
     /// The objects that reading has shown to be lost or damaged, oldest first, with the reason.

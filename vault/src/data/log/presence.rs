@@ -81,7 +81,7 @@ impl Log {
     }
 
     /// Finds the packs that are missing or have the wrong length, and what is left of the objects
-    /// of all lost packs.
+    /// that lie between the other packs.
     #[crate::boxed]
     pub(crate) async fn list_packs(&self) -> Result<(), StoreError> {
         if self.packs().iter().next().is_none() {
@@ -90,30 +90,33 @@ impl Log {
         let (store, folder) = (self.access.store(), self.access.names().objects(ObjectKind::Pack));
         let listed = store.list_all(&folder, MAX_LISTED).await?;
         let sizes = BTreeMap::from_iter(listed.iter().map(|item| (&item.name, item.size_bytes)));
-        // The listing may be out of date.
         for pack in self.packs().iter() {
-            if sizes.get(&pack.name) != Some(&pack.object.size_bytes) {
-                self.has_pack(pack).await?;
+            let (name, expected) = (&pack.name, pack.object.size_bytes);
+            if sizes.get(name) == Some(&expected) {
+                continue;
+            }
+            // The listing may be out of date.
+            match store.head(name).await.map(|found| found.size_bytes) {
+                Ok(size) if size == expected => {}
+                Ok(size) => {
+                    self.lose_pack(
+                        pack,
+                        format!("{name} has {size} bytes, but should have {expected}"),
+                    );
+                }
+                Err(error) if error.is_loss() => self.lose_pack(pack, format!("{name} is missing")),
+                Err(error) => return Err(error),
             }
         }
-        let lost = self.lost_packs();
-        for pack in self.packs().iter().filter(|pack| lost.contains_key(&pack.name)) {
-            self.list_part(pack.range.epoch, pack.numbers()).await?;
+        for run in self.runs() {
+            let packed = run.numbers.start..self.packs().end_of(run.epoch());
+            for numbers in self.unpacked(run.epoch(), packed) {
+                // The packer leaves out an object that it cannot read, which no listing may show.
+                self.list_part(run.epoch(), numbers.clone()).await?;
+                drop(self.summary((run.epoch(), numbers.start)).await);
+            }
         }
         Ok(())
-    }
-
-    /// Asks whether the store has a pack with its length, and remembers a loss.
-    pub(crate) async fn has_pack(&self, pack: &Pack) -> Result<bool, StoreError> {
-        let (name, expected) = (&pack.name, pack.object.size_bytes);
-        let reason = match self.access.store().head(name).await.map(|found| found.size_bytes) {
-            Ok(size) if size == expected => return Ok(true),
-            Ok(size) => format!("{name} has {size} bytes, but should have {expected}"),
-            Err(error) if error.is_loss() => format!("{name} is missing"),
-            Err(error) => return Err(error),
-        };
-        self.lose_pack(pack, reason);
-        Ok(false)
     }
 
     /// From now on its objects are looked for under their own names.

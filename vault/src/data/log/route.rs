@@ -273,9 +273,22 @@ impl Log {
             numbers.end = gap.map_or(numbers.end, |gap| gap.number());
             last = self.last_readable(run, numbers.clone()).await?;
         }
-        let last = last.unwrap_or(first);
+        let mut last = last.unwrap_or(first);
+        // A writer that was paused has received late what its successor has with the right times.
+        let late = reached + 1..last.message.late_through.min(last.through());
+        if let Some(takeover) = self.takeover_among(run, &late) {
+            let is_last = |object: Mark| object.through >= takeover;
+            last = self.first_where(run, numbers.clone(), &is_last).await?.unwrap_or(last);
+        }
         numbers.end = last.number() + 1;
         Ok(Step::Continues(Leg { epoch, numbers, after: reached, through: last.through() }, last))
+    }
+
+    /// The lowest of these revisions after which a later epoch of the same lineage begins.
+    fn takeover_among(&self, run: &Run, revisions: &Range<i64>) -> Option<i64> {
+        let later =
+            self.runs_of(&run.listed.lineage_id).filter(|other| other.epoch() > run.epoch());
+        later.map(|other| other.listed.after_revision).filter(|at| revisions.contains(at)).min()
     }
 
     /// The digest of the last record of `revision` in the history of an object that contains that

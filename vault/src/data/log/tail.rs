@@ -140,13 +140,32 @@ impl LogTail {
         LogCursor::new(&self.log, &self.route)
     }
 
+    /// Whether the packs that it needs are sound. Finding it has read only their indexes.
+    #[crate::boxed]
+    pub async fn has_sound_packs(&self) -> Result<bool, ChainError> {
+        for leg in &self.route.legs {
+            let stretches = self.log.stretches(leg.epoch, leg.numbers.clone());
+            for stretch in stretches {
+                if let Some(pack) = &stretch.pack
+                    && pack.range.after_revision < self.through
+                    && !self.log.verify_pack(pack).await?
+                {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
     /// Fails unless `cursor` has reached the end of this tail.
     pub fn check_reached(&self, cursor: &LogCursor) -> Result<(), SnapshotError> {
         if cursor.reached() >= self.through {
             return Ok(());
         }
         let reason = cursor.obstacle().map_or("it ends early".to_owned(), Obstacle::to_string);
-        Err(SnapshotError::Base { detail: format!("the log changed while it was read: {reason}") })
+        Err(SnapshotError::Base {
+            detail: format!("a part of the revision log cannot be read: {reason}"),
+        })
     }
 
     /// A lease that a list lacks has ended by the list's last revision, or was granted after its

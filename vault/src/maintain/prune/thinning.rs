@@ -1,8 +1,10 @@
 //! Finds the snapshots in the log's window that packs make unnecessary.
 //!
 //! The window needs every snapshot of the last two days. Before that it needs the first of each
-//! day, and each one that the packs do not lead to from the last needed one. A year has
-//! thousands of packs, so the store is asked only for those that lead to a snapshot which would go.
+//! day, and each one that the packs do not lead to from the last needed one.
+//!
+//! A snapshot goes only after the packs that lead to it were read. A whole day is thinned at once,
+//! so that each pack is read once.
 
 use super::PruneOptions;
 use super::expiry::first_needed;
@@ -51,15 +53,16 @@ pub(super) async fn replaced_by_packs(
     };
     let mut entries =
         Vec::from_iter(chain.catalogue().entries().chain(&options.precautions.forgotten));
+    let first_whole_day = now_ms.saturating_sub(ALL_NEEDED_MS).div_euclid(DAY_MS);
     entries.retain(|entry| {
-        entry.number >= first && entry.time_ms < now_ms.saturating_sub(ALL_NEEDED_MS)
+        entry.number >= first && entry.time_ms.div_euclid(DAY_MS) < first_whole_day
     });
     entries.sort_by_key(|entry| entry.number);
     if entries.len() < 2 {
         return Ok(replaced);
     }
     log.reread_packs(&options.suspects).await?;
-    let (retained, mut present) = (retained(chain, options, clocks), BTreeSet::new());
+    let (retained, mut verified) = (retained(chain, options, clocks), BTreeSet::new());
     let (rows, mut base) = (rows(chain, log), None::<&CatalogueEntry>);
     for entry in entries {
         let leading = base.filter(|base| {
@@ -69,7 +72,8 @@ pub(super) async fn replaced_by_packs(
         match leading.and_then(|base| rows.iter().find_map(|row| row.between(base, entry))) {
             Some(_) if retained.contains(&entry.number) => {}
             Some(packs @ [.., last])
-                if was_compared(chain, last).await? && exist(log, packs, &mut present).await? =>
+                if was_compared(chain, last).await?
+                    && are_sound(log, packs, &mut verified).await? =>
             {
                 replaced.insert(entry.number);
             }
@@ -87,17 +91,18 @@ fn retained(chain: &Chain, options: &PruneOptions, clocks: Clocks) -> BTreeSet<u
     verdicts.iter().filter(|verdict| verdict.is_kept()).map(|verdict| verdict.number).collect()
 }
 
-/// Whether the store has these packs. `present` remembers those that it has.
-async fn exist(
+/// Reads these packs, except for the `verified` ones. The last comes first: if it is damaged, every
+/// later prune asks again.
+async fn are_sound(
     log: &Log,
     packs: &[&Arc<Pack>],
-    present: &mut BTreeSet<Place>,
+    verified: &mut BTreeSet<Place>,
 ) -> Result<bool, ChainError> {
-    for pack in packs {
-        if !present.contains(&pack.last()) && !log.has_pack(pack).await? {
+    for pack in packs.iter().rev() {
+        if !verified.contains(&pack.last()) && !log.verify_pack(pack).await? {
             return Ok(false);
         }
-        present.insert(pack.last());
+        verified.insert(pack.last());
     }
     Ok(true)
 }
