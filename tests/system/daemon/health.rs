@@ -312,7 +312,12 @@ async fn the_bundled_server_proves_nothing_about_another_one() {
 
 #[tokio::test]
 async fn a_gap_in_the_chain_shows_before_a_restart_fails_on_it() {
-    let (etcd, site) = cluster().await;
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk().with_short_timings());
+    write(&etcd.client(), [put("/registry/namespaces/default", NAMESPACE, 0)]).await;
+    switch_log_on(&site, &etcd);
+    // The commits of packs could bring the next ledger, which closes the gap.
+    assert!(configured(&site, "vault init --no-packs").await.succeeded);
+    site.back_up().await;
     let mut agent = active(&site).await;
     let commits = files(&site.path("vault"), "/commit/");
     let back_up = async || {

@@ -30,10 +30,15 @@ pub(crate) async fn prepare(site: &Site, etcd: &Etcd) {
 
 /// Like [`prepare`], without writing a key first.
 pub(crate) async fn prepare_empty(site: &Site, etcd: &Etcd) {
-    site.configure_agent(etcd, Login::default());
-    configure(site, &format!("{QUICK}revisionLog:\n  recoveryPoint: 1s\n"), "");
+    switch_log_on(site, etcd);
     site.init().await;
     site.back_up().await;
+}
+
+/// Writes the agent's configuration.
+pub(crate) fn switch_log_on(site: &Site, etcd: &Etcd) {
+    site.configure_agent(etcd, Login::default());
+    configure(site, &format!("{QUICK}revisionLog:\n  recoveryPoint: 1s\n"), "");
 }
 
 /// Replaces a text in the agent's configuration.

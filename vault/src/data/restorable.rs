@@ -256,7 +256,7 @@ impl Restorable {
                     .filter(|obstacle| !matches!(obstacle, Obstacle::BeginsAfter(_))),
             };
             match intervals.last_mut() {
-                // An uncompacted snapshot has the revisions that the log has lost, but not their times.
+                // An uncompacted snapshot has the lost revisions, but not their times.
                 Some(last)
                     if last.lineage == next.lineage
                         && last.last < next.last

@@ -21,7 +21,7 @@ const OBJECTS: u64 = 32;
 const MAX_BYTES: usize = 1 << 20;
 /// The bundles that a reader keeps in memory.
 const KEPT: usize = 32;
-/// The bundles that a reader asks for at its start: those of an hour, with the usual recovery point.
+/// The bundles that a reader asks for at its start: usually those of an hour.
 const REQUESTED: usize = 24;
 
 /// Those that a reader has asked for, each with its last place, oldest request first.

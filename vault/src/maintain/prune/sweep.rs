@@ -146,8 +146,8 @@ impl Sweeper {
             }
         }
         let bundles = unneeded_bundles(vault.chain()).await?;
-        // A bucket's retention policy may refuse these young objects. With its own `Deletions`, that
-        // refusal does not make the prune skip other objects.
+        // A bucket's retention policy may refuse these young objects. With its own `Deletions`,
+        // that refusal does not make the prune skip other objects.
         for item in Deletions::default().delete_all(vault.store(), &bundles).await? {
             self.count(true, item.size_bytes);
         }
