@@ -41,7 +41,6 @@ use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 
 /// Why the log cannot be taken over.
 #[derive(Debug, thiserror::Error)]
@@ -73,8 +72,6 @@ struct Log<'a> {
     link: &'a LogLink,
     config: RevisionLogConfig,
     shutdown: &'a Shutdown,
-    /// The runtime of the log's own thread.
-    thread: &'a Handle,
     access: Arc<Access>,
     spool: Arc<LogSpool>,
     renewals: RefCell<election::Renewals>,
@@ -95,7 +92,7 @@ pub(crate) async fn run(
     context: &Context,
     link: &LogLink,
     config: RevisionLogConfig,
-    (shutdown, thread): (&Shutdown, &Handle),
+    shutdown: &Shutdown,
 ) {
     context.metrics.log.active.set(0);
     let key_file = KeyFileDigest::of(&context.config.vault);
@@ -105,7 +102,6 @@ pub(crate) async fn run(
         link,
         config,
         shutdown,
-        thread,
         access: vault.access().clone(),
         renewals: RefCell::default(),
         silent_epoch: Cell::default(),

@@ -7,12 +7,9 @@ use crate::report::outage::set_outage;
 use crate::stop::Shutdown;
 use crate::stores::{files, findings, locks, monitor, replica};
 use holdfast_vault::store::doctor::Verdict;
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// How long the last log object may take to be stored. After that it stays in the spool.
@@ -34,12 +31,12 @@ impl Background {
             Background { shutdown: watch::Sender::new(()), halt: watch::Sender::new(()) };
         if let Some(config) = context.config.revision_log {
             let link = link.clone();
-            background.spawn("revision log", context, async move |context, shutdown, thread| {
-                log::run(context, &link, config, (shutdown, thread)).await;
+            background.spawn("revision log", context, async move |context, shutdown| {
+                log::run(context, &link, config, shutdown).await;
             });
         }
         let link = link.clone();
-        background.spawn("stores", context, async move |context, shutdown, _| {
+        background.spawn("stores", context, async move |context, shutdown| {
             let all = futures::future::join5(
                 findings::watch(context, &link),
                 monitor::watch_vault(context, &link),
@@ -52,35 +49,24 @@ impl Background {
         background
     }
 
-    /// The tasks and connections of `work` belong to the agent's runtime, so they go on while it
-    /// waits for the disk. It also gets a runtime that runs on its own thread.
     fn spawn(
         &self,
         name: &'static str,
         context: &Context,
-        work: impl AsyncFnOnce(&Context, &Shutdown, &Handle) + Send + 'static,
+        work: impl AsyncFnOnce(&Context, &Shutdown) + Send + 'static,
     ) {
         let (own, shutdown, runtime) =
             (context.clone(), Shutdown(self.shutdown.subscribe()), Handle::current());
         let halt = Shutdown(self.halt.subscribe());
         let thread = std::thread::Builder::new().name(name.to_owned());
         let started = thread.spawn(move || {
-            let run = AssertUnwindSafe(|| {
-                let local = Builder::new_current_thread().enable_all().build()?;
-                let work = Box::pin(halt.unless(work(&own, &shutdown, local.handle())));
-                local.block_on(within(&runtime, work));
-                // A lookup in the DNS may still be running.
-                local.shutdown_background();
-                std::io::Result::Ok(())
+            let run = std::panic::AssertUnwindSafe(|| {
+                runtime.block_on(halt.unless(work(&own, &shutdown)))
             });
-            let problem = match catch_unwind(run) {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => format!("cannot start its runtime: {error}"),
-                Err(_) => {
-                    "it panicked; restart the agent, and please report this with the log".to_owned()
-                }
-            };
-            set_outage(&own.shared, name, Some(problem));
+            if std::panic::catch_unwind(run).is_err() {
+                let text = "it panicked; restart the agent, and please report this with the log";
+                set_outage(&own.shared, name, Some(text.to_owned()));
+            }
         });
         if let Err(error) = started {
             set_outage(&context.shared, name, Some(format!("cannot start its thread: {error}")));
@@ -96,16 +82,6 @@ impl Background {
             let _ = tokio::time::timeout(STOP_LIMIT, self.halt.closed()).await;
         }
     }
-}
-
-/// Runs `work` so that its tasks, timers and sockets belong to `runtime`.
-async fn within<T>(runtime: &Handle, work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
-    poll_fn(|context| {
-        let _entered = runtime.enter();
-        work.as_mut().poll(context)
-    })
-    .await
 }
 
 /// A missing hook is an alarm at once. Otherwise it would show only when it fails to deliver one.

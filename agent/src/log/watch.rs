@@ -149,11 +149,7 @@ impl Recorder<'_> {
         outage: &mut Outage<'_>,
     ) -> Result<Infallible, Interruption> {
         let (etcd, every) = (&self.log.context.config.etcd, self.log.config.recovery_point);
-        // With the connection on this thread, a write in etcd wakes one thread instead of two.
-        let client = {
-            let _entered = self.log.thread.enter();
-            connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?
-        };
+        let client = connect_with_limit(etcd, MESSAGE_LIMIT_BYTES)?;
         let (member, has_fragments) =
             (client.serving().await?.0, self.through() < fragments_through);
         let (mut session, mut responses) = self.begin(member, has_fragments).await?;
