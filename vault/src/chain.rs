@@ -214,7 +214,7 @@ pub struct Chain {
     write_guard: Option<u32>,
     /// Objects of the chain that cannot be read. If there are any, nothing is written.
     gaps: Vec<Gap>,
-    /// Those of the commits that [`Chain::reopen`] has found sound, by number.
+    /// The ETag of each commit that [`Chain::reopen`] has found sound, by its number.
     etags: BTreeMap<u64, String>,
 }
 

@@ -139,6 +139,16 @@ async fn a_loss_after_the_newest_snapshot_shows_at_once_and_an_older_one_when_al
 }
 
 #[tokio::test]
+async fn a_snapshot_in_the_middle_of_a_steady_log_is_found_with_few_requests() {
+    let mut counted = Counted::new(0).await;
+    counted.append(333, 1).await;
+    small_snapshot(&mut counted.vault, &counted.etcd).await;
+    counted.append(500, 1).await;
+    let count = requests(&counted.counter, problem(&counted.vault)).await;
+    assert!(count <= 20, "{count}");
+}
+
+#[tokio::test]
 async fn the_log_after_the_last_pack_is_entered_without_a_search() {
     let mut counted = Counted::new(100).await;
     counted.append(700, 1).await;

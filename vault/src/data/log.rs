@@ -11,6 +11,7 @@
 //! enters an epoch only if that has the same last record as the state which it continues.
 
 mod backward;
+mod backward_packs;
 mod bundles;
 mod cache;
 mod cursor;

@@ -2,16 +2,13 @@
 
 use super::Place;
 use super::objects::{Log, LogEnd, spawn};
-use super::packed::take_through;
-use super::packs::Pack;
 use super::route::{Leg, Route};
 use super::stream::{Object, Objects, Stretch};
 use crate::chain::ChainError;
 use crate::chain::access::AccessError;
 use crate::format::{BLOCK_OBJECTS, OpenedLog, SeedId, block_bit};
 use crate::proto::IndexedKey;
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,18 +32,6 @@ const BLOCKS_AHEAD: usize = 128;
 /// The most wanted keys of a block that are kept, to ask the filter again.
 const KEYS_KEPT: usize = 512;
 
-/// The most packs whose keys are read at the same time.
-const PACKS_AHEAD: u64 = 32;
-/// They may have so many revisions and stored bytes together, which limits the memory of the keys.
-const KEYS_AHEAD: (u64, u64) = (1 << 20, 256 << 20);
-/// Values that lie this close together, as those of one key do, are read right after the keys.
-const NEAR_BYTES: u64 = 1 << 20;
-/// Other values take much memory. They are read from so many packs and stored bytes at a time.
-const VALUES_AHEAD: (u64, u64) = (16, 16 << 20);
-
-/// Reads the wanted values of a pack, and gives the objects that have them, newest first.
-type PendingValues = BoxFuture<'static, Result<Vec<Object>, ChainError>>;
-
 impl Log {
     /// The objects of a route that may change a wanted key, newest first, each with at least the
     /// wanted records that the route takes from it. After a lost object the stream goes on. The
@@ -66,74 +51,7 @@ impl Log {
         futures::stream::iter(groups).flat_map(read).boxed()
     }
 
-    /// Each stretch comes with the revision above which the route takes its records.
-    fn packs_backward(&self, stretches: Vec<(Stretch, i64)>, wanted: KeyFilter) -> Objects {
-        let largest = |of: fn(&Pack) -> u64| {
-            let packs = stretches.iter().flat_map(|(own, _)| &own.pack);
-            packs.fold(1, |most, pack| of(pack).max(most))
-        };
-        let bytes = largest(|pack| pack.object.size_bytes);
-        let revisions =
-            largest(|pack| pack.range.through_revision.abs_diff(pack.range.after_revision));
-        let [keys_ahead, values_ahead] = [
-            PACKS_AHEAD.min(KEYS_AHEAD.0 / revisions).min(KEYS_AHEAD.1 / bytes),
-            VALUES_AHEAD.0.min(VALUES_AHEAD.1 / bytes),
-        ]
-        .map(|count| usize::try_from(count).unwrap_or(1).max(1));
-        let log = self.clone();
-        let search = move |(stretch, after): (Stretch, i64)| {
-            let (log, wanted) = (log.clone(), wanted.clone());
-            spawn(async move {
-                let pack = stretch.pack.clone().expect("these stretches are packed");
-                let values = log.search_pack(&pack, (&stretch, after), &wanted).await;
-                let finish = async move {
-                    match log.note_pack(&pack, async { values?.await }.await) {
-                        Ok(objects) => futures::stream::iter(objects).map(Ok).boxed(),
-                        Err(error) if error.is_loss() => {
-                            log.objects_backward(&[(stretch, after)], wanted, 0)
-                        }
-                        Err(error) => futures::stream::iter([Err(error)]).boxed(),
-                    }
-                };
-                move || spawn(finish)
-            })
-        };
-        let searched = futures::stream::iter(stretches.into_iter().rev()).map(search);
-        searched
-            .buffered(keys_ahead)
-            .map(|finish| finish())
-            .buffered(values_ahead)
-            .flatten()
-            .boxed()
-    }
-
-    /// Reads the keys of a pack.
-    async fn search_pack(
-        &self,
-        pack: &Arc<Pack>,
-        (stretch, after): (&Stretch, i64),
-        wanted: &KeyFilter,
-    ) -> Result<PendingValues, ChainError> {
-        let reader = self.open_pack(pack).await?;
-        let selection = reader.select(stretch.numbers.clone(), Some(wanted)).await?;
-        let is_near = selection.spanned_bytes() <= NEAR_BYTES;
-        let values = async move {
-            let mut records = reader.read(&selection).await?;
-            records.retain(|record| record.revision.0 > after);
-            let (mut objects, mut rest) = (Vec::new(), &records[..]);
-            while let Some(next) = rest.first() {
-                let object = reader.object(reader.index.number_of(next.revision.0));
-                let own = take_through(rest, object.through());
-                rest = &rest[own.len()..];
-                objects.push((object, own));
-            }
-            objects.reverse();
-            Ok(objects)
-        };
-        Ok(if is_near { std::future::ready(values.await).boxed() } else { values.boxed() })
-    }
-
-    fn objects_backward(
+    pub(super) fn objects_backward(
         &self,
         stretches: &[(Stretch, i64)],
         wanted: KeyFilter,
@@ -242,8 +160,7 @@ impl Log {
         for run in runs {
             while records.len() < most
                 && wanted > last.message.unbroken_after.max(run.listed.after_revision)
-                && let Some(found) =
-                    self.first_where(run, run.numbers.clone(), &|one| one.through >= wanted).await?
+                && let Some(found) = self.first_above(run, run.numbers.clone(), wanted - 1).await?
                 && found.message.after_revision < wanted
             {
                 let (_, earlier) = self.read_records((run.epoch(), found.number())).await?;

@@ -35,14 +35,6 @@ pub(super) struct Selection {
     is_filtered: bool,
 }
 
-impl Selection {
-    /// The bytes from its first value to its last, in both streams.
-    pub(super) fn spanned_bytes(&self) -> u64 {
-        let span = |all: &[PackedRecord]| Some(all.last()?.value.end - all.first()?.value.start);
-        span(&self.normal).unwrap_or(0) + span(&self.sensitive).unwrap_or(0)
-    }
-}
-
 struct Source {
     access: Arc<Access>,
     store: Store,
@@ -148,12 +140,14 @@ impl PackReader {
     /// The plaintext of consecutive frames.
     async fn plain(&self, frames: &[FrameEntry]) -> Result<Bytes, ChainError> {
         let source = &self.source;
-        let mut plain =
-            Vec::with_capacity(frames.iter().map(|frame| frame.plain_len as usize).sum());
+        let length: usize = frames.iter().map(|frame| frame.plain_len as usize).sum();
+        let mut plain = Vec::new();
         for part in frames.chunk_by(|a, b| a.offset / REQUEST_BYTES == b.offset / REQUEST_BYTES) {
             let (range, before) = (part[0].offset..part[part.len() - 1].end(), plain.len());
             for attempt in 1.. {
                 let sealed = source.fetch(range.clone(), attempt).await?;
+                // Only after the answer, since many readers wait at the same time.
+                plain.reserve_exact(length - before);
                 let keyring = source.access.keyring();
                 match self.index.open_frames(part, (range.start, &sealed), &keyring, &mut plain) {
                     Ok(()) => break,
@@ -172,18 +166,16 @@ impl PackReader {
         self.index.keys(&self.plain(&frames).await?).map_err(|error| self.source.error(error))
     }
 
-    /// The records of some of its log objects in order of revision: all, or the `wanted` ones. Only
-    /// the frames with their values are read.
+    /// The records of some of its log objects in order of revision.
     #[crate::boxed]
     pub(crate) async fn records(
         &self,
         numbers: Range<u64>,
-        wanted: Option<&KeyFilter>,
     ) -> Result<Vec<OwnedRecord>, ChainError> {
-        self.read(&self.select(numbers, wanted).await?).await
+        self.read(&self.select(numbers, None).await?).await
     }
 
-    /// The first step of [`PackReader::records`], which reads only the keys.
+    /// Reads only the keys, and selects those records: all, or the `wanted` ones.
     #[crate::boxed]
     pub(super) async fn select(
         &self,
@@ -207,21 +199,25 @@ impl PackReader {
         Ok(Selection { normal, sensitive, is_filtered: wanted.is_some() })
     }
 
-    /// The second step.
+    /// About the memory that [`PackReader::read`] needs: the values, and their frames as stored.
+    pub(super) fn bytes_for(&self, selection: &Selection) -> u64 {
+        let streams = [&selection.normal, &selection.sensitive];
+        let span = |all: &Vec<PackedRecord>| Some(all.last()?.value.end - all.first()?.value.start);
+        let frames = streams.into_iter().filter_map(span).sum::<u64>();
+        let values =
+            streams.into_iter().flatten().map(|record| record.value.end - record.value.start);
+        values.sum::<u64>() + frames.min(self.pack().object.size_bytes)
+    }
+
+    /// The selected records in order of revision. Only the frames with their values are read.
     #[crate::boxed]
     pub(super) async fn read(&self, selection: &Selection) -> Result<Vec<OwnedRecord>, ChainError> {
         let (normal, sensitive) = futures::try_join!(
-            self.with_values(FrameClass::Normal, &selection.normal),
-            self.with_values(FrameClass::Sensitive, &selection.sensitive)
+            self.with_values(FrameClass::Normal, &selection.normal, selection.is_filtered),
+            self.with_values(FrameClass::Sensitive, &selection.sensitive, selection.is_filtered)
         )?;
         let mut records = [normal, sensitive].concat();
         records.sort_unstable_by_key(|record| record.revision);
-        if selection.is_filtered {
-            // A few records must not keep whole frames in memory.
-            records
-                .iter_mut()
-                .for_each(|record| record.value = Bytes::copy_from_slice(&record.value));
-        }
         Ok(records)
     }
 
@@ -230,6 +226,7 @@ impl PackReader {
         &self,
         class: FrameClass,
         records: &[PackedRecord],
+        is_filtered: bool,
     ) -> Result<Vec<OwnedRecord>, ChainError> {
         let frames = self.index.frames(class).map(|(place, frame)| (place, *frame));
         let (places, frames): (Vec<Range<u64>>, Vec<FrameEntry>) = frames.unzip();
@@ -242,7 +239,13 @@ impl PackReader {
             let offset = places.get(own.start).map_or(records[0].value.start, |place| place.start);
             let plain = self.plain(&frames[own]).await?;
             let whole = |record: &PackedRecord| {
-                record.with_value((offset, &plain)).expect("these frames hold its value")
+                let mut record =
+                    record.with_value((offset, &plain)).expect("these frames hold its value");
+                if is_filtered {
+                    // A few records must not keep whole frames in memory.
+                    record.value = Bytes::copy_from_slice(&record.value);
+                }
+                record
             };
             Ok::<_, ChainError>(Vec::from_iter(records.iter().map(whole)))
         };

@@ -8,7 +8,6 @@ use super::listing::Run;
 use super::objects::Log;
 use super::packed::{PackReader, take_through};
 use super::packs::Pack;
-use super::search::Mark;
 use crate::chain::access::AccessError;
 use crate::chain::state::object_id;
 use crate::chain::{Chain, ChainError, Draft};
@@ -83,7 +82,7 @@ impl PackReader {
     /// Reads all of the pack, and gives the fingerprint of each log object.
     pub(crate) async fn fingerprints(&self) -> Result<Vec<[u8; 32]>, ChainError> {
         let numbers = self.pack().numbers();
-        let (records, mut taken) = (self.records(numbers.clone(), None).await?, 0);
+        let (records, mut taken) = (self.records(numbers.clone()).await?, 0);
         let of = |number| {
             let object = self.object(number);
             let own = take_through(&records[taken..], object.through());
@@ -175,8 +174,7 @@ impl Packer<'_> {
     async fn due(&self, run: &Run, mut numbers: Range<u64>) -> Result<Range<u64>, ChainError> {
         let latest = self.chain.catalogue().latest();
         if let Some(latest) = latest.filter(|latest| latest.lineage_id == run.listed.lineage_id) {
-            let is_later = |object: Mark| object.through > latest.revision;
-            let later = self.log.first_where(run, numbers.clone(), &is_later).await?;
+            let later = self.log.first_above(run, numbers.clone(), latest.revision).await?;
             numbers.end = later.map_or(numbers.end, |later| later.number());
         }
         // The next writer begins with the last object.

@@ -241,8 +241,7 @@ impl Log {
         if end.is_none_or(|end| end.through() <= reached) {
             return Ok(Step::Behind);
         }
-        let is_beyond = |object: Mark| object.through > reached;
-        let Some(first) = self.first_where(run, run.numbers.clone(), &is_beyond).await? else {
+        let Some(first) = self.first_above(run, run.numbers.clone(), reached).await? else {
             return Ok(Step::Behind);
         };
         if first.message.after_revision > reached {
@@ -277,8 +276,7 @@ impl Log {
         // A writer that was paused has received late what its successor has with the right times.
         let late = reached + 1..last.message.late_through.min(last.through());
         if let Some(takeover) = self.takeover_among(run, &late) {
-            let is_last = |object: Mark| object.through >= takeover;
-            last = self.first_where(run, numbers.clone(), &is_last).await?.unwrap_or(last);
+            last = self.first_above(run, numbers.clone(), takeover - 1).await?.unwrap_or(last);
         }
         numbers.end = last.number() + 1;
         Ok(Step::Continues(Leg { epoch, numbers, after: reached, through: last.through() }, last))

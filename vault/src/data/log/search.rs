@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 /// Objects that one step of a search asks a remote store for.
 const SEARCH_WIDTH: usize = 12;
+/// The first steps of a search for a revision assume that etcd was written to at a steady rate.
+const INTERPOLATED_STEPS: usize = 2;
 
 /// What a search can ask of an object. The chain has it for the last object of each pack.
 #[derive(Debug, Clone, Copy)]
@@ -41,19 +43,39 @@ impl Log {
     pub(crate) async fn first_where(
         &self,
         run: &Run,
+        numbers: Range<u64>,
+        holds: &(dyn Fn(Mark) -> bool + Sync),
+    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
+        self.search(run, numbers, holds, None).await
+    }
+
+    /// The first readable one of these objects that ends above a revision.
+    pub(super) async fn first_above(
+        &self,
+        run: &Run,
+        numbers: Range<u64>,
+        revision: i64,
+    ) -> Result<Option<Arc<LogSummary>>, ChainError> {
+        self.search(run, numbers, &|object| object.through > revision, Some(revision)).await
+    }
+
+    async fn search(
+        &self,
+        run: &Run,
         mut left: Range<u64>,
         holds: &(dyn Fn(Mark) -> bool + Sync),
+        revision: Option<i64>,
     ) -> Result<Option<Arc<LogSummary>>, ChainError> {
         for pack in self.packs().among(run.epoch(), left.clone()) {
             let end = pack.numbers().end.min(left.end);
             if holds(pack.mark())
-                && let Some(found) = self.bisect(run, left.start..end, holds).await?
+                && let Some(found) = self.bisect(run, left.start..end, holds, None).await?
             {
                 return Ok(Some(found));
             }
             left.start = end;
         }
-        self.bisect(run, left, holds).await
+        self.bisect(run, left, holds, revision).await
     }
 
     async fn bisect(
@@ -61,29 +83,46 @@ impl Log {
         run: &Run,
         mut left: Range<u64>,
         holds: &(dyn Fn(Mark) -> bool + Sync),
+        revision: Option<i64>,
     ) -> Result<Option<Arc<LogSummary>>, ChainError> {
         let epoch = run.epoch();
         let range = (epoch, left.start)..(epoch, left.end);
         let mut probed: Vec<_> =
             self.learned().summaries.range(range).map(|(_, known)| known.clone()).collect();
         let mut found: Option<Arc<LogSummary>> = None;
-        loop {
+        // The number and the last revision of an object before the wanted one.
+        let mut low = self.packs().last_of(epoch).map_or((0, run.listed.after_revision), |pack| {
+            (pack.range.last_number, pack.range.through_revision)
+        });
+        for step in 0.. {
             let at = probed.partition_point(|summary| !holds(summary.mark()));
-            left.start = at.checked_sub(1).map_or(left.start, |before| probed[before].number() + 1);
+            if let Some(before) = probed[..at].last() {
+                (left.start, low) = (before.number() + 1, (before.number(), before.through()));
+            }
             found = probed.get(at).cloned().or(found);
             left.end = found.as_ref().map_or(left.end, |found| found.number());
-            let probes = self.probes(run, left.clone());
+            let high = found.as_ref().filter(|_| step < INTERPOLATED_STEPS);
+            let guess =
+                high.and_then(|high| interpolate(low, (high.number(), high.through()), revision?));
+            let probes = self.probes(run, left.clone(), guess);
             if probes.is_empty() {
-                return Ok(found);
+                break;
             }
             let reads: Vec<_> =
                 probes.iter().map(|number| self.summary((epoch, *number))).collect();
             probed = try_join_all(reads).await?.into_iter().flatten().collect();
         }
+        Ok(found)
     }
 
     /// The objects to read next. What is looked for is often the first one, or in the listed end.
-    fn probes(&self, run: &Run, left: Range<u64>) -> Vec<u64> {
+    fn probes(&self, run: &Run, left: Range<u64>, guess: Option<u64>) -> Vec<u64> {
+        let mut near =
+            Vec::from_iter(guess.into_iter().flat_map(|at| at - 1..=at.saturating_add(1)));
+        near.retain(|number| left.contains(number) && self.may_be_sound(run, *number));
+        if !near.is_empty() {
+            return near;
+        }
         let first_of = |mut part: Range<u64>| part.find(|number| self.may_be_sound(run, *number));
         let (early, late) = (left.start..run.listed_from, run.listed_from..left.end);
         if !early.is_empty()
@@ -97,7 +136,7 @@ impl Log {
         if self.pack_of((run.epoch(), start)).is_some() {
             return vec![first_of(start.midpoint(left.end)..left.end).unwrap_or(start)];
         }
-        // Packs end at a snapshot and epochs begin near one, so most searches end here.
+        // The packer and a prune usually want the oldest object that has no pack.
         if start == run.numbers.start.max(self.packs().end_of(run.epoch())) {
             return [start].into_iter().chain(first_of(start + 1..left.end)).collect();
         }
@@ -106,4 +145,13 @@ impl Log {
         let parts = (start..left.end).step_by(step);
         parts.filter_map(|first| first_of(first..left.end.min(first + step as u64))).collect()
     }
+}
+
+/// The number of the first object above `revision`, if all between two objects have equally many
+/// revisions. Those two are given by number and last revision.
+fn interpolate(low: (u64, i64), high: (u64, i64), revision: i64) -> Option<u64> {
+    let part = u64::try_from(revision.checked_sub(low.1)?).ok()?;
+    let before =
+        high.0.checked_sub(low.0)?.checked_mul(part)?.checked_div(high.1.abs_diff(low.1))?;
+    Some(low.0 + before + 1)
 }

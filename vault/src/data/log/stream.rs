@@ -91,7 +91,7 @@ impl Log {
         if let Some(pack) = self.pack_of(place) {
             let read = async {
                 let reader = self.open_pack(pack).await?;
-                Ok((reader.object(place.1), reader.records(place.1..place.1 + 1, None).await?))
+                Ok((reader.object(place.1), reader.records(place.1..place.1 + 1).await?))
             };
             match self.note_pack(pack, read.await) {
                 Err(error) if error.is_loss() => {}
@@ -146,9 +146,7 @@ impl Log {
         let log = self.clone();
         let read = async move {
             let records = match with_records {
-                true => {
-                    log.note_pack(reader.pack(), reader.records(numbers.clone(), None).await)?
-                }
+                true => log.note_pack(reader.pack(), reader.records(numbers.clone()).await)?,
                 false => Vec::new(),
             };
             let mut taken = 0;
