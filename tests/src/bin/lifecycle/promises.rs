@@ -8,7 +8,9 @@ use crate::restores::{Choice, Kind, NEVER_HAD, NO_WRITE};
 use crate::status::Status;
 use crate::step::below;
 use holdfast_tests::objects::Random;
+use holdfast_tests::recorder;
 use serde_json::Value;
+use std::path::{Path, PathBuf};
 
 /// The agents work while a check runs. It is repeated this often if the stores change meanwhile.
 const ATTEMPTS: usize = 5;
@@ -49,6 +51,16 @@ impl Life {
         check(&self.status().await).await
     }
 
+    /// Whether a pack in the same store has taken the place of a log object.
+    async fn is_packed(&self, store: &Path, object: &Path) -> bool {
+        let vault = recorder::open(store, self.site.path("keys.yaml").as_ref()).await;
+        let name = object.strip_prefix(store).expect("it is in this store").to_string_lossy();
+        let place = vault.access().names().parse_log(&name).expect("it is a log object");
+        vault.chain().packs().of(place).is_some_and(|pack| {
+            store.join(&pack.name).metadata().is_ok_and(|file| file.len() == pack.object.size_bytes)
+        })
+    }
+
     /// If `vault check` passes, no needed object is lost. If it fails, one was.
     pub(crate) async fn check_vault(&self, store: usize) -> Checked {
         let from = &self.site.stores[store];
@@ -59,10 +71,13 @@ impl Life {
         if !self.has(Cause::Loss) || !output.succeeded {
             return Ok(());
         }
-        let is_lost = |path: &&std::path::PathBuf| {
+        let is_lost = |path: &&PathBuf| {
             path.starts_with(from) && std::fs::metadata(path).map_or(0, |facts| facts.len()) == 0
         };
-        if let Some(hole) = self.holes.iter().find(is_lost) {
+        for hole in self.holes.iter().filter(is_lost) {
+            if self.is_packed(from.as_ref(), hole).await {
+                continue;
+            }
             let detail = format!("{} is lost\n{}", hole.display(), output.text);
             return fail("vault check passes with a hole in the log", detail);
         }
