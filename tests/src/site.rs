@@ -240,7 +240,12 @@ impl Site {
         self.command_of(&holdfast_peers::holdfast(), args)
     }
 
-    /// The same with the binary of another version.
+    /// Replaces the variables that its commands get.
+    pub fn set_environment(&mut self, variables: &[(&'static str, String)]) {
+        self.environment = variables.to_vec();
+    }
+
+    /// Like [`Site::command`], with the binary of another version.
     pub fn command_of(&self, program: &Path, args: &[impl AsRef<str>]) -> std::process::Command {
         let args: Vec<&str> = args.iter().map(AsRef::as_ref).collect();
         let mut command = holdfast::command_of(program, &args);

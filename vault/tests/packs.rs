@@ -10,7 +10,7 @@ use holdfast_vault::format::{LogRecords, Record};
 use holdfast_vault::log::{
     Bundler, Log, LogTail, NewEpoch, Obstacle, PackOptions, Until, Writes, store_verified,
 };
-use holdfast_vault::proto::{LeaseList, LogLease, LogObject, PackRange};
+use holdfast_vault::proto::{LeaseList, LogLease, LogObject, ObjectKind, PackRange};
 use holdfast_vault::prune::{PruneOptions, PruneReport};
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::stats::{Kind, Stats};
@@ -101,6 +101,15 @@ impl Scene {
 
     async fn prune(&mut self) -> PruneReport {
         self.vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap()
+    }
+
+    /// The name of the oldest snapshot's body.
+    fn first_body(&self) -> String {
+        let (chain, first) = (self.vault.chain(), self.vault.snapshots()[0].number);
+        let found = chain.state().objects().iter().find(|(_, stored)| {
+            stored.object.kind() == ObjectKind::Body && stored.is_needed_by(first)
+        });
+        chain.access().names().object(ObjectKind::Body, *found.unwrap().0)
     }
 
     async fn log_objects(&self) -> usize {
@@ -554,10 +563,59 @@ async fn a_pack_that_is_lost_or_damaged_replaces_no_snapshot() {
         scene.clock.forward(3 * DAY_MS);
         let options = PruneOptions { suspects, ..prune_all_but_newest(Duration::ZERO) };
         let report = scene.vault.prune(&options).await.unwrap();
-        assert_eq!(report.lost_packs, Vec::from_iter((fault != "none").then_some(pack)));
+        let is_new = !["none", "reported"].contains(&fault);
+        assert_eq!(report.damaged, Vec::from_iter(is_new.then_some(pack)));
         let kept = Vec::from_iter(scene.vault.snapshots().iter().map(|entry| entry.revision));
         assert_eq!(kept, if fault == "none" { &[5, 13][..] } else { &[5, 9, 13] }, "{fault}");
     }
+}
+
+#[tokio::test]
+async fn a_damaged_snapshot_replaces_no_later_one() {
+    let mut scene = Scene::with_packs(4).await;
+    let body = scene.first_body();
+    flip(&scene.inner, &body, 200).await;
+    scene.clock.forward(3 * DAY_MS);
+    assert_eq!(scene.prune().await.damaged, [body]);
+    let kept = Vec::from_iter(scene.vault.snapshots().iter().map(|entry| entry.revision));
+    assert_eq!(kept, [5, 7, 13]);
+}
+
+#[tokio::test]
+async fn a_copy_repairs_what_replaces_snapshots_before_its_target_forgets_them() {
+    let (mut scene, replica) = (Scene::with_packs(4).await, memory());
+    let target = over(replica.clone());
+    let mark = scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap().mark;
+    let damaged = [names(&replica, "/pack/").await, vec![scene.first_body()]].concat();
+    for name in &damaged {
+        flip(&replica, name, 200).await;
+    }
+    scene.clock.forward(3 * DAY_MS);
+    assert_eq!(scene.prune().await.forgotten.len(), 3);
+    scene.vault.copy_since(&target, CopyMode::Mirror, &[], mark).await.unwrap();
+    scene.assert_sound(&replica, "thinned").await;
+
+    flip(&replica, &damaged[0], 200).await;
+    let again = scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
+    assert_eq!(again.copied, 0, "they are read only once");
+}
+
+#[tokio::test]
+async fn healing_brings_back_the_originals_of_a_pack_that_both_stores_have_lost() {
+    let (mut scene, replica) = (Scene::logged(40).await, memory());
+    let target = over(replica.clone());
+    scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
+    scene.vault.pack(&packing()).await.unwrap();
+    scene.prune().await;
+    let pack = names(&scene.inner, "/pack/").await;
+    delete(&scene.inner, &pack[0]).await;
+    scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap();
+    let mut copy = scene.open(&replica).await;
+    let report = copy.copy_to(&over(scene.inner.clone()), CopyMode::Heal).await.unwrap();
+    assert_eq!((report.copied, report.unavailable), (6, pack));
+    scene.assert_whole(&scene.inner, "healed").await;
+    scene.prune().await;
+    assert_eq!(scene.vault.pack(&packing()).await.unwrap().objects, 6);
 }
 
 #[tokio::test]

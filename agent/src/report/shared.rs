@@ -123,6 +123,12 @@ impl CurrentState {
             })
     }
 
+    /// Remembers objects that cannot be read.
+    pub(crate) fn add_damage(&mut self, chain: &Chain, names: &[String]) {
+        damage::add(&mut self.state.damaged, damage::of_unreadable(chain, names));
+        self.update_damage(chain);
+    }
+
     /// Updates which damaged objects the newest snapshot still needs.
     pub(crate) fn update_damage(&mut self, chain: &Chain) {
         if self.state.witness.as_ref().is_none_or(|known| known.number <= chain.head().number) {

@@ -11,7 +11,7 @@ use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
 use crate::report::outage::Part;
 use crate::report::state::LastCopy;
-use crate::vaults::{OpenError, VaultPlace, damage};
+use crate::vaults::{OpenError, VaultPlace};
 use futures::future::join_all;
 use holdfast_policies::health::Check;
 use holdfast_restore::evidence;
@@ -233,8 +233,7 @@ impl Replica<'_> {
                 return Err(ReplicaError::Unavailable(name.clone()));
             }
             tracing::warn!(name, "Both stores have lost an object of an older state.");
-            let lost = damage::of_packs(vault.chain(), &report.unavailable);
-            damage::add(&mut self.context.shared.lock().state.damaged, lost);
+            self.context.shared.lock().add_damage(vault.chain(), &report.unavailable);
         }
         delete_healed(vault, &store, &findings, &report.unavailable).await;
         self.remember(LastCopy { mark: report.mark, ..last });

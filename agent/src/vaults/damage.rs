@@ -76,17 +76,23 @@ pub fn stamp(chain: &Chain) -> Stamp {
 
 /// The findings of a check that concern packs, or objects which a round can store again.
 pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObject> {
-    let object = |finding: &CheckFinding| {
-        let (kind, id) = chain.access().names().parse_object(&finding.object)?;
-        if kind == ObjectKind::Pack {
-            return Some(of_name(chain, finding.object.clone(), finding.detail.clone()));
-        }
-        KINDS.contains(&kind).then(|| DamagedObject {
-            found: stamp(chain),
-            ..DamagedObject::new(id, &finding.detail)
-        })
-    };
-    findings.iter().filter_map(object).collect()
+    findings.iter().filter_map(|found| of_object(chain, &found.object, &found.detail)).collect()
+}
+
+/// The same for the names of objects that cannot be read.
+pub fn of_unreadable(chain: &Chain, names: &[String]) -> Vec<DamagedObject> {
+    let found = |name: &String| of_object(chain, name, &format!("{name} is missing or damaged"));
+    names.iter().filter_map(found).take(MOST_OF_LOG).collect()
+}
+
+fn of_object(chain: &Chain, name: &str, detail: &str) -> Option<DamagedObject> {
+    let (kind, id) = chain.access().names().parse_object(name)?;
+    if kind == ObjectKind::Pack {
+        return Some(of_name(chain, name.to_owned(), detail.to_owned()));
+    }
+    KINDS
+        .contains(&kind)
+        .then(|| DamagedObject { found: stamp(chain), ..DamagedObject::new(id, detail) })
 }
 
 /// The damaged objects that reading `log` has met.
@@ -110,15 +116,6 @@ fn newest_of_log(chain: &Chain, log: &Log, damaged: BTreeMap<Place, String>) -> 
         own.map(|((epoch, number), detail)| (chain.access().names().log(epoch, number), detail));
     let all = own.take(MOST_OF_LOG).chain(log.lost_packs().into_iter().take(MOST_OF_LOG));
     all.map(|(name, detail)| of_name(chain, name, detail)).collect()
-}
-
-/// The packs among the names of objects that cannot be read.
-pub(crate) fn of_packs(chain: &Chain, names: &[String]) -> Vec<DamagedObject> {
-    let packs = chain.packs();
-    let lost = packs.iter().map(|pack| &pack.name).filter(|name| names.contains(name));
-    let found =
-        |name: &String| of_name(chain, name.clone(), format!("{name} is missing or damaged"));
-    lost.take(MOST_OF_LOG).map(found).collect()
 }
 
 /// An object that no snapshot needs.

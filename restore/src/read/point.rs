@@ -177,7 +177,7 @@ impl<'a> Points<'a> {
     pub async fn find(chain: &'a Chain) -> Result<Points<'a>, PointError> {
         let log = async { Ok(Log::list_ends(chain).await?.caching()) };
         let (found, ()) =
-            futures::join!(Restorable::with_log(chain, log), open_newest_seeds(chain));
+            futures::join!(Restorable::with_recorded_damage(chain, log), open_newest_seeds(chain));
         Ok(Points { chain, restorable: found? })
     }
 

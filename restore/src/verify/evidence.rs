@@ -3,7 +3,8 @@
 
 use holdfast_policies::health::{Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict};
 use holdfast_vault::access::AccessError;
-use holdfast_vault::agents::{self, AgentRecord};
+use holdfast_vault::agents::{self, AgentRecord, damaged_object};
+pub use holdfast_vault::agents::{object_name, suspects};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::proto::{ObjectKind, Problem, Status};
 use holdfast_vault::snapshot::SnapshotError;
@@ -199,29 +200,9 @@ pub fn inventory(chain: &Chain, observations: &[Observation]) -> Inventory {
     Inventory { snapshots: chain.catalogue().numbers(), objects }
 }
 
-/// The name in the store of a [`Subject::Object`].
-pub fn object_name(chain: &Chain, id: &str) -> Option<String> {
-    let Ok(id) = id.parse() else { return Some(id.to_owned()) };
-    Some(chain.access().names().object(chain.state().objects().get(&id)?.object.kind(), id))
-}
-
-/// The names of the objects that these records call damaged.
-pub fn suspects(chain: &Chain, records: &[AgentRecord]) -> Vec<String> {
-    let all = records.iter().flat_map(|record| of_record(record, 0));
-    all.filter_map(|seen| damaged_object(chain, &seen)).collect()
-}
-
 /// The names of the objects that a verdict calls damaged.
 pub fn damaged_objects(chain: &Chain, verdict: &Verdict) -> Vec<String> {
     verdict.damage.iter().filter_map(|found| damaged_object(chain, found)).collect()
-}
-
-/// The name of the object that an observation calls damaged.
-fn damaged_object(chain: &Chain, seen: &Observation) -> Option<String> {
-    match &seen.subject {
-        Subject::Object(id) if seen.outcome != Outcome::Passed => object_name(chain, id),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use crate::cli::access::VaultArguments;
 use crate::cli::table::Table;
 use clap::Args;
 use holdfast_agent::report::notes;
+use holdfast_agent::vaults::damage::of_unreadable;
 use holdfast_agent::vaults::findings;
 use holdfast_agent::vaults::manual_prune::{
     Choice, Request, choose, guard_against_weakening, options,
@@ -149,7 +150,9 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         report.hidden_bytes += swept.hidden_bytes;
     }
     print_report(&report);
-    let is_done = report.stopped.is_none() && report.unsound_packs.is_empty();
+    super::check::record(&vault, &of_unreadable(vault.chain(), &report.damaged), Vec::new()).await;
+    let is_done =
+        report.stopped.is_none() && report.unsound_packs.is_empty() && report.damaged.is_empty();
     Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -260,8 +263,8 @@ fn print_report(report: &PruneReport) {
         report.orphans,
         text::bytes(report.freed_bytes),
     );
-    for name in &report.lost_packs {
-        outln!("DAMAGED {name}, so it replaces no snapshot; run `holdfast vault check`");
+    for name in &report.damaged {
+        outln!("DAMAGED {name}, so the next snapshot stays; run `holdfast vault check`");
     }
     for reason in &report.unsound_packs {
         outln!("DAMAGED pack, so its log objects stay: {reason}");

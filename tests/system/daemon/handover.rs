@@ -62,11 +62,7 @@ async fn the_log_outlasts_its_member_and_snapshots_the_quorum() {
 async fn clock_jumps_of_a_day_lose_nothing() {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
-    let find = ["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"];
-    let (library, clock) = (
-        holdfast_tests::etcd::run(std::process::Command::new("sh").args(find)),
-        site.path("clock"),
-    );
+    let (library, clock) = (faketime(), site.path("clock"));
     let set = |offset: &str| {
         std::fs::write(site.path("new"), offset)
             .and_then(|()| std::fs::rename(site.path("new"), &clock))
@@ -74,7 +70,7 @@ async fn clock_jumps_of_a_day_lose_nothing() {
     };
     set("+0");
     let faked = [
-        ("LD_PRELOAD", library.trim()),
+        ("LD_PRELOAD", &*library),
         ("FAKETIME_TIMESTAMP_FILE", clock.to_str().unwrap()),
         ("FAKETIME_CACHE_DURATION", "1"),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),

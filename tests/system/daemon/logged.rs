@@ -145,3 +145,9 @@ impl State {
 pub(crate) async fn printed(site: &Site, line: &str) -> String {
     site.run(&site.on_vault(&line.split(' ').collect::<Vec<_>>())).await.out
 }
+
+/// The path of libfaketime.
+pub(crate) fn faketime() -> String {
+    let find = ["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"];
+    holdfast_tests::etcd::run(std::process::Command::new("sh").args(find)).trim().to_owned()
+}

@@ -4,6 +4,7 @@ use super::logged::*;
 use super::recorded::*;
 use super::running::{Agent, cluster};
 use holdfast_tests::site::Site;
+use std::path::{Path, PathBuf};
 
 /// Packs the log, and deletes the objects that the packs hold.
 pub(crate) async fn pack_and_prune(site: &Site) {
@@ -11,6 +12,14 @@ pub(crate) async fn pack_and_prune(site: &Site) {
         let output = on_vault(site, line).await;
         assert!(output.succeeded, "{line}: {}{}", output.out, messages(&output));
     }
+}
+
+/// Damages a pack so that its index still opens.
+fn flip_first_frame(pack: &Path) {
+    let mut bytes = std::fs::read(pack).unwrap();
+    bytes[holdfast_vault::format::HEADER_BYTES] ^= 1;
+    std::fs::remove_file(pack).unwrap();
+    std::fs::write(pack, bytes).unwrap();
 }
 
 #[tokio::test]
@@ -133,10 +142,68 @@ async fn a_snapshot_that_has_a_revision_takes_the_place_of_a_damaged_pack() {
     log.site.back_up().await;
     pack_and_prune(&log.site).await;
     let pack = files(&log.site.path("vault"), "/pack/").pop_first().unwrap().0;
-    let mut bytes = std::fs::read(&pack).unwrap();
-    // In the first frame, so that the index still opens.
-    bytes[holdfast_vault::format::HEADER_BYTES] ^= 1;
-    std::fs::remove_file(&pack).unwrap();
-    std::fs::write(&pack, bytes).unwrap();
+    flip_first_frame(&pack);
     assert_eq!(printed(&log.site, "get key --revision 4").await, "4");
+}
+
+/// A snapshot at each of the revisions 2, 4, 6 and 8, and packs between them. The key has its
+/// revision as its value. Also gives the file of each snapshot's body.
+async fn four_snapshots(site: Site) -> (Recorded, Vec<PathBuf>) {
+    let mut log = Recorded::on(site, 30 * DAY).await;
+    reconfigure(&log.site, "revisionLog:\n", "revisionLog:\n  window: 30d\n");
+    let mut bodies = Vec::from_iter(files(&log.site.path("vault"), "/body/").into_keys());
+    for revision in 3..=8 {
+        log.write([put("key", &revision.to_string(), 0)]).await;
+        if revision % 2 == 0 {
+            log.recorder.compact().await;
+            log.site.back_up().await;
+            let mut all = files(&log.site.path("vault"), "/body/").into_keys();
+            bodies.push(all.find(|body| !bodies.contains(body)).unwrap());
+        }
+    }
+    log.site.set_environment(&[]);
+    pack_and_prune(&log.site).await;
+    (log, bodies)
+}
+
+#[tokio::test]
+async fn a_reader_avoids_a_snapshot_that_a_check_has_found_damaged() {
+    let (log, bodies) = four_snapshots(Site::on_disk()).await;
+    let _damaged = Damage::Flipped.to(&bodies[1]);
+    assert!(!on_vault(&log.site, "vault check").await.succeeded);
+    for revision in ["4", "5"] {
+        assert_eq!(printed(&log.site, &format!("get key --revision {revision}")).await, revision);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs faketime"]
+async fn a_prune_records_the_damage_that_it_meets_while_it_thins() {
+    for line in ["vault prune --keep-last 1", "agent --once"] {
+        // At noon four days ago, so that all snapshots are of one day.
+        let seconds = 4 * 86_400 + between_ms().await / 1000 % 86_400 - 43_200;
+        let mut site = Site::on_disk();
+        site.set_environment(&[
+            ("LD_PRELOAD", faketime()),
+            ("FAKETIME", format!("-{seconds}")),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+        ]);
+        let (log, _) = four_snapshots(site).await;
+        let site = &log.site;
+        reconfigure(site, "last: 100", "last: 1");
+        let pack = files(&site.path("vault"), "/pack/").pop_first().unwrap().0;
+        flip_first_frame(&pack);
+        let has_note =
+            async || json(site, "status").await["notes"].to_string().contains("lost a part");
+        assert!(!has_note().await, "nothing has read that frame yet");
+        let first = configured(site, line).await;
+        let text = format!("{}{}", first.out, messages(&first));
+        assert!(has_note().await, "{line}: {text}");
+        if line.starts_with("vault") {
+            assert!(!first.succeeded && first.out.contains("DAMAGED"), "{text}");
+            assert!(configured(site, line).await.succeeded, "only new damage fails it");
+        } else {
+            assert!(first.err.contains("Objects of an older state are damaged"), "{text}");
+        }
+    }
 }

@@ -33,7 +33,11 @@ impl Recorded {
     }
 
     pub(crate) async fn with_window(window: Duration) -> Recorded {
-        let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+        Recorded::on(Site::on_disk(), window).await
+    }
+
+    pub(crate) async fn on(site: Site, window: Duration) -> Recorded {
+        let etcd = Etcd::start(any_etcd()).await;
         prepare(&site, &etcd).await;
         let client = etcd.client();
         let recorder =

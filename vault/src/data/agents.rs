@@ -2,12 +2,12 @@
 //! writes it, so nothing is lost when several write at once.
 
 use super::status::{STATUS_LIMIT_BYTES, open, put_or_add, seal};
-use crate::chain::ChainError;
 use crate::chain::access::Access;
+use crate::chain::{Chain, ChainError};
 use crate::proto::{self, Status};
 use crate::store::{Deletions, ObjectInfo, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
-use holdfast_policies::health::{Check, Observation, Outcome, Stamp};
+use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -54,6 +54,28 @@ pub async fn read_in(access: &Access, store: &Store) -> Result<Vec<AgentRecord>,
         Ok(AgentRecord { agent, object, content })
     });
     futures::stream::iter(Vec::from_iter(reads)).buffered(16).try_collect().await
+}
+
+/// The name in the store of a [`Subject::Object`].
+pub fn object_name(chain: &Chain, id: &str) -> Option<String> {
+    let Ok(id) = id.parse() else { return Some(id.to_owned()) };
+    Some(chain.access().names().object(chain.state().objects().get(&id)?.object.kind(), id))
+}
+
+/// The name of the object that an observation calls damaged.
+pub fn damaged_object(chain: &Chain, seen: &Observation) -> Option<String> {
+    match &seen.subject {
+        Subject::Object(id) if seen.outcome != Outcome::Passed => object_name(chain, id),
+        _ => None,
+    }
+}
+
+/// The names of the objects that these records call damaged.
+pub fn suspects(chain: &Chain, records: &[AgentRecord]) -> Vec<String> {
+    let contents = records.iter().flat_map(|record| &record.content);
+    let all = contents.flat_map(|content| &content.observations);
+    let names = all.filter_map(|seen| damaged_object(chain, &seen.read("", 0)));
+    BTreeSet::from_iter(names).into_iter().collect()
 }
 
 /// Replaces the object of `record.agent`.

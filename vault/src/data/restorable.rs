@@ -8,6 +8,7 @@
 
 use crate::chain::state::StoredObject;
 use crate::chain::{Chain, ChainError};
+use crate::data::agents;
 use crate::data::log::{Log, Obstacle, Place, Route};
 use crate::data::snapshot::SnapshotError;
 use crate::format::{ObjectId, SeedId};
@@ -145,12 +146,24 @@ impl Restorable {
         log: impl Future<Output = Result<Log, ChainError>>,
         suspects: &[String],
     ) -> Result<Restorable, SnapshotError> {
-        let (log, mut broken) = futures::try_join!(log, broken_snapshots(chain))?;
-        log.reread_packs(suspects).await?;
-        log.list_packs().await.map_err(ChainError::from)?;
-        log.reread(log_places(chain, suspects)).await?;
-        reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
-        Restorable::of(chain, log, broken).await
+        let (log, broken) = futures::try_join!(log, broken_snapshots(chain))?;
+        Restorable::of(chain, log, broken, suspects).await
+    }
+
+    /// Like [`Restorable::suspecting`], with the damage that agents and checks have recorded in the
+    /// store. A restore must not depend on those records, so they may be unreadable.
+    pub async fn with_recorded_damage(
+        chain: &Chain,
+        log: impl Future<Output = Result<Log, ChainError>>,
+    ) -> Result<Restorable, SnapshotError> {
+        // A view of the past would list every version of them.
+        let is_present = chain.access().store().past_ms().is_none();
+        let records = async {
+            let read = OptionFuture::from(is_present.then(|| agents::read(chain.access())));
+            Ok(read.await.and_then(Result::ok).unwrap_or_default())
+        };
+        let (log, broken, records) = futures::try_join!(log, broken_snapshots(chain), records)?;
+        Restorable::of(chain, log, broken, &agents::suspects(chain, &records)).await
     }
 
     #[crate::boxed]
@@ -158,7 +171,12 @@ impl Restorable {
         chain: &Chain,
         log: Log,
         mut broken: BTreeMap<u64, String>,
+        suspects: &[String],
     ) -> Result<Restorable, SnapshotError> {
+        log.reread_packs(suspects).await?;
+        log.list_packs().await?;
+        log.reread(log_places(chain, suspects)).await?;
+        reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
         let entries: Vec<&CatalogueEntry> = chain.catalogue().entries().collect();
         let latest = latest(chain);
         if let Some(latest) = latest {
@@ -391,6 +409,12 @@ async fn warm_up(chain: &Chain, log: &Log, latest: &CatalogueEntry) {
 
 fn is_of_snapshot(stored: &StoredObject, number: u64) -> bool {
     KINDS.contains(&stored.object.kind()) && stored.is_needed_by(number)
+}
+
+/// The objects of snapshot `number` that the `other` one does not need.
+pub(crate) fn unshared_objects(chain: &Chain, number: u64, other: u64) -> Vec<ObjectId> {
+    let own = chain.state().objects().iter().filter(|(_, stored)| is_of_snapshot(stored, number));
+    own.filter(|(_, stored)| !stored.is_needed_by(other)).map(|(id, _)| *id).collect()
 }
 
 /// The objects that snapshots consist of.

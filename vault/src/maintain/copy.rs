@@ -8,6 +8,7 @@
 
 mod deletion;
 mod log;
+mod thinned;
 mod transfer;
 
 use crate::chain::inventory::{commits, list_outside_log, objects};
@@ -22,9 +23,8 @@ use crate::proto::ObjectKind;
 pub use crate::store::digest::has_digest;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
-use futures::StreamExt;
 use std::collections::BTreeMap;
-use transfer::Transferred;
+use transfer::Transfer;
 
 /// What a copy is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,9 +140,7 @@ impl Vault {
         if let Some(stands_for) = self.relief_of() {
             Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
-        let log = log::compare(chain, target, earlier, suspects).await?;
-        let present = listed.iter().chain(&log.present);
-        let present = BTreeMap::from_iter(present.map(|item| (&*item.name, item.size_bytes)));
+        let mut log = log::compare(chain, target, earlier, suspects).await?;
         let (objects, commits) = match is_current {
             true => Default::default(),
             false => small_sizes(chain)
@@ -151,23 +149,15 @@ impl Vault {
         };
         let mark = CopyMark { commit: chain.head().number, log: log.last };
         let mut report = CopyReport { mark, ..CopyReport::default() };
-        for (items, at_once) in [(objects, 1), (log.items, 4), (commits, 1)] {
-            let wanted = items.iter().filter(|item| {
-                mode == CopyMode::Heal || !item.is_in(&present) || suspects.contains(&item.name)
-            });
-            let transfer = |item| transfer::transfer(item, source, target, &present);
-            let mut transfers = futures::stream::iter(wanted).map(transfer).buffered(at_once);
-            while let Some(transferred) = transfers.next().await {
-                match transferred? {
-                    Transferred::Nothing => {}
-                    Transferred::Bytes(bytes) => {
-                        report.copied += 1;
-                        report.copied_bytes += bytes;
-                    }
-                    Transferred::Unavailable(name) => report.unavailable.push(name),
-                }
-            }
-        }
+        let replacements = thinned::replacements(chain, &listed);
+        let is_doubted = |name: &String| {
+            mode == CopyMode::Heal || suspects.contains(name) || replacements.contains(name)
+        };
+        let transfer = Transfer { source, target, is_doubted: &is_doubted };
+        transfer.all(&objects, &[&listed[..], &log.present].concat(), 1, &mut report).await?;
+        log.add_originals(chain, target, &report.unavailable).await?;
+        transfer.all(&log.items, &log.present, 4, &mut report).await?;
+        transfer.all(&commits, &listed, 1, &mut report).await?;
         if let Some(root) = root {
             target.put(ROOT_NAME, root).await?;
             if missing_root(chain, target).await?.is_some() {

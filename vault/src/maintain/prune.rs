@@ -118,8 +118,9 @@ pub struct PruneReport {
     pub retained: usize,
     /// What is wrong with each pack that is damaged or differs from its log objects. Those stay.
     pub unsound_packs: Vec<String>,
-    /// The names of the packs that were to replace snapshots, but are lost or damaged.
-    pub lost_packs: Vec<String>,
+    /// The names of the objects that were to replace snapshots, but turned out to be lost or
+    /// damaged. Those that the options name are left out.
+    pub damaged: Vec<String>,
     /// Snapshots that were forgotten against the policy, and whose objects were not deleted.
     pub spared: Vec<u64>,
     /// Deleted orphans, and files that crashed uploads left in a local directory. `swept` includes
@@ -160,7 +161,7 @@ impl Vault {
         };
         self.refresh().await?;
         let log = Log::list_ends(self.chain()).await?;
-        let options = &self.knowing_store(options, &log, clocks).await?;
+        let (options, _) = &self.knowing_store(options, &log, clocks).await?;
         let commits = self.list_commits().await?;
         let verdicts = verdicts(self.chain(), options, clocks);
         let kept = verdicts.iter().filter(|verdict| verdict.is_kept()).map(|v| v.number);
@@ -195,8 +196,8 @@ impl Vault {
         let mut sweeper = Sweeper { versioned, ..Sweeper::default() };
         let commits = self.list_commits().await?;
         let log = Log::list_ends(self.chain()).await?;
-        let options = &self.knowing_store(options, &log, clocks).await?;
-        report.lost_packs = log.lost_packs().into_keys().collect();
+        let (options, damaged) = &self.knowing_store(options, &log, clocks).await?;
+        report.damaged.clone_from(damaged);
         report.spared = spared(self.chain(), options, clocks);
         let due = self.due(&report.spared, &commits, options, clocks);
         if let Some(skew) = due.stopped {
@@ -289,17 +290,18 @@ impl Vault {
         recorded.min(next_floor(&anew, clocks.now_ms()))
     }
 
-    /// Adds the snapshots that a listing shows to be broken, and those that packs replace.
+    /// Adds the snapshots that are broken, and those that packs replace. Also gives the names of
+    /// the damaged objects that it has met.
     async fn knowing_store(
         &self,
         options: &PruneOptions,
         log: &Log,
         clocks: Clocks,
-    ) -> Result<PruneOptions, ChainError> {
+    ) -> Result<(PruneOptions, Vec<String>), ChainError> {
         let mut options = options.clone();
         options.broken.extend(broken_snapshots(self.chain()).await?.into_keys());
-        options.replaced = thinning::replaced_by_packs(self.chain(), log, &options, clocks).await?;
-        Ok(options)
+        let damaged = thinning::thin(self.chain(), log, &mut options, clocks).await?;
+        Ok((options, damaged))
     }
 
     /// Both clocks. The store's is the time stamp of the hint, which is written for this.

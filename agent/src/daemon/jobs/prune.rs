@@ -11,7 +11,6 @@ use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::stores::findings;
-use crate::vaults::damage;
 use holdfast_policies::prune::Grace;
 use holdfast_restore::evidence::damaged_objects;
 use holdfast_vault::Vault;
@@ -37,8 +36,13 @@ impl Worker {
             options.broken.clone_from(&verdict.broken);
             options.suspects = damaged_objects(vault.chain(), &verdict);
             let report = vault.prune(&options).await?;
-            let lost = damage::of_packs(vault.chain(), &report.lost_packs);
-            damage::add(&mut context.shared.lock().state.damaged, lost);
+            if !report.damaged.is_empty() {
+                tracing::error!(
+                    objects = ?report.damaged,
+                    "Objects of an older state are damaged, so the snapshots after them stay."
+                );
+                context.shared.lock().add_damage(vault.chain(), &report.damaged);
+            }
             if report.stopped.is_none() {
                 findings::sweep(&context, vault.chain(), &verdict).await;
             }

@@ -83,7 +83,7 @@ impl Log {
     /// Finds the packs that are missing or have the wrong length, and what is left of the objects
     /// that lie between the other packs.
     #[crate::boxed]
-    pub(crate) async fn list_packs(&self) -> Result<(), StoreError> {
+    pub(crate) async fn list_packs(&self) -> Result<(), ChainError> {
         if self.packs().iter().next().is_none() {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Log {
                     );
                 }
                 Err(error) if error.is_loss() => self.lose_pack(pack, format!("{name} is missing")),
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
         for run in self.runs() {
@@ -113,7 +113,7 @@ impl Log {
             for numbers in self.unpacked(run.epoch(), packed) {
                 // The packer leaves out an object that it cannot read, which no listing may show.
                 self.list_part(run.epoch(), numbers.clone()).await?;
-                drop(self.summary((run.epoch(), numbers.start)).await);
+                self.summary((run.epoch(), numbers.start)).await?;
             }
         }
         Ok(())

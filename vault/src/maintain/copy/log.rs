@@ -19,6 +19,29 @@ pub(super) struct Comparison {
     pub(super) last: Place,
 }
 
+impl Comparison {
+    /// Adds the log objects that the source still has of the packs that both stores have `lost`.
+    pub(super) async fn add_originals(
+        &mut self,
+        chain: &Chain,
+        target: &Store,
+        lost: &[String],
+    ) -> Result<(), StoreError> {
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let access = chain.access();
+        for pack in chain.packs().iter().filter(|pack| lost.contains(&pack.name)) {
+            let list = |store| access.list_log(store, pack.range.epoch, pack.numbers());
+            let (kept, present) = futures::try_join!(list(access.store()), list(target))?;
+            let item = |kept: ObjectInfo| Item::sealed(kept.name, Some(kept.size_bytes));
+            self.items.extend(kept.into_iter().map(item));
+            self.present.extend(present);
+        }
+        Ok(())
+    }
+}
+
 /// The mark of an earlier copy, if the target is still the one that it has left.
 pub(super) async fn confirmed(
     chain: &Chain,

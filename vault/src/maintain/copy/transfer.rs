@@ -1,12 +1,50 @@
-//! Copies one object between stores and verifies it at both ends.
+//! Copies objects between stores and verifies them at both ends.
 
+use super::CopyReport;
 use crate::chain::inventory::{Item, Proof};
 use crate::data::log::store_verified;
 use crate::store::digest::{read, unless_lost};
-use crate::store::{Store, StoreError};
+use crate::store::{ObjectInfo, Store, StoreError};
+use futures::StreamExt;
 use std::collections::BTreeMap;
 
-pub(super) enum Transferred {
+/// Two stores.
+pub(super) struct Transfer<'a> {
+    pub(super) source: &'a Store,
+    pub(super) target: &'a Store,
+    /// Whether an object in the target is read, even if it has the right length.
+    pub(super) is_doubted: &'a dyn Fn(&String) -> bool,
+}
+
+impl Transfer<'_> {
+    /// Copies the items that are not among the target's `listed` objects, or are damaged there.
+    pub(super) async fn all(
+        &self,
+        items: &[Item],
+        listed: &[ObjectInfo],
+        at_once: usize,
+        report: &mut CopyReport,
+    ) -> Result<(), StoreError> {
+        let present = BTreeMap::from_iter(listed.iter().map(|item| (&*item.name, item.size_bytes)));
+        let wanted =
+            items.iter().filter(|item| !item.is_in(&present) || (self.is_doubted)(&item.name));
+        let copies = wanted.map(|item| transfer(item, self.source, self.target, &present));
+        let mut copies = futures::stream::iter(copies).buffered(at_once);
+        while let Some(transferred) = copies.next().await {
+            match transferred? {
+                Transferred::Nothing => {}
+                Transferred::Bytes(bytes) => {
+                    report.copied += 1;
+                    report.copied_bytes += bytes;
+                }
+                Transferred::Unavailable(name) => report.unavailable.push(name),
+            }
+        }
+        Ok(())
+    }
+}
+
+enum Transferred {
     Nothing,
     Bytes(u64),
     Unavailable(String),
@@ -14,7 +52,7 @@ pub(super) enum Transferred {
 
 impl Item {
     /// Whether a store with these names and lengths seems to have it.
-    pub(super) fn is_in(&self, present: &BTreeMap<&str, u64>) -> bool {
+    fn is_in(&self, present: &BTreeMap<&str, u64>) -> bool {
         present
             .get(self.name.as_str())
             .is_some_and(|size| self.size_bytes.map_or(*size > 0, |own| own == *size))
@@ -61,7 +99,7 @@ pub(super) fn not_returned(target: &Store, name: &str) -> StoreError {
 }
 
 /// Copies an object unless the target, which has the names `present`, has a sound one.
-pub(super) async fn transfer(
+async fn transfer(
     item: &Item,
     source: &Store,
     target: &Store,

@@ -3,17 +3,20 @@
 //! The window needs every snapshot of the last two days. Before that it needs the first of each
 //! day, and each one that the packs do not lead to from the last needed one.
 //!
-//! A snapshot goes only after the packs that lead to it were read. A whole day is thinned at once,
-//! so that each pack is read once.
+//! A snapshot goes only after its replacement was read: the packs that lead to it, and what it does
+//! not share with the snapshot before them. A whole day is thinned at once, so each is read once.
 
 use super::PruneOptions;
 use super::expiry::first_needed;
 use super::facts::verdicts;
 use crate::chain::{Chain, ChainError};
-use crate::data::log::{Log, Pack, Place};
+use crate::data::log::{Log, Pack};
+use crate::data::restorable::unshared_objects;
+use crate::format::ObjectId;
 use crate::proto::CatalogueEntry;
+use crate::store::digest::has_digest;
 use holdfast_policies::clocks::Clocks;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const DAY_MS: i64 = 86_400_000;
@@ -40,12 +43,71 @@ impl<'p> Row<'p> {
     }
 }
 
-/// The numbers of those snapshots, also among the forgotten ones that the precautions name.
-pub(super) async fn replaced_by_packs(
+/// Reads each object once.
+struct Verifier<'a> {
+    chain: &'a Chain,
+    sound: BTreeSet<ObjectId>,
+    /// With their names.
+    damaged: BTreeMap<ObjectId, String>,
+}
+
+impl Verifier<'_> {
+    /// Stops at the first one that is damaged.
+    async fn are_sound(&mut self, ids: Vec<ObjectId>) -> Result<bool, ChainError> {
+        if ids.iter().any(|id| self.damaged.contains_key(id)) {
+            return Ok(false);
+        }
+        let access = self.chain.access();
+        for id in ids {
+            let object = &self.chain.state().objects()[&id].object;
+            let name = access.names().object(object.kind(), id);
+            if !self.sound.contains(&id)
+                && !has_digest(access.store(), &name, &object.sha256).await?
+            {
+                self.damaged.insert(id, name);
+                return Ok(false);
+            }
+            self.sound.insert(id);
+        }
+        Ok(true)
+    }
+
+    /// The snapshots that need a damaged object.
+    fn broken(&self) -> BTreeSet<u64> {
+        let (objects, mut numbers) =
+            (self.chain.state().objects(), self.chain.catalogue().numbers());
+        numbers.retain(|number| self.damaged.keys().any(|id| objects[id].is_needed_by(*number)));
+        numbers
+    }
+}
+
+/// Sets `options.replaced`, and adds to `options.broken`. Gives the names of the damaged objects
+/// that were not known before.
+pub(super) async fn thin(
+    chain: &Chain,
+    log: &Log,
+    options: &mut PruneOptions,
+    clocks: Clocks,
+) -> Result<Vec<String>, ChainError> {
+    let mut verifier = Verifier { chain, sound: BTreeSet::new(), damaged: BTreeMap::new() };
+    loop {
+        options.replaced = replaced_by_packs(chain, log, options, clocks, &mut verifier).await?;
+        let broken = verifier.broken();
+        if broken.is_subset(&options.broken) {
+            return Ok(verifier.damaged.into_values().collect());
+        }
+        // The window and the policy need other snapshots in place of these.
+        options.broken.extend(broken);
+    }
+}
+
+/// The numbers of the unnecessary snapshots, also among the forgotten ones of the precautions.
+async fn replaced_by_packs(
     chain: &Chain,
     log: &Log,
     options: &PruneOptions,
     clocks: Clocks,
+    verifier: &mut Verifier<'_>,
 ) -> Result<BTreeSet<u64>, ChainError> {
     let (head, now_ms, mut replaced) = (chain.head(), clocks.now_ms(), BTreeSet::new());
     let Some(first) = first_needed(chain, options, now_ms).filter(|_| head.packs_log) else {
@@ -53,27 +115,28 @@ pub(super) async fn replaced_by_packs(
     };
     let mut entries =
         Vec::from_iter(chain.catalogue().entries().chain(&options.precautions.forgotten));
-    let first_whole_day = now_ms.saturating_sub(ALL_NEEDED_MS).div_euclid(DAY_MS);
+    let first_unthinned_day = now_ms.saturating_sub(ALL_NEEDED_MS).div_euclid(DAY_MS);
     entries.retain(|entry| {
-        entry.number >= first && entry.time_ms.div_euclid(DAY_MS) < first_whole_day
+        entry.number >= first && entry.time_ms.div_euclid(DAY_MS) < first_unthinned_day
     });
     entries.sort_by_key(|entry| entry.number);
     if entries.len() < 2 {
         return Ok(replaced);
     }
     log.reread_packs(&options.suspects).await?;
-    let (retained, mut verified) = (retained(chain, options, clocks), BTreeSet::new());
+    let retained = retained(chain, options, clocks);
     let (rows, mut base) = (rows(chain, log), None::<&CatalogueEntry>);
     for entry in entries {
         let leading = base.filter(|base| {
             base.time_ms.div_euclid(DAY_MS) == entry.time_ms.div_euclid(DAY_MS)
                 && !head.has_failed_audit(&base.lineage_id, base.revision, entry.revision)
         });
-        match leading.and_then(|base| rows.iter().find_map(|row| row.between(base, entry))) {
+        let packs = leading.and_then(|base| rows.iter().find_map(|row| row.between(base, entry)));
+        match leading.zip(packs) {
             Some(_) if retained.contains(&entry.number) => {}
-            Some(packs @ [.., last])
+            Some((base, packs @ [.., last]))
                 if was_compared(chain, last).await?
-                    && are_sound(log, packs, &mut verified).await? =>
+                    && verifier.are_sound(replacement(chain, base, packs, entry)).await? =>
             {
                 replaced.insert(entry.number);
             }
@@ -91,20 +154,15 @@ fn retained(chain: &Chain, options: &PruneOptions, clocks: Clocks) -> BTreeSet<u
     verdicts.iter().filter(|verdict| verdict.is_kept()).map(|verdict| verdict.number).collect()
 }
 
-/// Reads these packs, except for the `verified` ones. The last comes first: if it is damaged, every
-/// later prune asks again.
-async fn are_sound(
-    log: &Log,
+/// The objects that take the place of `entry`.
+fn replacement(
+    chain: &Chain,
+    base: &CatalogueEntry,
     packs: &[&Arc<Pack>],
-    verified: &mut BTreeSet<Place>,
-) -> Result<bool, ChainError> {
-    for pack in packs.iter().rev() {
-        if !verified.contains(&pack.last()) && !log.verify_pack(pack).await? {
-            return Ok(false);
-        }
-        verified.insert(pack.last());
-    }
-    Ok(true)
+    entry: &CatalogueEntry,
+) -> Vec<ObjectId> {
+    let of_base = unshared_objects(chain, base.number, entry.number);
+    packs.iter().rev().map(|pack| pack.id).chain(of_base).collect()
 }
 
 /// A prune deletes the originals, oldest first, once it has compared them.
