@@ -103,11 +103,11 @@ impl Scene {
         self.vault.prune(&prune_all_but_newest(Duration::ZERO)).await.unwrap()
     }
 
-    /// The name of the oldest snapshot's body.
-    fn first_body(&self) -> String {
-        let (chain, first) = (self.vault.chain(), self.vault.snapshots()[0].number);
+    /// The name of the body of the snapshot with this index.
+    fn body(&self, index: usize) -> String {
+        let (chain, number) = (self.vault.chain(), self.vault.snapshots()[index].number);
         let found = chain.state().objects().iter().find(|(_, stored)| {
-            stored.object.kind() == ObjectKind::Body && stored.is_needed_by(first)
+            stored.object.kind() == ObjectKind::Body && stored.is_needed_by(number)
         });
         chain.access().names().object(ObjectKind::Body, *found.unwrap().0)
     }
@@ -573,7 +573,7 @@ async fn a_pack_that_is_lost_or_damaged_replaces_no_snapshot() {
 #[tokio::test]
 async fn a_damaged_snapshot_replaces_no_later_one() {
     let mut scene = Scene::with_packs(4).await;
-    let body = scene.first_body();
+    let body = scene.body(0);
     flip(&scene.inner, &body, 200).await;
     scene.clock.forward(3 * DAY_MS);
     assert_eq!(scene.prune().await.damaged, [body]);
@@ -582,11 +582,37 @@ async fn a_damaged_snapshot_replaces_no_later_one() {
 }
 
 #[tokio::test]
+async fn packs_do_not_expire_before_a_damaged_snapshot() {
+    let mut scene = Scene::with_packs(4).await;
+    let body = scene.body(4);
+    flip(&scene.inner, &body, 200).await;
+    scene.clock.forward(DAY_MS);
+    let options =
+        PruneOptions { log_window_ms: Some(HOUR_MS), ..prune_all_but_newest(Duration::ZERO) };
+    assert_eq!(scene.vault.prune(&options).await.unwrap().damaged, [body]);
+    assert_eq!(follow(&scene.vault, Until::End).await.1, between(&scene.etcd, 11, 13));
+}
+
+#[tokio::test]
+async fn a_damaged_pack_can_still_be_healed_if_one_of_its_originals_is_damaged_too() {
+    let (mut scene, replica) = (Scene::packed().await, memory());
+    scene.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap();
+    for kind in ["/pack/", "/log/"] {
+        flip(&scene.inner, &names(&scene.inner, kind).await[0], 300).await;
+    }
+    assert_eq!(scene.prune().await.unsound_packs.len(), 1);
+    scene.vault.copy_to(&over(replica.clone()), CopyMode::Mirror).await.unwrap();
+    scene.assert_whole(&replica, "the replica").await;
+    scene.open(&replica).await.copy_to(&over(scene.inner.clone()), CopyMode::Heal).await.unwrap();
+    scene.assert_whole(&scene.inner, "healed").await;
+}
+
+#[tokio::test]
 async fn a_copy_repairs_what_replaces_snapshots_before_its_target_forgets_them() {
     let (mut scene, replica) = (Scene::with_packs(4).await, memory());
     let target = over(replica.clone());
     let mark = scene.vault.copy_to(&target, CopyMode::Mirror).await.unwrap().mark;
-    let damaged = [names(&replica, "/pack/").await, vec![scene.first_body()]].concat();
+    let damaged = [names(&replica, "/pack/").await, vec![scene.body(0)]].concat();
     for name in &damaged {
         flip(&replica, name, 200).await;
     }

@@ -98,6 +98,18 @@ impl<'a> Unneeded<'a> {
         Ok(equal)
     }
 
+    /// Whether every log object of a pack can still be read under its own name.
+    pub(crate) async fn has_all_originals(&self, pack: &Pack) -> Result<bool, ChainError> {
+        let left =
+            self.chain.access().list_log(self.store, pack.range.epoch, pack.numbers()).await?;
+        if left.len() < pack.numbers().count() {
+            return Ok(false);
+        }
+        let reads: Vec<_> = left.iter().map(|item| self.read(item)).collect();
+        let read: Vec<_> = futures::stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
+        Ok(read.iter().all(Option::is_some))
+    }
+
     async fn compare_with(&self, pack: &Arc<Pack>, items: &[ObjectInfo]) -> Result<(), ChainError> {
         let reader = PackReader::open(self.chain.access(), self.store, pack).await?;
         let packed = Vec::from_iter(pack.numbers().zip(reader.fingerprints().await?));

@@ -151,10 +151,9 @@ impl Sweeper {
         for item in Deletions::default().delete_all(vault.store(), &bundles).await? {
             self.count(true, item.size_bytes);
         }
-        for (pack, reason) in unneeded.unsound {
-            let (epoch, numbers) = (pack.range.epoch, pack.numbers());
-            let left = vault.access().list_log(vault.store(), epoch, numbers.clone()).await?;
-            self.given_up.extend((left.len() == numbers.count()).then_some(pack.id));
+        for (pack, reason) in std::mem::take(&mut unneeded.unsound) {
+            // Otherwise the chain goes on naming it, since a replica may have the only sound copy.
+            self.given_up.extend(unneeded.has_all_originals(&pack).await?.then_some(pack.id));
             self.unsound_packs.push(reason);
         }
         Ok(())

@@ -5,6 +5,7 @@
 //!
 //! A snapshot goes only after its replacement was read: the packs that lead to it, and what it does
 //! not share with the snapshot before them. A whole day is thinned at once, so each is read once.
+//! Likewise, packs expire only after the snapshot was read at which the window then begins.
 
 use super::PruneOptions;
 use super::expiry::first_needed;
@@ -91,6 +92,7 @@ pub(super) async fn thin(
 ) -> Result<Vec<String>, ChainError> {
     let mut verifier = Verifier { chain, sound: BTreeSet::new(), damaged: BTreeMap::new() };
     loop {
+        verifier.are_sound(new_at_window_start(chain, log, options, clocks)).await?;
         options.replaced = replaced_by_packs(chain, log, options, clocks, &mut verifier).await?;
         let broken = verifier.broken();
         if broken.is_subset(&options.broken) {
@@ -99,6 +101,31 @@ pub(super) async fn thin(
         // The window and the policy need other snapshots in place of these.
         options.broken.extend(broken);
     }
+}
+
+/// The objects of the window's first snapshot that were not needed while the packs before it led to
+/// its state.
+fn new_at_window_start(
+    chain: &Chain,
+    log: &Log,
+    options: &PruneOptions,
+    clocks: Clocks,
+) -> Vec<ObjectId> {
+    let first = first_needed(chain, options, clocks.now_ms());
+    let Some(first) = first.and_then(|number| chain.catalogue().get(number)) else {
+        return Vec::new();
+    };
+    let rows = rows(chain, log);
+    let previous = chain.catalogue().entries().find(|entry| {
+        let is_in = |row: &Row<'_>| {
+            row.lineage == entry.lineage_id && row.packs[0].range.after_revision <= entry.revision
+        };
+        entry.lineage_id == first.lineage_id
+            && entry.revision < first.revision
+            && !options.broken.contains(&entry.number)
+            && rows.iter().any(is_in)
+    });
+    previous.map_or(Vec::new(), |previous| unshared_objects(chain, first.number, previous.number))
 }
 
 /// The numbers of the unnecessary snapshots, also among the forgotten ones of the precautions.
