@@ -7,6 +7,7 @@
 mod deletion;
 
 use holdfast_vault::Vault;
+use holdfast_vault::agents::recorded_damage;
 use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
 use holdfast_vault::proto::{CatalogueEntry, HighWater};
@@ -185,9 +186,17 @@ impl<'a> Points<'a> {
     #[holdfast_vault::boxed]
     async fn of_newest(chain: &'a Chain) -> Result<Points<'a>, PointError> {
         let log = async { Ok(Log::list_ends_for_newest(chain).await?.caching()) };
-        let (found, ()) =
-            futures::join!(Restorable::newest_only(chain, log, &[]), open_newest_seeds(chain));
-        Ok(Points { chain, restorable: found? })
+        let (found, suspects, ()) = futures::join!(
+            Restorable::newest_only(chain, log, &[]),
+            recorded_damage(chain, chain.access().store()),
+            open_newest_seeds(chain)
+        );
+        let mut restorable = found?;
+        if !suspects.is_empty() {
+            let log = restorable.log;
+            restorable = Restorable::newest_only(chain, async { Ok(log) }, &suspects).await?;
+        }
+        Ok(Points { chain, restorable })
     }
 
     /// The newest state.

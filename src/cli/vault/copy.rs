@@ -4,7 +4,9 @@ use crate::cli::access::{VaultArguments, given};
 use crate::cli::progress::Progress;
 use clap::Args;
 use holdfast_agent::vaults::VaultPlace;
+use holdfast_agent::vaults::damage::of_unreadable;
 use holdfast_restore::text;
+use holdfast_vault::agents::recorded_damage;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::hidden::LogSearch;
 use std::ffi::OsString;
@@ -35,10 +37,24 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
     crate::cli::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
     let target = target.store(!arguments.heal)?;
     let progress = Progress::reading("Copying", vault.store(), 0);
-    let report = vault
-        .copy_to(&target, if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror })
-        .await?;
+    let mut suspects = recorded_damage(vault.chain(), vault.store()).await;
+    suspects.extend(recorded_damage(vault.chain(), &target).await);
+    let mode = if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror };
+    let report = vault.copy_suspecting(&target, mode, &suspects).await?;
     drop(progress);
+    if arguments.heal {
+        let (era, number) = (vault.head().era, vault.head().number);
+        if target.exists(&vault.access().names().commit(era, number + 1)).await? {
+            errln!(
+                "Warning: this copy ends at commit {number}, so later objects were neither read \
+             nor repaired; run `holdfast vault check` on {}",
+                target.address()
+            );
+        }
+    } else if !source.is_past() {
+        let lost = of_unreadable(vault.chain(), &report.unavailable);
+        super::check::record(&vault, &lost, Vec::new()).await;
+    }
     for name in &report.unavailable {
         outln!("DAMAGED {name}: neither store has a sound copy");
     }

@@ -264,7 +264,7 @@ fn print_report(report: &PruneReport) {
         text::bytes(report.freed_bytes),
     );
     for name in &report.damaged {
-        outln!("DAMAGED {name}, so the next snapshot stays; run `holdfast vault check`");
+        outln!("DAMAGED {name}; run `holdfast vault check`");
     }
     for reason in &report.unsound_packs {
         outln!("DAMAGED pack, so its log objects stay: {reason}");

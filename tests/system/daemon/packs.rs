@@ -2,7 +2,8 @@
 
 use super::logged::*;
 use super::recorded::*;
-use super::running::{Agent, cluster};
+use super::running::{Agent, cluster, configure};
+use holdfast_tests::site::Provider;
 use holdfast_tests::site::Site;
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ pub(crate) async fn pack_and_prune(site: &Site) {
     }
 }
 
-/// Damages a pack so that its index still opens.
+/// Damages a pack or a segment so that its index still opens.
 fn flip_first_frame(pack: &Path) {
     let mut bytes = std::fs::read(pack).unwrap();
     bytes[holdfast_vault::format::HEADER_BYTES] ^= 1;
@@ -114,7 +115,7 @@ async fn an_agent_packs_what_has_waited_and_a_prune_reports_a_lost_pack() {
 #[tokio::test]
 async fn a_vault_without_packs_changes_only_when_told_and_limits_its_window() {
     let (_etcd, site) = cluster(3).await;
-    super::running::configure(&site, "revisionLog: {recoveryPoint: 1s, window: 90d}\n", "");
+    configure(&site, "revisionLog: {recoveryPoint: 1s, window: 90d}\n", "");
     assert!(configured(&site, "vault init --no-packs").await.succeeded);
     let check = configured(&site, "config check --connect").await;
     assert!(!check.succeeded && check.out.contains("holdfast vault pack"), "{}", check.out);
@@ -148,13 +149,17 @@ async fn a_snapshot_that_has_a_revision_takes_the_place_of_a_damaged_pack() {
 
 /// A snapshot at each of the revisions 2, 4, 6 and 8, and packs between them. The key has its
 /// revision as its value. Also gives the file of each snapshot's body.
-async fn four_snapshots(site: Site) -> (Recorded, Vec<PathBuf>) {
+/// `before` is called with the index of each.
+async fn four_snapshots(before: impl Fn(&mut Site, i64)) -> (Recorded, Vec<PathBuf>) {
+    let mut site = Site::on_disk();
+    before(&mut site, 0);
     let mut log = Recorded::on(site, 30 * DAY).await;
     reconfigure(&log.site, "revisionLog:\n", "revisionLog:\n  window: 30d\n");
     let mut bodies = Vec::from_iter(files(&log.site.path("vault"), "/body/").into_keys());
     for revision in 3..=8 {
         log.write([put("key", &revision.to_string(), 0)]).await;
         if revision % 2 == 0 {
+            before(&mut log.site, revision / 2 - 1);
             log.recorder.compact().await;
             log.site.back_up().await;
             let mut all = files(&log.site.path("vault"), "/body/").into_keys();
@@ -168,27 +173,32 @@ async fn four_snapshots(site: Site) -> (Recorded, Vec<PathBuf>) {
 
 #[tokio::test]
 async fn a_reader_avoids_a_snapshot_that_a_check_has_found_damaged() {
-    let (log, bodies) = four_snapshots(Site::on_disk()).await;
+    let (log, bodies) = four_snapshots(|_, _| ()).await;
     let _damaged = Damage::Flipped.to(&bodies[1]);
     assert!(!on_vault(&log.site, "vault check").await.succeeded);
     for revision in ["4", "5"] {
         assert_eq!(printed(&log.site, &format!("get key --revision {revision}")).await, revision);
     }
+    let warns = async || on_vault(&log.site, "deleted").await.err.contains("is broken");
+    assert!(!warns().await, "the log leads past it");
+    let _lost = Damage::Lost.to(&bodies[0]);
+    assert!(warns().await);
 }
 
 #[tokio::test]
 #[ignore = "needs faketime"]
 async fn a_prune_records_the_damage_that_it_meets_while_it_thins() {
     for line in ["vault prune --keep-last 1", "agent --once"] {
-        // At noon four days ago, so that all snapshots are of one day.
+        // Hourly from noon four days ago, so that all snapshots are of one day.
         let seconds = 4 * 86_400 + between_ms().await / 1000 % 86_400 - 43_200;
-        let mut site = Site::on_disk();
-        site.set_environment(&[
-            ("LD_PRELOAD", faketime()),
-            ("FAKETIME", format!("-{seconds}")),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-        ]);
-        let (log, _) = four_snapshots(site).await;
+        let (log, _) = four_snapshots(|site, hour| {
+            site.set_environment(&[
+                ("LD_PRELOAD", faketime()),
+                ("FAKETIME", format!("-{}", seconds - 3600 * hour)),
+                ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            ]);
+        })
+        .await;
         let site = &log.site;
         reconfigure(site, "last: 100", "last: 1");
         let pack = files(&site.path("vault"), "/pack/").pop_first().unwrap().0;
@@ -206,4 +216,66 @@ async fn a_prune_records_the_damage_that_it_meets_while_it_thins() {
             assert!(first.err.contains("Objects of an older state are damaged"), "{text}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_newest_state_is_restored_past_a_segment_that_a_check_has_found_damaged() {
+    let mut log = Recorded::start().await;
+    let known = files(&log.site.path("vault"), "/seg/");
+    log.write([put("key", "in the damaged segment", 0)]).await;
+    log.site.back_up().await;
+    let mut segments = files(&log.site.path("vault"), "/seg/");
+    segments.retain(|path, _| !known.contains_key(path));
+    log.write([put("other", "in the next segment", 0)]).await;
+    log.site.back_up().await;
+    segments.keys().for_each(|path| flip_first_frame(path));
+    assert!(!on_vault(&log.site, "vault check").await.succeeded);
+    let read = on_vault(&log.site, "get key").await;
+    assert!(
+        read.out.contains("damaged segment") && read.err.contains("is broken"),
+        "{}",
+        messages(&read)
+    );
+}
+
+#[tokio::test]
+async fn a_copy_by_hand_repairs_recorded_damage_and_records_what_it_cannot_repair() {
+    let ((log, _), replica) = (four_snapshots(|_, _| ()).await, Site::on_disk());
+    let (site, copy) = (&log.site, format!("vault copy --to {}", replica.url()));
+    let damage = |site: &Site| {
+        flip_first_frame(&files(&site.path("vault"), "/pack/").pop_first().unwrap().0)
+    };
+    assert!(on_vault(site, &copy).await.succeeded);
+    damage(&replica);
+    assert!(!on_vault(&replica, "vault check").await.succeeded);
+    assert!(on_vault(site, &copy).await.succeeded);
+    assert!(on_vault(&replica, "vault check").await.succeeded);
+
+    site.back_up().await;
+    let heal = on_vault(&replica, &format!("vault copy --heal --to {}", site.url())).await;
+    assert!(heal.err.contains("neither read nor repaired"), "{}", messages(&heal));
+
+    damage(&replica);
+    assert!(!on_vault(&replica, "vault check").await.succeeded);
+    damage(site);
+    assert!(on_vault(site, &copy).await.out.contains("neither store has a sound copy"));
+    assert!(json(site, "status").await["notes"].to_string().contains("lost a part"));
+}
+
+#[tokio::test]
+async fn a_replica_is_compared_with_its_packs_after_a_key_rotation() {
+    let (mut log, replica) = (Recorded::start().await, Site::on_disk());
+    let (_, object) = log.write([put("key", "", 0)]).await;
+    let site = &log.site;
+    let copied = replica.path("vault").join(object.strip_prefix(site.path("vault")).unwrap());
+    assert!(on_vault(site, &format!("vault copy --to {}", replica.url())).await.succeeded);
+    configure(site, "", &format!("  replicas: {}\n", replica.url()));
+    let mut agent = active(site).await;
+    agent.logged("Replica updated").await;
+    site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22), ("first", 0x11)])]);
+    assert!(on_vault(site, "vault rewrap").await.succeeded);
+    site.back_up().await;
+    pack_and_prune(site).await;
+    site.back_up().await;
+    agent.wait("the original goes in the replica", |_| !copied.exists()).await;
 }

@@ -78,6 +78,15 @@ pub fn suspects(chain: &Chain, records: &[AgentRecord]) -> Vec<String> {
     BTreeSet::from_iter(names).into_iter().collect()
 }
 
+/// The [`suspects`] that a store records. They are only hints, so what cannot be read is left out.
+pub async fn recorded_damage(chain: &Chain, store: &Store) -> Vec<String> {
+    // A view of the past would list every version of the records.
+    if store.past_ms().is_some() {
+        return Vec::new();
+    }
+    suspects(chain, &read_in(chain.access(), store).await.unwrap_or_default())
+}
+
 /// Replaces the object of `record.agent`.
 pub async fn write(access: &Access, record: &Status) -> Result<(), ChainError> {
     let name = format!("{}/{:016x}", access.names().agents(), record.agent);

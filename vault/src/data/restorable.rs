@@ -150,20 +150,14 @@ impl Restorable {
         Restorable::of(chain, log, broken, suspects).await
     }
 
-    /// Like [`Restorable::suspecting`], with the damage that agents and checks have recorded in the
-    /// store. A restore must not depend on those records, so they may be unreadable.
+    /// Like [`Restorable::suspecting`], with the damage that agents and checks have recorded.
     pub async fn with_recorded_damage(
         chain: &Chain,
         log: impl Future<Output = Result<Log, ChainError>>,
     ) -> Result<Restorable, SnapshotError> {
-        // A view of the past would list every version of them.
-        let is_present = chain.access().store().past_ms().is_none();
-        let records = async {
-            let read = OptionFuture::from(is_present.then(|| agents::read(chain.access())));
-            Ok(read.await.and_then(Result::ok).unwrap_or_default())
-        };
-        let (log, broken, records) = futures::try_join!(log, broken_snapshots(chain), records)?;
-        Restorable::of(chain, log, broken, &agents::suspects(chain, &records)).await
+        let recorded = async { Ok(agents::recorded_damage(chain, chain.access().store()).await) };
+        let (log, broken, suspects) = futures::try_join!(log, broken_snapshots(chain), recorded)?;
+        Restorable::of(chain, log, broken, &suspects).await
     }
 
     #[crate::boxed]

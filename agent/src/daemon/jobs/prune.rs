@@ -39,7 +39,7 @@ impl Worker {
             if !report.damaged.is_empty() {
                 tracing::error!(
                     objects = ?report.damaged,
-                    "Objects of an older state are damaged, so the snapshots after them stay."
+                    "Objects of an older state are damaged; run `holdfast vault check`."
                 );
                 context.shared.lock().add_damage(vault.chain(), &report.damaged);
             }

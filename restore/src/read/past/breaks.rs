@@ -2,7 +2,7 @@
 //! the cluster. The states on both sides of such a break are compared.
 
 use holdfast_kube::deletions::{Break, Breaks, GoneIn, Mark, Period, Trace};
-use holdfast_vault::restorable::Span;
+use holdfast_vault::restorable::{Restorable, Span};
 
 use super::{Past, Wanted, check_count};
 use crate::read::browse::diff::{Change, diff};
@@ -45,7 +45,28 @@ impl Past<'_> {
     /// Warnings about the writes of a period that the backup lacks.
     pub fn gaps(&self, period: Period) -> Vec<String> {
         let gaps = self.gap_warning(|one| one.lacks_writes && period.overlaps(one.from.served));
-        gaps.into_iter().chain(self.beginning(period.since_ms)).collect()
+        gaps.into_iter()
+            .chain(self.beginning(period.since_ms))
+            .chain(self.broken_warning(period))
+            .collect()
+    }
+
+    /// A warning if a part of a period follows a broken snapshot that no log leads past.
+    fn broken_warning(&self, period: Period) -> Option<String> {
+        let Restorable { spans, broken, .. } = &self.points.restorable;
+        let (number, reason) = broken.iter().find(|(number, _)| {
+            let Some(entry) = self.chain.catalogue().get(**number) else { return false };
+            let (before, after) =
+                spans.split_at(spans.partition_point(|span| span.base.number < entry.number));
+            let is_reached = before.last().is_some_and(|span| {
+                span.base.lineage_id == entry.lineage_id && span.route.through >= entry.revision
+            });
+            let until_ms = after.first().map_or(i64::MAX, |span| span.base.time_ms);
+            !is_reached && period.overlaps(Period { since_ms: entry.moment_ms(), until_ms })
+        })?;
+        Some(format!(
+            "changes may be missing or wrongly dated: snapshot {number} is broken: {reason}"
+        ))
     }
 
     /// The same for all time since a deletion began, or else for all time.
