@@ -149,17 +149,26 @@ async fn a_snapshot_that_has_a_revision_takes_the_place_of_a_damaged_pack() {
 
 /// A snapshot at each of the revisions 2, 4, 6 and 8, and packs between them. The key has its
 /// revision as its value. Also gives the file of each snapshot's body.
-/// `before` is called with the index of each.
-async fn four_snapshots(before: impl Fn(&mut Site, i64)) -> (Recorded, Vec<PathBuf>) {
+/// If they begin some `seconds_ago`, they are an hour apart.
+async fn four_snapshots(seconds_ago: i64) -> (Recorded, Vec<PathBuf>) {
+    let set_hour = |site: &mut Site, hour: i64| {
+        if seconds_ago > 0 {
+            site.set_environment(&[
+                ("LD_PRELOAD", faketime()),
+                ("FAKETIME", format!("-{}", seconds_ago - 3600 * hour)),
+                ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            ]);
+        }
+    };
     let mut site = Site::on_disk();
-    before(&mut site, 0);
-    let mut log = Recorded::on(site, 30 * DAY).await;
+    set_hour(&mut site, 0);
+    let mut log = Recorded::on(site, 30 * DAY, seconds_ago).await;
     reconfigure(&log.site, "revisionLog:\n", "revisionLog:\n  window: 30d\n");
     let mut bodies = Vec::from_iter(files(&log.site.path("vault"), "/body/").into_keys());
     for revision in 3..=8 {
         log.write([put("key", &revision.to_string(), 0)]).await;
         if revision % 2 == 0 {
-            before(&mut log.site, revision / 2 - 1);
+            set_hour(&mut log.site, revision / 2 - 1);
             log.recorder.compact().await;
             log.site.back_up().await;
             let mut all = files(&log.site.path("vault"), "/body/").into_keys();
@@ -173,7 +182,7 @@ async fn four_snapshots(before: impl Fn(&mut Site, i64)) -> (Recorded, Vec<PathB
 
 #[tokio::test]
 async fn a_reader_avoids_a_snapshot_that_a_check_has_found_damaged() {
-    let (log, bodies) = four_snapshots(|_, _| ()).await;
+    let (log, bodies) = four_snapshots(0).await;
     let _damaged = Damage::Flipped.to(&bodies[1]);
     assert!(!on_vault(&log.site, "vault check").await.succeeded);
     for revision in ["4", "5"] {
@@ -189,16 +198,9 @@ async fn a_reader_avoids_a_snapshot_that_a_check_has_found_damaged() {
 #[ignore = "needs faketime"]
 async fn a_prune_records_the_damage_that_it_meets_while_it_thins() {
     for line in ["vault prune --keep-last 1", "agent --once"] {
-        // Hourly from noon four days ago, so that all snapshots are of one day.
-        let seconds = 4 * 86_400 + between_ms().await / 1000 % 86_400 - 43_200;
-        let (log, _) = four_snapshots(|site, hour| {
-            site.set_environment(&[
-                ("LD_PRELOAD", faketime()),
-                ("FAKETIME", format!("-{}", seconds - 3600 * hour)),
-                ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            ]);
-        })
-        .await;
+        // Noon, so that all snapshots are of one day.
+        let (log, _) =
+            four_snapshots(4 * 86_400 + between_ms().await / 1000 % 86_400 - 43_200).await;
         let site = &log.site;
         reconfigure(site, "last: 100", "last: 1");
         let pack = files(&site.path("vault"), "/pack/").pop_first().unwrap().0;
@@ -240,7 +242,7 @@ async fn the_newest_state_is_restored_past_a_segment_that_a_check_has_found_dama
 
 #[tokio::test]
 async fn a_copy_by_hand_repairs_recorded_damage_and_records_what_it_cannot_repair() {
-    let ((log, _), replica) = (four_snapshots(|_, _| ()).await, Site::on_disk());
+    let ((log, _), replica) = (four_snapshots(0).await, Site::on_disk());
     let (site, copy) = (&log.site, format!("vault copy --to {}", replica.url()));
     let damage = |site: &Site| {
         flip_first_frame(&files(&site.path("vault"), "/pack/").pop_first().unwrap().0)

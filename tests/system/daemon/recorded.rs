@@ -6,11 +6,14 @@ use holdfast_api::client::Client;
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
-use holdfast_tests::recorder::Recorder;
+use holdfast_tests::recorder::{Recorder, providers};
 use holdfast_tests::site::{CommandOutput, Site};
+use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The options of a restore that name the member, without its data directory.
@@ -27,21 +30,41 @@ pub(crate) struct Recorded {
     pub(crate) recorder: Recorder,
 }
 
+struct SlowClock {
+    seconds: i64,
+}
+
+impl Clock for SlowClock {
+    fn now_ms(&self) -> i64 {
+        SystemClock.now_ms() - 1000 * self.seconds
+    }
+
+    fn boot_ms(&self) -> i64 {
+        SystemClock.boot_ms()
+    }
+}
+
 impl Recorded {
     pub(crate) async fn start() -> Recorded {
         Recorded::with_window(DAY).await
     }
 
     pub(crate) async fn with_window(window: Duration) -> Recorded {
-        Recorded::on(Site::on_disk(), window).await
+        Recorded::on(Site::on_disk(), window, 0).await
     }
 
-    pub(crate) async fn on(site: Site, window: Duration) -> Recorded {
+    /// The recorder's clock is so many seconds behind.
+    pub(crate) async fn on(site: Site, window: Duration, seconds: i64) -> Recorded {
+        let clock = Arc::new(SlowClock { seconds });
         let etcd = Etcd::start(any_etcd()).await;
         prepare(&site, &etcd).await;
         let client = etcd.client();
-        let recorder =
-            Recorder::begin(&site.path("vault"), &site.keys(), client.clone(), window).await;
+        let store = Store::open(site.url(), StoreOptions::default()).unwrap();
+        let vault = Vault::open(
+            store,
+            VaultOptions { clock, ..VaultOptions::new(providers(&site.keys())) },
+        );
+        let recorder = Recorder::of(vault.await.unwrap(), client.clone(), window).await;
         let log = Recorded { etcd, site, client, recorder };
         log.claim_epoch();
         log
