@@ -245,7 +245,7 @@ async fn a_copy_by_hand_repairs_recorded_damage_and_records_what_it_cannot_repai
     let ((log, _), replica) = (four_snapshots(0).await, Site::on_disk());
     let (site, copy) = (&log.site, format!("vault copy --to {}", replica.url()));
     let damage = |site: &Site| {
-        flip_first_frame(&files(&site.path("vault"), "/pack/").pop_first().unwrap().0)
+        flip_first_frame(&files(&site.path("vault"), "/pack/").pop_first().unwrap().0);
     };
     assert!(on_vault(site, &copy).await.succeeded);
     damage(&replica);
