@@ -81,8 +81,11 @@ pub fn of_findings(chain: &Chain, findings: &[CheckFinding]) -> Vec<DamagedObjec
 
 /// The same for the names of objects that cannot be read.
 pub fn of_unreadable(chain: &Chain, names: &[String]) -> Vec<DamagedObject> {
-    let found = |name: &String| of_object(chain, name, &format!("{name} is missing or damaged"));
-    names.iter().filter_map(found).take(MOST_OF_LOG).collect()
+    let detail = |name: &String| format!("{name} is missing or damaged");
+    let others = names.iter().filter_map(|name| of_object(chain, name, &detail(name)));
+    let logs = names.iter().rev().filter(|name| chain.access().names().parse_log(name).is_some());
+    let logs = logs.take(MOST_OF_LOG).map(|name| of_name(chain, name.clone(), detail(name)));
+    logs.chain(others).take(MOST).collect()
 }
 
 fn of_object(chain: &Chain, name: &str, detail: &str) -> Option<DamagedObject> {

@@ -334,7 +334,13 @@ async fn sound_span(
     let (mut places, mut broken) = (log_places(chain, suspects), BTreeMap::new());
     places.retain(|place| listed.has(*place));
     log.reread(places).await.ok()?;
-    reread(chain, suspects, &mut broken).await.ok()?;
+    let is_needed = |name: &&String| {
+        let id = chain.access().names().parse_object(name).map(|(_, id)| id);
+        let object = id.and_then(|id| chain.state().objects().get(&id));
+        object.is_some_and(|object| object.is_needed_by(base.number))
+    };
+    let needed = Vec::from_iter(suspects.iter().filter(is_needed).cloned());
+    reread(chain, &needed, &mut broken).await.ok()?;
     let route = log.route(chain, base).await.ok()?;
     let is_sound = route.obstacle.is_none() && !broken.contains_key(&base.number);
     is_sound.then(|| Span { base: base.clone(), route })
