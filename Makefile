@@ -18,6 +18,7 @@
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
 #   make revert  `holdfast revert` of 100,000 keys, with time and memory, and 200 rounds against a model; SEED
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
+#   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`; CUTS, SEED
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
 #   make upgrade     members and agents beside those of the release FROM (d1d8821), which is built from git
@@ -36,7 +37,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert
+	lifecycle upgrade recovery reference revert salvage
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -149,6 +150,11 @@ revert:
 	$(CARGO) build --release --locked -p holdfast
 	HOLDFAST_BIN=$(TARGET)/release/holdfast HOLDFAST_REVERT_KEYS=100000 HOLDFAST_REVERT_ROUNDS=200 \
 		$(SYSTEM_TEST) --test-threads 1 revert::scale revert::model
+
+salvage:
+	tests/peers/build.sh
+	$(CARGO) build --release --locked -p holdfast
+	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --peers --cuts $(or $(CUTS),500) --seed $(or $(SEED),1)
 
 soak:
 	tests/peers/build.sh etcd-3.6

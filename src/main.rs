@@ -2,7 +2,8 @@
 //!
 //! Exit codes: 0 only if the command did what was asked; 1 if it did not, with a message on
 //! standard error that says what failed, where, and what to do next; 2 for a wrong command line
-//! (from clap); 3 if `recover` has done its part, but the node does not work yet.
+//! (from clap); 3 if `recover` has done its part, but the node does not work yet. `salvage` has
+//! 3 for a partial result, and 4 for none.
 
 #[macro_use]
 mod cli;

@@ -1,6 +1,7 @@
 //! Turns a stored value into JSON. Built-in kinds are protobuf after the mark `k8s\0`; custom
 //! resources, their definitions and APIServices are JSON or CBOR.
 
+mod check;
 mod document;
 mod protobuf;
 
@@ -8,6 +9,8 @@ use std::fmt;
 
 use holdfast_core::wire::WireError;
 use serde_json::Value;
+
+pub use check::is_well_formed;
 
 /// The most lists and maps that may contain one another.
 const DEEPEST: usize = 127;

@@ -29,7 +29,7 @@ mod served;
 pub mod state;
 pub mod undelete;
 
-pub use decode::{DecodeError, Unknown};
+pub use decode::{DecodeError, Unknown, is_well_formed};
 pub use keyring::Keyring;
 pub use lifecycle::Lifecycle;
 pub use object::{Object, ReadError};

@@ -9,6 +9,7 @@
 //! - [`grow`]: adds the other members.
 //! - [`objects`]: the Kubernetes objects in a vault.
 //! - [`revert`]: makes keys in a running etcd what they were.
+//! - [`salvage`]: rescues the data of a damaged member.
 //! - [`recover`]: brings a whole node back.
 //! - `verify`: says whether a restore would work.
 //!
@@ -22,6 +23,7 @@ pub mod objects;
 mod read;
 pub mod recover;
 pub mod revert;
+pub mod salvage;
 mod support;
 mod verify;
 

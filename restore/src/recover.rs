@@ -14,6 +14,7 @@ mod agreement;
 pub(crate) mod api_server;
 mod checks;
 pub mod contents;
+mod damage;
 pub mod decide;
 pub mod distribution;
 mod earlier;

@@ -10,7 +10,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Back up", &["backup", "setup", "agent", "config"]),
     ("Check the backups", &["status", "snapshots", "drill"]),
     ("Read a backup", &["get", "ls", "diff", "log", "deleted", "kube", "files"]),
-    ("Restore", &["revert", "recover", "restore", "grow", "join", "undo"]),
+    ("Restore", &["revert", "recover", "salvage", "restore", "grow", "join", "undo"]),
     ("Maintain", &["vault", "store", "generate"]),
     ("Run etcd and its tools", &["server", "ctl", "utl"]),
 ];

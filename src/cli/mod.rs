@@ -39,6 +39,7 @@ mod reference;
 mod replicas;
 mod restore;
 mod revert;
+mod salvage;
 pub(crate) mod server;
 mod setup;
 mod snapshots;
@@ -74,6 +75,8 @@ pub(crate) enum Command {
     Setup(setup::SetupArguments),
     /// Bring this control-plane node back after a disaster
     Recover(Box<recover::RecoverArguments>),
+    /// Rescue the data of an etcd that does not start, with or without a backup
+    Salvage(Box<salvage::SalvageArguments>),
     /// Run the daemon that takes backups and runs drills
     Agent(agent::AgentArguments),
     /// List the snapshots in a vault, and how far each was verified
@@ -141,6 +144,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Backup(arguments) => backup::run(&arguments, &log),
         Command::Setup(arguments) => setup::run(&arguments),
         Command::Recover(arguments) => recover::run(&arguments),
+        Command::Salvage(arguments) => salvage::run(&arguments),
         Command::Kube(command) => kube::run(&command),
         Command::Files(command) => files::run(command),
         Command::Agent(arguments) => agent::run(&arguments, &log),

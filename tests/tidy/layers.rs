@@ -6,7 +6,10 @@ use super::source::Source;
 const LAYERS: [(&str, &str); 3] = [
     ("agent/src/", "stop config etcd vaults report context log stores snapshot daemon"),
     ("vault/src/", "boxed proto format store chain data open maintain"),
-    ("restore/src/", "support node database read member grow objects revert recover verify"),
+    (
+        "restore/src/",
+        "support node database read member grow objects revert salvage recover verify",
+    ),
 ];
 
 /// The uses of a later part, and the parts that are not in the table. A path through a re-export of

@@ -137,7 +137,7 @@ fn check(db: &Db<Content>) -> Result<bool, Problem> {
     let rest = content.size_bytes() % SECTOR_BYTES;
     let end = content.size_bytes() - rest;
     if rest == 0 {
-        let fault = holdfast_bolt::check(db)?.faults.into_iter().next();
+        let fault = holdfast_bolt::check(&db.without_freelist())?.faults.into_iter().next();
         return fault.map_or(Ok(false), |fault| Err(Problem::Structure(fault.to_string())));
     }
     if rest != SHA256_OUTPUT_LEN as u64 {

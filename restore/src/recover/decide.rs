@@ -16,7 +16,7 @@ use super::contents::History;
 pub struct Data {
     /// Its cluster's id.
     pub cluster_id: u64,
-    /// Its own; 0 if its write-ahead log is lost, so that it cannot start again.
+    /// Its own; 0 if its files are damaged, so that it must not start again.
     pub member_id: u64,
     /// The last revision that it has.
     pub revision: i64,
@@ -291,7 +291,7 @@ impl std::fmt::Display for Seen {
             _ if self.has(History::Foreign) => f.write_str("the data of another cluster"),
             Seen::Serving(data) => write!(f, "serves with a quorum, revision {}", data.revision),
             Seen::Holding(data) if data.member_id == 0 => {
-                write!(f, "has revision {}, but no usable write-ahead log", data.revision)
+                write!(f, "has revision {}, but damaged files", data.revision)
             }
             Seen::Holding(data) => write!(f, "has revision {}, without a quorum", data.revision),
             Seen::Mute(reason) => write!(f, "runs, but tells nothing: {reason}"),

@@ -12,7 +12,7 @@ use super::checks::minor;
 use super::contents::{CONFIG_MAPS, Contents};
 use super::decide::{Decision, Seen, Way};
 use super::kubeadm::config_map;
-use super::local::{self, Copy};
+use super::local::Copy;
 use super::prepare::{Identity, Prepared, choose, is_called};
 use super::stored::{is_agents, other_ca};
 use super::survey::{Node, Request, Survey};
@@ -257,7 +257,7 @@ impl Survey {
         let dirs =
             MemberDirs::new(&command.data_dir().unwrap_or_default(), command.wal_dir().as_deref());
         let (seen, planned) =
-            (local::look(&dirs, &self.contents, true).await, self.situation.local.related());
+            (self.look_in(&dirs, &self.contents).await?.0, self.situation.local.related());
         let is_newer = seen
             .related()
             .is_some_and(|data| planned.is_none_or(|old| old.revision <= data.revision));

@@ -113,17 +113,12 @@ impl Run<'_> {
             }
             Way::Survivor => {
                 let spec = RebuildSpec::new(restore.founding().map_err(failed)?, restore.target);
-                let (mark, is_kubernetes) = (*high_water, survey.contents.is_kubernetes);
-                let raised = move |revision| {
-                    let bump = BumpDecision::decide(
-                        BumpChoice::Auto,
-                        revision,
-                        (&mark, now_ms),
-                        is_kubernetes,
-                    );
-                    Ok(RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec })
-                };
-                local::Copy::replayed(&survey.dirs()).await?.restore(place, now_ms, raised).await?;
+                let salvaged = survey.rescue(&survey.dirs()).await?;
+                let revision = survey.check_as_planned(&salvaged.report)?;
+                let (mark, is_kubernetes) = ((high_water, now_ms), survey.contents.is_kubernetes);
+                let bump = BumpDecision::decide(BumpChoice::Auto, revision, mark, is_kubernetes);
+                let spec = RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec };
+                local::restore(salvaged, spec, place, now_ms).await?;
                 self.steps.done("made a new cluster");
             }
             Way::Join if !decision.keeps_data => {

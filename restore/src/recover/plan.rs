@@ -5,7 +5,6 @@ use std::fmt;
 use std::path::PathBuf;
 
 use holdfast_api::client::Client;
-use holdfast_core::disk::free_bytes;
 use holdfast_vault::Vault;
 use holdfast_vault::proto::{HighWater, NodeFiles};
 use serde::Serialize;
@@ -19,7 +18,7 @@ use super::prepare::Prepared;
 use super::probe::connection;
 use super::services::{Services, processes};
 use super::survey::Survey;
-use super::{RecoverError, agreement, failed, file, survivor};
+use super::{RecoverError, agreement, failed, file};
 use crate::grow::{MemberStart, NewMember};
 use crate::member::plan::{Host, PlannedSnapshot, RestorePlan, RestoreRequest, need_bytes};
 use crate::node::Command;
@@ -125,12 +124,7 @@ impl Survey {
         {
             return Err(RecoverError::Unfit(alarm));
         }
-        let is_checked = way == Way::Survivor && !self.request.keeps_survivor;
-        if let Some(data) = self.situation.local.data().filter(|_| is_checked) {
-            let is_same = data.cluster_id == self.contents.cluster_id;
-            survivor::check(&self.dirs(), (data, is_same), &self.state, self.node.prepared.origin)
-                .await?;
-        }
+        let of_data = [self.check_damage(way)?, self.check_records(way).await?];
         let is_needed = self.node.unfinished.is_some()
             || !stays
             || !self.node.prepared.works(self.request.now_ms).await;
@@ -141,10 +135,13 @@ impl Survey {
             self.set_members(&decision)?;
         }
         let is_of_file = self.request.is_of_file();
-        let high_water = match is_of_file {
+        let mut high_water = match is_of_file {
             true => file::high_water(&self.state.reader.facts(), Some(&self.situation)),
             false => point::high_water(vault.chain(), &self.selected).await,
         };
+        if let Some(damage) = &self.damage {
+            high_water.revision = high_water.revision.max(damage.highest);
+        }
         let restore = self.restore_plan(vault, high_water, way)?;
         let node = &self.node.prepared;
         let binary = self.agent.as_ref().and_then(|agent| agent.binary.as_ref());
@@ -168,6 +165,10 @@ impl Survey {
             removed_files: node.files.removed.iter().filter(|_| is_needed).cloned().collect(),
             warnings: decision.warnings.clone(),
         };
+        if let Some(damage) = &self.damage {
+            plan.members[0].1 = damage.to_string();
+        }
+        plan.warnings.extend(of_data.into_iter().flatten());
         if is_needed {
             plan.files = planned_files(node, binary)?;
             plan.steps = self.steps(&decision, &restore, restarts_etcd);
@@ -240,10 +241,8 @@ impl Survey {
         let (own, facts) = (self.new_member(), self.state.reader.facts());
         let mut host = Host::inspect(self.place.clone(), self.request.now_ms).map_err(failed)?;
         let need = need_bytes(&self.state.size());
-        let beside = self.place.data_dir.parent().and_then(free_bytes);
         let short = match way {
-            Way::Join => host.free_bytes.filter(|free| *free < need),
-            Way::Survivor => host.free_bytes.min(beside).filter(|free| *free < need * 2),
+            Way::Join | Way::Survivor => host.free_bytes.filter(|free| *free < need),
             Way::Keep | Way::Restore | Way::Files => None,
         };
         if let Some(free) = short {
@@ -282,7 +281,9 @@ impl Survey {
             Way::Restore => {
                 steps.push(format!("restore revision {} into {dir}{aside}", restore.revision));
             }
-            Way::Survivor => steps.push(format!("make a new cluster from a copy of {dir}{aside}")),
+            Way::Survivor => {
+                steps.push(format!("make a new cluster from the data in {dir}{aside}"))
+            }
             Way::Join => {
                 let remove = |it: &holdfast_api::etcdserverpb::Member| {
                     format!("remove member {} ({:x}, {})", it.name, it.id, it.peer_urls.join(", "))

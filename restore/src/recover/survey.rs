@@ -12,6 +12,7 @@ use holdfast_vault::proto::{Facts, NodeFiles};
 
 use super::checks::Checks;
 use super::contents::{CONFIG_MAPS, Contents, History};
+use super::damage::Damage;
 use super::decide::{Other, Seen, Situation, Way};
 use super::installation::{AGENT_CONFIG, Agent, Supply, config_path, field};
 use super::journal::{self, Journal, State, Swaps};
@@ -19,7 +20,7 @@ use super::kubeadm::{Kubeadm, config_map};
 use super::prepare::{Identity, Prepared, choose};
 use super::probe::{Prober, host_and_port};
 use super::stored::check_same_cluster;
-use super::{RecoverError, agreement, earlier, failed, file, folders, lineages, local};
+use super::{RecoverError, agreement, earlier, failed, file, folders, lineages};
 use crate::member::swap::Place;
 use crate::node::Command;
 use crate::node::control_plane::certificate::Certificate;
@@ -94,6 +95,8 @@ pub struct Survey {
     pub(super) contents: Contents,
     /// The connection to any member; it has no endpoint.
     pub(super) login: ClientConfig,
+    /// What is wrong with the files of this node's member.
+    pub(super) damage: Option<Damage>,
     known: Vec<Member>,
 }
 
@@ -353,6 +356,7 @@ impl Survey {
             state,
             contents,
             login,
+            damage: None,
             known,
         };
         survey.ask_members(vault).await?;
@@ -395,12 +399,13 @@ impl Survey {
             join.push(client_url(&target, own));
             known.push(Member { name: target, client_urls: join.clone(), ..Member::default() });
         }
-        let here = self.look_here(&self.contents, !self.request.has_moment);
-        let (mut local, mut others, former) = futures::join!(
+        let here = self.look_here(&self.contents);
+        let (here, mut others, former) = futures::join!(
             here,
             prober.others(own, known.clone(), &join),
             prober.others(own, former, &[])
         );
+        let (mut local, damage) = here?;
         self.recognise(vault, &mut read, None, &mut local).await;
         let is_known = |it: &Member| {
             it.peer_urls == own.peer_urls
@@ -423,7 +428,7 @@ impl Survey {
         }
         self.situation.former_ids = read.last.iter().map(|it| it.1.etcd_cluster_id).collect();
         self.situation.is_placed = self.is_placed(&local)?;
-        (self.situation.local, self.situation.others) = (local, others);
+        (self.situation.local, self.situation.others, self.damage) = (local, others, damage);
         Ok(())
     }
 
@@ -452,10 +457,10 @@ impl Survey {
         })
     }
 
-    async fn look_here(&self, contents: &Contents, may_replay: bool) -> Seen {
+    async fn look_here(&self, contents: &Contents) -> Result<(Seen, Option<Damage>), RecoverError> {
         match (Prober { login: &self.login, contents }).member(&self.local_url()).await {
-            seen if seen.data().is_some() && !self.moves_data() => seen,
-            _ => local::look(&self.dirs(), contents, may_replay).await,
+            seen if seen.data().is_some() && !self.moves_data() => Ok((seen, None)),
+            _ => self.look_in(&self.dirs(), contents).await,
         }
     }
 
@@ -482,10 +487,10 @@ impl Survey {
             let is_real = |it: &&Contents| it.is_installed || !self.contents.is_installed;
             let Some(contents) = read.contents[&number].as_ref().filter(is_real) else { continue };
             let again = match url {
-                Some(url) => Prober { login: &self.login, contents }.member(url).await,
-                None => self.look_here(contents, false).await,
+                Some(url) => Some(Prober { login: &self.login, contents }.member(url).await),
+                None => self.look_here(contents).await.ok().map(|(seen, _)| seen),
             };
-            if again.related().is_some() {
+            if again.is_some_and(|seen| seen.related().is_some()) {
                 data.history = History::Diverged;
                 return;
             }
@@ -502,7 +507,8 @@ impl Survey {
         let is_same = journal.data_dir.as_ref() == Some(&self.place.data_dir)
             && journal.has_moment == self.request.has_moment
             && (!journal.has_moment || revision == self.contents.revision);
-        let is_alone = local.related().is_some_and(|data| data.members.len() == 1);
+        let is_alone =
+            local.related().is_some_and(|data| data.members.len() == 1 && data.member_id != 0);
         Ok(is_same && is_alone && Swaps::of(&self.place)?.follows(before))
     }
 }

@@ -1,26 +1,35 @@
-//! Compares a survivor's records with the vault's, before they become the cluster and its backup.
+//! Compares this node's records with the vault's, before a recovery keeps or continues them.
 //!
 //! Both come in the order of their revisions. A record that only one side has counts unless a
 //! compaction explains it.
 
 use std::collections::HashSet;
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
 
-use holdfast_api::etcdserverpb::AlarmType;
-use holdfast_core::bootstrap::MemberDirs;
-use holdfast_core::database::{DatabaseFacts, DatabaseRecords};
+use holdfast_api::client::Client;
+use holdfast_api::etcdserverpb::{AlarmType, SnapshotRequest};
+use holdfast_core::buckets::{ALARM, Alarm};
 use holdfast_core::hashkv::RecordSource;
+use holdfast_core::meta::CompactionMarks;
 use holdfast_core::record::KeyValue;
 use holdfast_vault::access::sha256;
 use holdfast_vault::snapshot::{ReadOptions, RecordStream};
 
-use super::decide::Data;
-use super::local::Copy;
-use super::{RecoverError, failed};
-use crate::member::check::open_database;
+use super::contents::History;
+use super::decide::{Seen, Way};
+use super::local::{Copy, sandbox_beside};
+use super::probe::connection;
+use super::survey::Survey;
+use super::{RecoverError, cannot, failed};
 use crate::read::fetch::blocking;
 use crate::read::state::StateReader;
-use crate::support::origin::Origin;
+use crate::salvage::{MemberFiles, Salvaged};
 use crate::support::text;
+
+/// How long a member may pause while it sends its snapshot.
+const STALL: Duration = Duration::from_secs(30);
 
 /// What is compared of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,64 +83,123 @@ fn next(stream: &mut RecordStream, through: i64) -> Result<Option<Entry>, Recove
     Ok(record.map(|it| Entry::of((it.main, it.sub), it.tombstone, it.value)))
 }
 
-/// Refuses a survivor that is corrupt. `is_same`: it has the vault's history.
-pub(super) async fn check(
-    dirs: &MemberDirs,
-    (data, is_same): (&Data, bool),
+/// In how many records a member differs from the vault's state, as far as both go.
+pub(super) async fn differences(
+    own: &Arc<Salvaged>,
     state: &StateReader,
-    origin: Origin,
-) -> Result<(), RecoverError> {
-    let copy = Copy::if_in_use(dirs).await?;
-    let path = copy.as_ref().map_or(dirs, |copy| &copy.dirs).db();
-    let (revision, compacted) = (state.revision(), state.reader.entry().compact_revision);
-    let (mut stream, id) = (state.reader.records(ReadOptions::default()), data.member_id);
-    let fault =
-        blocking(move || {
-            let db = open_database(&path).map_err(failed)?;
-            let facts = DatabaseFacts::read(&db).map_err(failed)?;
-            let mut alarms = facts.alarms.iter().filter(|it| it.kind == AlarmType::Corrupt as u64);
-            if id != 0 && alarms.any(|it| it.member_id == id) {
-                return Ok(Some("etcd has marked this node's data CORRUPT".to_owned()));
+) -> Result<usize, RecoverError> {
+    let marks = CompactionMarks::read(&own.small).map_err(failed)?;
+    let compacted = (marks.effective(), state.reader.entry().compact_revision);
+    let (through, own) = (state.revision().min(own.report.revision), own.clone());
+    let mut stream = state.reader.records(ReadOptions::default());
+    blocking(move || {
+        let mut found = Differences { compacted, ..Differences::default() };
+        let mut stored = next(&mut stream, through);
+        let mut take = |own: Option<Entry>| {
+            while let Ok(Some(it)) = stored
+                && own.is_none_or(|own| it.at <= own.at)
+            {
+                stored = next(&mut stream, through);
+                let same = own.filter(|own| own.at == it.at);
+                found.add(same, Some(it));
+                if same.is_some() {
+                    return;
+                }
             }
-            let through = if is_same { revision.min(facts.revision) } else { 0 };
-            let compacted = (facts.meta.marks.effective(), compacted);
-            let mut found = Differences { compacted, ..Differences::default() };
-            let mut stored = next(&mut stream, through);
-            let mut take = |own: Option<Entry>| {
-                while let Ok(Some(it)) = stored
-                    && own.is_none_or(|own| it.at <= own.at)
-                {
-                    stored = next(&mut stream, through);
-                    let same = own.filter(|own| own.at == it.at);
-                    found.add(same, Some(it));
-                    if same.is_some() {
-                        return;
-                    }
-                }
-                found.add(own, None);
-            };
-            let scanned = DatabaseRecords::new(&db).scan(&mut |record| {
-                let at = (record.at.revision.main, record.at.revision.sub);
-                if at.0 <= through {
-                    take(Some(Entry::of(at, record.at.tombstone, record.raw_value)));
-                }
-                Ok(())
-            });
-            take(None);
-            scanned.map_err(failed).and(stored)?;
-            let count = Some(found.total(through)).filter(|count| *count > 0);
-            let describe = |count| text::count(count, "record");
-            Ok::<_, RecoverError>(count.map(|it| {
-                format!("this node's data differs from the {origin}'s in {}", describe(it))
-            }))
+            found.add(own, None);
+        };
+        let scanned = own.scan(&mut |record| {
+            let at = (record.at.revision.main, record.at.revision.sub);
+            if at.0 <= through {
+                take(Some(Entry::of(at, record.at.tombstone, record.raw_value)));
+            }
+            Ok(())
         });
-    let Some(fault) = fault.await? else { return Ok(()) };
-    Err(RecoverError::Unfit(format!(
-        "{fault}, so it is not continued. Recover on another survivor, or choose: --revision \
-         {revision} restores the {origin}'s data; --survivor continues from this node's all the \
-         same, revision {}",
-        data.revision
-    )))
+        take(None);
+        scanned.map_err(failed).and(stored)?;
+        Ok(found.total(through))
+    })
+    .await
+}
+
+impl Survey {
+    /// Refuses to keep or continue data that is corrupt. Returns a warning if that is not known.
+    pub(super) async fn check_records(&self, way: Way) -> Result<Option<String>, RecoverError> {
+        let (local, origin) = (&self.situation.local, self.node.prepared.origin);
+        let is_chosen =
+            self.request.keeps_survivor || self.request.keeps_data || self.situation.is_placed;
+        let Some(data) = local.data().filter(|_| !is_chosen) else { return Ok(None) };
+        let is_same = data.cluster_id == self.contents.cluster_id;
+        let is_due =
+            way == Way::Survivor || way == Way::Keep && is_same && data.history == History::Same;
+        let (dirs, serves) = (self.dirs(), matches!(local, Seen::Serving(_)));
+        let own = match serves {
+            _ if !is_due => return Ok(None),
+            true => match self.snapshot().await {
+                Ok(own) => own,
+                Err(error) => {
+                    return Ok(Some(format!(
+                        "only a sample of this node's records was compared with the {origin}'s: {error}"
+                    )));
+                }
+            },
+            false => {
+                self.rescue(Copy::if_in_use(&dirs).await?.as_ref().map_or(&dirs, |copy| &copy.dirs))
+                    .await?
+            }
+        };
+        let id = own.report.ids.map_or(data.member_id, |ids| ids.node_id);
+        let corrupt = Alarm { member_id: id, kind: AlarmType::Corrupt as u64 };
+        let is_marked =
+            id != 0 && own.small.entries(ALARM).any(|(key, _)| Alarm::decode(key) == Ok(corrupt));
+        let count = if is_same { differences(&own, &self.state).await? } else { 0 };
+        let fault = match count {
+            _ if is_marked => "etcd has marked this node's data CORRUPT".to_owned(),
+            0 if serves && own.report.contradicts_tree => {
+                "this node's database lacks revisions".to_owned()
+            }
+            0 => return Ok(None),
+            _ => format!(
+                "this node's data differs from the {origin}'s in {}",
+                text::count(count, "record")
+            ),
+        };
+        let advice = match way {
+            _ if serves => {
+                "To salvage or replace it, run `holdfast recover --stop` and then this again"
+            }
+            Way::Keep => "If another member has a quorum, give --join with its name",
+            _ => "Recover on another survivor",
+        };
+        Err(RecoverError::Unfit(format!(
+            "{fault}, so it is not continued. {advice}, or choose: --revision {} restores the \
+             {origin}'s data; --survivor continues from this node's all the same, revision {}",
+            self.state.revision(),
+            data.revision
+        )))
+    }
+
+    /// A copy of the files of a member that takes writes would be torn.
+    async fn snapshot(&self) -> Result<Arc<Salvaged>, RecoverError> {
+        let sandbox = sandbox_beside(&self.dirs())?;
+        let client = Client::lazy(connection(&self.login, &self.local_url())).map_err(failed)?;
+        let size = client.members()[0].status().await.map_err(failed)?.db_size.unsigned_abs();
+        // The member must not run out of space.
+        if holdfast_core::disk::free_bytes(sandbox.path()).is_some_and(|free| free / 2 < size) {
+            return Err(RecoverError::Unfit("its disk has no room for a snapshot".to_owned()));
+        }
+        let path = sandbox.path().join("db");
+        let mut file = std::fs::File::create(&path).map_err(cannot("create", &path))?;
+        let answer = client.maintenance().snapshot(SnapshotRequest {}).await;
+        let mut stream = client.check("Snapshot", answer).map_err(failed)?;
+        while let Some(part) =
+            tokio::time::timeout(STALL, stream.message()).await.map_err(failed)?.map_err(failed)?
+        {
+            file.write_all(&part.blob).map_err(cannot("write", &path))?;
+        }
+        let read = blocking(move || MemberFiles::open(&path, None)?.salvage(None));
+        read.await.map(Arc::new).map_err(failed)
+    }
 }
 
 #[cfg(test)]

@@ -73,6 +73,13 @@ impl<'d, S: PageSource> Bucket<'d, S> {
         self.sequence
     }
 
+    /// The page at which its tree begins, or the leaf in which it lies inline.
+    pub fn page(&self) -> u64 {
+        match self.place {
+            BucketRoot::Page(page) | BucketRoot::Inline { holder: page, .. } => page,
+        }
+    }
+
     /// Whether its only page lies inside the leaf of the bucket above.
     pub fn is_inline(&self) -> bool {
         matches!(self.place, BucketRoot::Inline { .. })

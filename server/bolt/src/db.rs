@@ -43,6 +43,11 @@ impl<S: PageSource> Db<S> {
         Db { source, meta }
     }
 
+    /// The same database as if it stored no freelist, which a reader does not need.
+    pub fn without_freelist(&self) -> Db<&S> {
+        Db::at(&self.source, Meta { freelist: crate::layout::FREELIST_NOT_STORED, ..self.meta })
+    }
+
     /// The newest valid meta.
     pub fn meta(&self) -> &Meta {
         &self.meta
@@ -122,7 +127,7 @@ pub(crate) fn read<S: PageSource>(
 
 /// The valid meta with the higher transaction id. Meta 1 lies behind the first page, whose size is
 /// in meta 0. If meta 0 is damaged, every page size is tried.
-fn newest_meta<S: PageSource>(source: &S) -> Result<Meta, ReadError> {
+pub(crate) fn newest_meta<S: PageSource>(source: &S) -> Result<Meta, ReadError> {
     let meta0 = meta_at(source, 0)?;
     match meta0 {
         Ok(first) => match meta_of_size(source, first.page_size)? {
@@ -158,7 +163,10 @@ fn meta_of_size<S: PageSource>(
     })
 }
 
-fn meta_at<S: PageSource>(source: &S, offset: u64) -> Result<Result<Meta, MetaDamage>, ReadError> {
+pub(crate) fn meta_at<S: PageSource>(
+    source: &S,
+    offset: u64,
+) -> Result<Result<Meta, MetaDamage>, ReadError> {
     if source.size_bytes() < offset + META_PAGE_BYTES as u64 {
         return Ok(Err(MetaDamage::Missing));
     }

@@ -1,11 +1,12 @@
 //! The bbolt file format, version 2: read, check, bulk build, change.
 //!
-//! Four entry points. All of them check what they read:
+//! Five entry points. All of them check what they read:
 //!
 //! - [`Db`] over a [`PageSource`] reads: buckets, cursors, ranges. From a memory map
 //!   ([`MappedFile`]) nothing is copied; from a source that returns owned bytes at most one node
 //!   per tree level is in memory.
 //! - [`check()`] walks everything and reports what Go's `bbolt check` would find, and page counts.
+//! - [`RawFile`] finds the nodes of a damaged file without following its pointers.
 //! - [`Builder`] writes a new file bottom-up from sorted input over a [`Disk`]; [`compact()`] feeds
 //!   it from a database.
 //! - [`Store`] changes a file in copy-on-write transactions, beside readers that keep their state.
@@ -35,6 +36,7 @@ mod node;
 mod ownership;
 mod pageset;
 mod reach;
+mod scan;
 mod source;
 mod store;
 
@@ -53,6 +55,7 @@ pub use layout::Meta;
 pub use lock::LockedFile;
 pub use map::{FilePages, MapError, MappedFile};
 pub use ownership::{copy_ownership, give_to_directory_owner};
+pub use scan::{RawFile, RawNode};
 pub use source::PageSource;
 pub use store::{
     CommitTimes, Item, ReadTx, Store, StoreError, StoreOptions, StoreStats, WriteBucket, WriteTx,

@@ -33,6 +33,14 @@ impl LockedFile {
         LockedFile::new(file, Lock::Exclusive)
     }
 
+    /// Takes a reader's lock without waiting; `None` if a writer has the file.
+    ///
+    /// # Errors
+    /// The file system has no locks.
+    pub fn shared(file: File) -> io::Result<Option<LockedFile>> {
+        LockedFile::new(file, Lock::Shared)
+    }
+
     /// Locks a file without waiting; `None` if another process holds the lock.
     pub(crate) fn new(file: File, lock: Lock) -> io::Result<Option<LockedFile>> {
         let operation = match lock {

@@ -3,7 +3,8 @@
 //! There are three steps. [`survey`] reads the directory and changes nothing. [`decide`] is a pure
 //! function from the flags and these facts to a [`Plan`] with reasons, or to an error, with
 //! upstream's text if there is one. [`found`], [`join`] and [`restart`] carry out the plan and
-//! return the state with which raft and the apply thread start.
+//! return the state with which raft and the apply thread start. [`inspect`] makes the same checks
+//! for `recover` and `salvage`, without starting.
 //!
 //! | WAL exists | `--initial-cluster-state` | plan |
 //! |---|---|---|
@@ -19,12 +20,14 @@
 
 mod carry_out;
 mod decide;
+mod inspect;
 mod survey;
 
 use std::path::{Path, PathBuf};
 
 pub use carry_out::{CarryOutError, Started, found, join, restart};
 pub use decide::{BootstrapError, check_not_bootstrapped, decide, match_existing};
+pub use inspect::{Obstacle, inspect};
 pub use survey::{DatabaseFacts, Facts, LogFacts, SurveyError, read_cluster_buckets, survey};
 
 use crate::membership::Founding;
@@ -63,6 +66,7 @@ pub struct Flags {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberDirs {
     data_dir: PathBuf,
+    member: PathBuf,
     wal_dir: PathBuf,
 }
 
@@ -122,7 +126,13 @@ impl MemberDirs {
     /// The default directories, or with another one for the WAL (`--wal-dir`).
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         let wal_dir = wal_dir.map_or_else(|| crate::datadir::wal_dir(data_dir), Path::to_owned);
-        MemberDirs { data_dir: data_dir.to_owned(), wal_dir }
+        MemberDirs { data_dir: data_dir.to_owned(), member: data_dir.join("member"), wal_dir }
+    }
+
+    /// The same from the folder `member`, which a copy may have under another name.
+    pub fn of_member(member: &Path, wal_dir: Option<&Path>) -> Self {
+        let wal_dir = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
+        MemberDirs { data_dir: member.join(".."), member: member.to_owned(), wal_dir }
     }
 
     /// `--data-dir`.
@@ -132,12 +142,12 @@ impl MemberDirs {
 
     /// `<data-dir>/member`.
     pub fn member(&self) -> PathBuf {
-        self.data_dir.join("member")
+        self.member.clone()
     }
 
     /// The directory of the .snap files and the database.
     pub fn snap(&self) -> PathBuf {
-        crate::datadir::snap_dir(&self.data_dir)
+        self.member.join("snap")
     }
 
     /// The directory of the WAL.
@@ -147,7 +157,7 @@ impl MemberDirs {
 
     /// The path of the database.
     pub fn db(&self) -> PathBuf {
-        crate::datadir::db_path(&self.data_dir)
+        self.snap().join("db")
     }
 }
 

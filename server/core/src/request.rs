@@ -17,6 +17,8 @@ use holdfast_api::membershippb::{
 use prost::Message;
 use serde::Deserialize;
 
+use crate::auth::Identity;
+
 /// The content of a normal entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Payload {
@@ -112,6 +114,11 @@ impl Payload {
 }
 
 impl EntryRequest {
+    /// Who has sent it.
+    pub fn identity(&self) -> Identity {
+        Identity { user: self.username.clone(), revision: self.auth_revision }
+    }
+
     /// Whether it changes the v2 store of a snapshot. Such a request is applied again after a
     /// restart, also below the consistent index (see [`crate::membership::Scope`]). All others are
     /// applied only once.

@@ -15,7 +15,7 @@ use holdfast_core::versions::{NEWEST_TAKEN_OVER, V3_5};
 use holdfast_core::wal::WalMetadata;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::stored_state::to_text;
+use super::stored_state::{explain, to_text};
 use crate::config::Config;
 use crate::log::Logger;
 use crate::peer::{PeerClient, queries};
@@ -46,7 +46,7 @@ pub(crate) async fn start_mode(
     let dirs = MemberDirs::new(&config.data_dir, config.wal_dir.as_deref());
     let surveyed = dirs.clone();
     let facts = tokio::task::spawn_blocking(move || bootstrap::survey(&FileSystem, &surveyed));
-    let facts = facts.await.map_err(to_text)?.map_err(to_text)?;
+    let facts = facts.await.map_err(to_text)?.map_err(explain)?;
     let mut flags = Flags {
         name: config.name.clone(),
         initial_cluster: config.initial_cluster.clone(),
@@ -66,7 +66,7 @@ pub(crate) async fn start_mode(
             spell_like(&mut flags.advertise_peer_urls, &listed.local().peer_urls).await;
         }
     }
-    let plan = bootstrap::decide(&flags, &facts, &dirs).map_err(to_text)?;
+    let plan = bootstrap::decide(&flags, &facts, &dirs).map_err(explain)?;
     plan.reasons.iter().for_each(|reason| logger.info(reason, &[]));
     match plan.action {
         Action::Restart(plan) => Ok(StartMode::Restart(plan)),

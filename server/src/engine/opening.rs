@@ -18,7 +18,7 @@ use serde_json::json;
 use super::database::Database;
 use super::joining::StartMode;
 use super::machine::Shared;
-use super::stored_state::{StoredState, open_database, to_text};
+use super::stored_state::{StoredState, explain, open_database, to_text};
 use crate::config::Config;
 use crate::log::Logger;
 
@@ -139,7 +139,7 @@ fn start(
         StartMode::Join(ids, _) => bootstrap::join(FileSystem, dirs, ids, options, observer),
         StartMode::Restart(plan) => bootstrap::restart(FileSystem, dirs, plan, options, observer),
     };
-    let started = started.map_err(to_text)?;
+    let started = started.map_err(explain)?;
     if let Some(repair) = &started.repaired {
         logger.warn(
             "removed an incomplete record from the end of the WAL",

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_api::etcdserverpb::RangeRequest;
-use holdfast_bolt::StoreOptions;
+use holdfast_bolt::{StoreError, StoreOptions};
 use holdfast_core::alarm::Alarms;
 use holdfast_core::auth::Auth;
 use holdfast_core::backend::{Backend, View};
+use holdfast_core::bootstrap::Obstacle;
 use holdfast_core::buckets::{self, META, SmallBuckets};
 use holdfast_core::lease::{LeaseConfig, Leases};
 use holdfast_core::membership::{Cluster, ClusterConfig};
@@ -26,6 +27,8 @@ use crate::log::Logger;
 /// Address space reserved for mapping the database's file, so that it is seldom mapped again: as
 /// upstream. It uses no memory.
 const MAP_BYTES: u64 = 10 << 30;
+
+const SALVAGE: &str = ". `holdfast salvage` shows what this directory can still give";
 
 /// The content of a database.
 pub(crate) struct StoredState {
@@ -46,7 +49,10 @@ pub(super) fn open_database(config: &Config, path: &Path) -> Result<(Database, B
         no_sync: config.unsafe_no_fsync,
         ..StoreOptions::default()
     };
-    let database = Database::open(path, options).map_err(to_text)?;
+    let database = Database::open(path, options).map_err(|error| match error {
+        StoreError::Read(_) => format!("{error}{SALVAGE}"),
+        _ => error.to_string(),
+    })?;
     let backend = Backend::new(Box::new(database.base())).map_err(to_text)?;
     Ok((database, backend))
 }
@@ -61,7 +67,8 @@ impl StoredState {
         replayed: Option<&V2Membership>,
         logger: &Logger,
     ) -> Result<StoredState, String> {
-        let (store, restored) = Store::open(backend.clone()).map_err(to_text)?;
+        let (store, restored) =
+            Store::open(backend.clone()).map_err(|error| format!("{error}{SALVAGE}"))?;
         logger.info(
             "restored the store",
             &[("records", json!(restored.records)), ("revision", json!(store.revision()))],
@@ -151,6 +158,12 @@ fn small_buckets(view: &View) -> Result<SmallBuckets, String> {
         }
     }
     Ok(small)
+}
+
+/// Why the member does not start on its files.
+pub(super) fn explain(obstacle: impl Into<Obstacle>) -> String {
+    let obstacle = obstacle.into();
+    format!("{obstacle}{}", if obstacle.is_damage() { SALVAGE } else { "" })
 }
 
 pub(super) fn to_text(error: impl std::fmt::Display) -> String {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// A file that cannot be imported.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {problem}", path.display())]
+#[error("{}: {problem}{}", path.display(), problem.way_out())]
 pub struct ImportError {
     /// The file.
     pub path: PathBuf,
@@ -110,6 +110,20 @@ pub enum Problem {
 }
 
 impl Problem {
+    fn way_out(&self) -> &'static str {
+        match self {
+            Problem::Rest(_)
+            | Problem::Checksum
+            | Problem::Structure(_)
+            | Problem::Pages(_)
+            | Problem::Records(_) => ". `holdfast salvage` saves what is left in a damaged file",
+            Problem::Unknown | Problem::Empty => {
+                ". If it is a damaged member's database, run `holdfast salvage` on its data directory"
+            }
+            _ => "",
+        }
+    }
+
     pub(super) fn of_vault(error: impl std::fmt::Display) -> Problem {
         Problem::Vault(error.to_string())
     }

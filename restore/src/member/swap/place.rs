@@ -157,7 +157,7 @@ impl Place {
     pub fn check_not_running(&self) -> Result<(), SwapError> {
         let database = self.data_dir.join("member").join("snap").join("db");
         let Ok(file) = File::open(&database) else { return Ok(()) };
-        match holdfast_bolt::LockedFile::exclusive(file) {
+        match holdfast_bolt::LockedFile::shared(file) {
             Ok(None) => Err(SwapError::Running(self.data_dir.clone())),
             _ => Ok(()),
         }

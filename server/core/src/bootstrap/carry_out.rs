@@ -183,10 +183,7 @@ pub fn restart<D: LogDisk>(
     }
     let start = LogStart { index: snapshot.index, term: snapshot.term };
     let (mut wal, mut contents) = Wal::open(disk, dirs.wal(), start, options, observer)?;
-    if plan.consistent_index > wal.last_index() {
-        let (applied, last) = (plan.consistent_index, wal.last_index());
-        return Err(CarryOutError::LogBehind { applied, last });
-    }
+    check_log_reaches(plan.consistent_index, wal.last_index())?;
     if plan.force_new_cluster {
         let state = &mut contents.hard_state;
         state.commit = state.commit.max(plan.consistent_index);
@@ -209,6 +206,10 @@ pub fn restart<D: LogDisk>(
         repaired: contents.repaired,
         cleaned,
     })
+}
+
+pub(super) fn check_log_reaches(applied: u64, last: u64) -> Result<(), CarryOutError> {
+    if applied > last { Err(CarryOutError::LogBehind { applied, last }) } else { Ok(()) }
 }
 
 /// Drops uncommitted entries and returns new entries that remove all other members. If the local

@@ -131,15 +131,11 @@ pub fn decide(
         .map(|name| format!("found invalid file under data directory: {name}"))
         .collect();
     check_versions(flags, facts)?;
-    let action = if let Some(log) = &facts.log {
-        Action::Restart(restart(flags, facts, log, &mut reasons)?)
-    } else {
-        let used = facts.database.as_ref().map_or(0, |database| database.consistent_index);
-        if used > 0 {
-            let (db, wal_dir) = (dirs.db(), dirs.wal().to_owned());
-            return Err(BootstrapError::LogLost { db, wal_dir, consistent_index: used });
+    let action = match plan_restart(facts, dirs, &mut reasons)? {
+        Some(plan) => {
+            Action::Restart(RestartPlan { force_new_cluster: flags.force_new_cluster, ..plan })
         }
-        new_member(flags, &mut reasons)?
+        None => new_member(flags, &mut reasons)?,
     };
     Ok(Plan { action, reasons })
 }
@@ -158,8 +154,21 @@ fn check_versions(flags: &Flags, facts: &Facts) -> Result<(), BootstrapError> {
     Ok(())
 }
 
+/// `None` if no member has used the directory.
+pub(super) fn plan_restart(
+    facts: &Facts,
+    dirs: &super::MemberDirs,
+    reasons: &mut Vec<String>,
+) -> Result<Option<RestartPlan>, BootstrapError> {
+    let consistent_index = facts.database.as_ref().map_or(0, |database| database.consistent_index);
+    if facts.log.is_none() && consistent_index > 0 {
+        let (db, wal_dir) = (dirs.db(), dirs.wal().to_owned());
+        return Err(BootstrapError::LogLost { db, wal_dir, consistent_index });
+    }
+    facts.log.as_ref().map(|log| restart(facts, log, reasons)).transpose()
+}
+
 fn restart(
-    flags: &Flags,
     facts: &Facts,
     log: &LogFacts,
     reasons: &mut Vec<String>,
@@ -206,8 +215,7 @@ fn restart(
         reasons.push(format!("the WAL ends in a torn write: {damage}"));
     }
     let set_aside = log.snaps.broken.iter().map(|(name, _)| name.clone()).collect();
-    let force_new_cluster = flags.force_new_cluster;
-    Ok(RestartPlan { snapshot, database, set_aside, force_new_cluster, consistent_index })
+    Ok(RestartPlan { snapshot, database, set_aside, force_new_cluster: false, consistent_index })
 }
 
 fn new_member(flags: &Flags, reasons: &mut Vec<String>) -> Result<Action, BootstrapError> {

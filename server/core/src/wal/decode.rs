@@ -87,7 +87,7 @@ pub enum WalFault {
 }
 
 /// Reads the records of one segment in order. After an error its position doesn't change.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct SegmentReader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -139,6 +139,21 @@ impl<'a> SegmentReader<'a> {
         let content = content(&record).map_err(|fault| self.corrupt(fault))?;
         self.at += FRAME_HEADER + whole;
         Ok(Some(content))
+    }
+
+    /// Goes on after an error or after zeros: behind the next well-formed frame, whose stored
+    /// checksum then starts the chain. Returns whether there is one.
+    pub fn skip_damage(&mut self) -> bool {
+        while self.at < self.bytes.len() {
+            if let Some((record, next)) = super::tail::frame(self.bytes, self.at) {
+                (self.at, self.crc, self.started) = (next, record.crc, true);
+                return true;
+            }
+            let blocks = self.bytes[self.at..].chunks(SECTOR);
+            let zeros = blocks.take_while(|block| is_zeroed(block)).count() * SECTOR;
+            self.at = self.bytes.len().min(self.at + zeros.max(FRAME_HEADER));
+        }
+        false
     }
 
     /// The length of all valid frames so far.

@@ -12,6 +12,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use holdfast_bolt::give_to_directory_owner;
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
 
 use crate::disk::{self, FILE_MODE, FileSystem, MemberDisk};
 
@@ -232,20 +235,28 @@ impl Read for OffsetReader<'_> {
     }
 }
 
-/// Locks the whole file for writing. Fails at once if it is locked.
-fn lock(file: &File) -> io::Result<()> {
-    use nix::errno::Errno;
-    use nix::fcntl::{FcntlArg, fcntl};
-    use nix::libc;
+/// Whether a member holds the lock of this segment.
+pub fn is_locked(file: &File) -> bool {
+    write_lock().is_ok_and(|mut found| {
+        fcntl(file, FcntlArg::F_OFD_GETLK(&mut found)).is_ok()
+            && libc::c_int::from(found.l_type) == libc::F_WRLCK
+    })
+}
+
+fn write_lock() -> io::Result<libc::flock> {
     let short = |constant| libc::c_short::try_from(constant).map_err(io::Error::other);
-    let whole = libc::flock {
+    Ok(libc::flock {
         l_type: short(libc::F_WRLCK)?,
         l_whence: short(libc::SEEK_SET)?,
         l_start: 0,
         l_len: 0,
         l_pid: 0,
-    };
-    match fcntl(file, FcntlArg::F_OFD_SETLK(&whole)) {
+    })
+}
+
+/// Locks the whole file for writing. Fails at once if it is locked.
+fn lock(file: &File) -> io::Result<()> {
+    match fcntl(file, FcntlArg::F_OFD_SETLK(&write_lock()?)) {
         Ok(_) => Ok(()),
         Err(Errno::EAGAIN | Errno::EACCES) => {
             Err(io::Error::new(io::ErrorKind::WouldBlock, "another process holds its lock"))

@@ -48,10 +48,10 @@ mod test_history;
 pub use append::{KEEP_FILES, PurgeTask, Spare, SpareTask, SyncObserver};
 pub use append::{Wal, WalOptions, WalWriteError, exists};
 pub use decode::{Record, SegmentReader, SnapshotRecord, WalDamage, WalFault};
-pub use disk::{LogDisk, LogFile};
+pub use disk::{LogDisk, LogFile, is_locked};
 pub use encode::WalEncoder;
 pub use log::{LogSummary, WalError, summarize};
-pub use open::{LogContents, LogEntry, LogStart, Repair, WalOpenError, segment_names};
+pub use open::{LogContents, LogEntry, LogStart, Repair, WalOpenError, segment_names, verify};
 
 use crate::snap::hex16;
 

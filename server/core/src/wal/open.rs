@@ -169,10 +169,6 @@ impl<D: LogDisk> Wal<D> {
             tail = reader.segment(name, &bytes, at + 1 == names.len())?;
             let (sequence, first_index) = parse_segment_name(name).unwrap_or_default();
             segments.push_back(Segment { sequence, first_index, file });
-            if at + 1 == names.len() {
-                tail.is_clean = super::decode::is_zeroed(&bytes[tail.offset..]);
-                reader.check_loss(name, &bytes, &tail)?;
-            }
         }
         let (mut contents, last_index) = reader.finish(&names)?;
         let last = segments.back_mut().ok_or(WalError::Empty)?;
@@ -194,6 +190,21 @@ impl<D: LogDisk> Wal<D> {
         };
         Ok((Wal::resume(disk, dir, options, observer, resume), contents))
     }
+}
+
+/// Reads a log as [`Wal::open`] does, but neither locks nor repairs it. Returns its last index.
+///
+/// # Errors
+/// Those with which [`Wal::open`] would refuse it.
+pub fn verify<D: LogDisk>(disk: &D, dir: &Path, start: LogStart) -> Result<u64, WalOpenError> {
+    let names = segments_from(disk, dir, start)?;
+    let mut reader = LogReader::without_payloads(start);
+    for (at, name) in names.iter().enumerate() {
+        let path = dir.join(name);
+        let bytes = disk.read(&path).map_err(failed("read", &path))?;
+        reader.segment(name, &bytes, at + 1 == names.len())?;
+    }
+    Ok(reader.finish(&names)?.1)
 }
 
 /// The names of a log's segments, in order.

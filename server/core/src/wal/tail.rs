@@ -79,7 +79,7 @@ impl FrameChain {
 }
 
 /// The frame at `at` if it is well-formed (the checksum isn't checked), and the position after it.
-fn frame(bytes: &[u8], at: usize) -> Option<(RawRecord<'_>, usize)> {
+pub(super) fn frame(bytes: &[u8], at: usize) -> Option<(RawRecord<'_>, usize)> {
     let (length, rest) = bytes.get(at..)?.split_first_chunk::<FRAME_HEADER>()?;
     // etcd always writes a record's type as its first field.
     if rest.first() != Some(&8) {

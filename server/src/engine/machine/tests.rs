@@ -2,14 +2,17 @@
 
 use super::*;
 use crate::grpc::Refusal;
+use crate::locks::read;
 use crate::metrics::Metrics;
 use holdfast_api::authpb::UserAddOptions;
 use holdfast_api::etcdserverpb::*;
-use holdfast_core::auth::password;
+use holdfast_core::alarm::Alarms;
+use holdfast_core::auth::{Auth, password};
 use holdfast_core::backend::{Backend, MemoryBase};
 use holdfast_core::buckets::{ALARM, LEASE};
-use holdfast_core::lease::LeaseConfig;
+use holdfast_core::lease::{LeaseConfig, Leases};
 use http::HeaderMap;
+use std::sync::RwLock;
 
 fn machine() -> StateMachine {
     empty(&Backend::new(Box::new(MemoryBase::new())).unwrap())

@@ -31,6 +31,7 @@ pub(super) struct LogReader {
     /// Whether the entries being read belong to a history that the snapshot `start` has replaced:
     /// a former leader appended them, and they were never committed.
     is_superseded: bool,
+    keeps_payloads: bool,
 }
 
 impl LogReader {
@@ -43,7 +44,12 @@ impl LogReader {
             has_metadata: false,
             recorded_term: None,
             is_superseded: false,
+            keeps_payloads: true,
         }
+    }
+
+    pub(super) fn without_payloads(start: LogStart) -> Self {
+        LogReader { keeps_payloads: false, ..LogReader::new(start) }
     }
 
     fn last_index(&self) -> u64 {
@@ -82,7 +88,12 @@ impl LogReader {
         }
         self.chain = Some(reader.crc());
         let offset = usize::try_from(reader.offset()).unwrap_or(bytes.len());
-        Ok(Tail { offset, crc: reader.crc(), damage, is_clean: false })
+        let is_clean = last && crate::wal::decode::is_zeroed(&bytes[offset..]);
+        let tail = Tail { offset, crc: reader.crc(), damage, is_clean };
+        if last {
+            self.check_loss(name, bytes, &tail)?;
+        }
+        Ok(tail)
     }
 
     fn record(&mut self, name: &str, record: Record<'_>) -> Result<(), WalOpenError> {
@@ -133,7 +144,7 @@ impl LogReader {
         }
         self.contents.entries.truncate(place);
         let Entry { kind, term, index, data } = *entry;
-        let data = Bytes::copy_from_slice(data);
+        let data = if self.keeps_payloads { Bytes::copy_from_slice(data) } else { Bytes::new() };
         self.contents.entries.push(LogEntry { kind, term, index, data });
         Ok(())
     }
@@ -155,12 +166,7 @@ impl LogReader {
     }
 
     /// Checks that no committed entries are missing at the end.
-    pub(super) fn check_loss(
-        &self,
-        name: &str,
-        bytes: &[u8],
-        tail: &Tail,
-    ) -> Result<(), WalOpenError> {
+    fn check_loss(&self, name: &str, bytes: &[u8], tail: &Tail) -> Result<(), WalOpenError> {
         let last = self.last_index();
         let readable = Some(self.contents.hard_state.commit).filter(|commit| *commit > last);
         let after_tail = || tail::lost_commit_index(bytes, tail.offset, last);

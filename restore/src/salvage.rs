@@ -1,0 +1,271 @@
+//! Rescues the data of a member that does not start: opens its files for
+//! [`holdfast_core::salvage`], and writes the result as a snapshot. The member's files are only read.
+
+mod file;
+mod print;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fs, io};
+
+use holdfast_bolt::{FileDisk, PageSource};
+use holdfast_core::bootstrap::{
+    self, CarryOutError, DatabaseStep, MemberDirs, Obstacle, SurveyError,
+};
+use holdfast_core::disk::FileSystem;
+pub use holdfast_core::salvage::{Backup, Report, Salvaged, Verdict};
+use holdfast_core::salvage::{Input, SalvageError, Source, ValueCheck};
+use holdfast_core::wal::{LogDisk, parse_segment_name};
+use holdfast_kube::layout::Layout;
+
+use crate::database::export::{Export, ExportError, Exported};
+use crate::database::rebuild::{RebuildError, RecordSink, SourceRecord};
+use crate::read::fetch::{self, FetchError};
+use crate::read::state::StateReader;
+use crate::support::sandbox::Sandbox;
+use file::InputFile;
+pub use print::{as_json, as_text};
+
+/// Why a member's files cannot be examined, or the result cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub enum RescueError {
+    /// A file or directory cannot be used.
+    #[error("cannot use {}: {source}", path.display())]
+    Path {
+        /// Which one.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// A server has locked this file.
+    #[error("{} is in use: stop etcd, and keep it from starting again", .0.display())]
+    InUse(PathBuf),
+    /// The directory has neither a database nor a WAL.
+    #[error("{} has neither member/snap nor member/wal: give etcd's --data-dir", .0.display())]
+    NoMember(PathBuf),
+    /// Reading has failed.
+    #[error(transparent)]
+    Salvage(#[from] SalvageError),
+    /// The backup cannot be read.
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    /// The records cannot be written.
+    #[error(transparent)]
+    Rebuild(#[from] RebuildError),
+    /// The snapshot cannot be written.
+    #[error(transparent)]
+    Export(#[from] ExportError),
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> RescueError {
+    move |source| RescueError::Path { path: path.to_owned(), source }
+}
+
+/// The open files of a member. etcd cannot start while they, or a result made of them, are held.
+pub struct MemberFiles {
+    database: Option<Arc<InputFile>>,
+    segments: Vec<(String, Arc<InputFile>)>,
+    snapshot_index: u64,
+    obstacle: Option<Obstacle>,
+    notes: Vec<String>,
+    read_bytes: Arc<AtomicU64>,
+}
+
+impl MemberFiles {
+    /// Opens a data directory, its `member` folder or a copy of that, or a lone database.
+    ///
+    /// # Errors
+    /// It is none of these, cannot be read, or is in use.
+    pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<MemberFiles, RescueError> {
+        let real = fs::canonicalize(path).map_err(at(path))?;
+        wal_dir.iter().try_for_each(|dir| fs::read_dir(dir).map(drop).map_err(at(dir)))?;
+        if !real.is_dir() {
+            let mut files = MemberFiles::of_files(&real, wal_dir)?;
+            if wal_dir.is_none()
+                && real.ends_with("snap/db")
+                && real.with_file_name("../wal").exists()
+            {
+                files
+                    .notes
+                    .push("the WAL beside this file is not read: give the data directory".into());
+            }
+            return Ok(files);
+        }
+        fs::read_dir(&real).map_err(at(path))?;
+        let has = |member: &PathBuf| {
+            ["snap", "wal"].iter().any(|name| member.join(name).try_exists().unwrap_or(true))
+        };
+        let member = [real.join("member"), real].into_iter().find(has);
+        let member = member.ok_or_else(|| RescueError::NoMember(path.to_owned()))?;
+        MemberFiles::of_member(&MemberDirs::of_member(&member, wal_dir))
+    }
+
+    pub(crate) fn of_member(dirs: &MemberDirs) -> Result<MemberFiles, RescueError> {
+        let mut files = MemberFiles::of_files(&dirs.db(), Some(dirs.wal()))?;
+        for name in names(&dirs.snap())? {
+            let index = holdfast_core::snap::parse_file_name(&name).map_or(0, |(_, index)| index);
+            files.snapshot_index = files.snapshot_index.max(index);
+        }
+        match bootstrap::inspect(&FileSystem, dirs) {
+            Err(obstacle) => files.obstacle = Some(obstacle),
+            Ok(None) => {}
+            Ok(Some(plan)) => {
+                // A .snap file that the WAL does not record was still being received.
+                files.snapshot_index = 0;
+                files.notes.extend(
+                    plan.set_aside.iter().map(|name| format!("{name} is damaged, and not needed")),
+                );
+                if let DatabaseStep::TakeReceived(path) = &plan.database {
+                    files.database = Some(InputFile::open(path, &files.read_bytes)?);
+                    files.notes.push(format!(
+                        "the database is {}, which a leader has sent",
+                        path.display()
+                    ));
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    fn of_files(database: &Path, wal_dir: Option<&Path>) -> Result<MemberFiles, RescueError> {
+        let (read_bytes, mut segments) = (Arc::default(), Vec::new());
+        let exists = database.try_exists().map_err(at(database))?;
+        let database = exists.then(|| InputFile::open(database, &read_bytes)).transpose()?;
+        if let Some(dir) = wal_dir {
+            for name in names(dir)?.into_iter().filter(|name| parse_segment_name(name).is_some()) {
+                let file = InputFile::open(&dir.join(&name), &read_bytes)?;
+                segments.push((name, file));
+            }
+        }
+        Ok(MemberFiles {
+            database,
+            segments,
+            snapshot_index: 0,
+            obstacle: None,
+            notes: Vec::new(),
+            read_bytes,
+        })
+    }
+
+    /// The bytes that were read so far, and about how many a salvage reads.
+    pub fn progress(&self, is_written: bool) -> impl Fn() -> (u64, u64) + use<> {
+        let database = self.database.as_ref().map_or(0, |file| file.size_bytes());
+        let wal: u64 = self.segments.iter().map(|(_, file)| file.size_bytes()).sum();
+        let (read, total) =
+            (self.read_bytes.clone(), database * (2 + u64::from(is_written)) + wal * 3);
+        move || (read.load(Ordering::Relaxed), total)
+    }
+
+    /// Works out the member's state. Records that only the WAL has go into a file without a name in
+    /// the temporary directory.
+    ///
+    /// # Errors
+    /// A file cannot be read, or that one cannot be written.
+    pub fn salvage(&self, backup: Option<Backup>) -> Result<Salvaged, RescueError> {
+        let folder = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
+        let scratch =
+            FileDisk::create_new(&folder.path().join("records")).map_err(SalvageError::from)?;
+        drop(folder);
+        let source = |file: &Arc<InputFile>| file.clone() as Source;
+        let mut salvaged = holdfast_core::salvage::salvage(Input {
+            database: self.database.as_ref().map_or_else(|| Arc::new(Vec::new()) as Source, source),
+            segments: self
+                .segments
+                .iter()
+                .map(|(name, file)| (name.clone(), source(file)))
+                .collect(),
+            snapshot_index: self.snapshot_index,
+            backup,
+            scratch: Box::new(scratch),
+            check_value,
+        })?;
+        self.add_findings(&mut salvaged.report)?;
+        Ok(salvaged)
+    }
+
+    fn add_findings(&self, report: &mut Report) -> Result<(), RescueError> {
+        report.notes.extend_from_slice(&self.notes);
+        match &self.obstacle {
+            Some(
+                Obstacle::Survey(SurveyError::Database { .. } | SurveyError::Log { .. })
+                | Obstacle::CarryOut(CarryOutError::Open(_)),
+            ) if !report.damage.is_empty() => {}
+            // Without the advice that follows the cause.
+            Some(obstacle) => {
+                report.damage.extend(obstacle.to_string().split("; ").next().map(str::to_owned))
+            }
+            None => {}
+        }
+        let all = self.database.iter().chain(self.segments.iter().map(|(_, file)| file));
+        report.damage.extend(all.filter_map(|file| file.read_errors()));
+        let Some(file) = self.database.as_ref().filter(|_| report.revision > 0) else {
+            return Ok(());
+        };
+        match file.has_right_digest().map_err(SalvageError::from)? {
+            None => {}
+            Some(true) => report.evidence.push("the SHA-256 at the file's end is right".into()),
+            Some(false) => {
+                report.damage.push("the SHA-256 at the file's end does not match".into());
+                report.doubts.push("any value that was not compared may have wrong bytes".into());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn names(dir: &Path) -> Result<Vec<String>, RescueError> {
+    match FileSystem.names(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(at(dir)),
+    }
+}
+
+fn check_value(key: &[u8], value: &[u8]) -> ValueCheck {
+    static LAYOUT: std::sync::LazyLock<Layout> = std::sync::LazyLock::new(Layout::default);
+    let is_object = value.starts_with(b"k8s\0") || LAYOUT.parts(key).is_some();
+    match is_object.then(|| holdfast_kube::is_well_formed(value)).flatten() {
+        Some(true) => ValueCheck::Decoded,
+        Some(false) => ValueCheck::Damaged,
+        None => ValueCheck::Opaque,
+    }
+}
+
+/// Writes a state of a vault as a database, into a private file below `folder` that then loses its
+/// name.
+///
+/// # Errors
+/// The state cannot be read, or the file cannot be written.
+pub async fn backup_of(state: &StateReader, folder: &Path) -> Result<Backup, RescueError> {
+    let sandbox = Sandbox::create(folder).map_err(at(folder))?;
+    let path = sandbox.path().join("backup.db");
+    fetch::export(state, &path, None).await?;
+    let facts = state.reader.facts();
+    let has_exact_index = state.revision() == facts.revision && !facts.is_from_log();
+    Ok(Backup { database: InputFile::open(&path, &Arc::default())?, has_exact_index })
+}
+
+/// Writes the result as a snapshot file, which must not exist.
+///
+/// # Errors
+/// See [`ExportError`]; no file is left behind.
+pub fn write(salvaged: &Salvaged, to: &Path) -> Result<Exported, RescueError> {
+    let mut export = Export::begin(to, salvaged.small.clone(), None)?;
+    copy_records(salvaged, &mut export)?;
+    Ok(export.finish()?)
+}
+
+pub(crate) fn copy_records(
+    salvaged: &Salvaged,
+    sink: &mut dyn RecordSink,
+) -> Result<(), RescueError> {
+    salvaged.for_each(|record| {
+        let (at, tombstone) = (record.at.revision, record.at.tombstone);
+        Ok(sink.push(&SourceRecord {
+            main: at.main,
+            sub: at.sub,
+            tombstone,
+            value: record.raw_value,
+        })?)
+    })
+}

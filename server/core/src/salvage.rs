@@ -1,0 +1,203 @@
+//! Works out a damaged member's state from its database, its WAL and perhaps a backup.
+//!
+//! ```text
+//! database.rs    every record in any page (scan.rs), and which of them were alive (tree.rs)
+//! log.rs         the WAL's entries, also behind damage
+//!  └ base.rs         records to begin with: the backup's, none, or the database's
+//!    └ attempt.rs    for each unbroken run of entries:
+//!       ├ anchor.rs     finds an entry whose revision is known
+//!       ├ audit.rs      checks the records up to there against the entries before it
+//!       └ replay.rs     applies the entries after it, and compares with the surviving records
+//!         └ conclude.rs    compacts, checks the values, and names what is lost or doubtful
+//! ```
+//!
+//! The method rests on three facts. A record never changes, so a copy in a freed page is as good
+//! as any. Above the compaction revision no revision is missing, so losses show there. At or below
+//! it, only the tree knows which records were alive, because a compaction removes the tombstones.
+//!
+//! Values stay in their files. Memory grows with the number of records and entries, which are
+//! limited, and with the keys that the WAL names.
+
+mod anchor;
+mod attempt;
+mod audit;
+mod base;
+mod checkpoint;
+mod conclude;
+mod database;
+mod files;
+mod log;
+mod machine;
+mod members;
+mod replay;
+mod report;
+mod scan;
+mod tree;
+mod writes;
+
+use std::sync::Arc;
+
+use holdfast_bolt::{Disk, DiskError, PageSource, ReadError};
+
+use crate::backend::BackendError;
+use crate::buckets::SmallBuckets;
+use crate::compaction::ScanError;
+use crate::hashkv::RecordSource;
+use crate::record::Record;
+use base::Base;
+use database::{Database, Pages};
+use files::{Files, Located, Place};
+use log::Log;
+use members::Members;
+pub use report::{Doubt, Report, ValueCheck, Verdict};
+
+/// The most records of a database, with those in freed pages, and the most entries of a WAL.
+const MAX_ITEMS: usize = 100_000_000;
+
+/// A file that is only read.
+pub type Source = Arc<dyn PageSource + Send + Sync>;
+
+/// What is left of a member.
+pub struct Input {
+    /// Its database; without bytes if there is none.
+    pub database: Source,
+    /// Its WAL segments with their names, in order.
+    pub segments: Vec<(String, Source)>,
+    /// The highest index in the name of a .snap file; the member had applied that entry.
+    pub snapshot_index: u64,
+    /// An earlier state, which may be of the same cluster.
+    pub backup: Option<Backup>,
+    /// An empty file, for the records that only the WAL has.
+    pub scratch: Box<dyn Disk + Send>,
+    /// Judges a value by its key and its format.
+    pub check_value: fn(&[u8], &[u8]) -> ValueCheck,
+}
+
+/// A database that is known to be sound.
+#[derive(Clone)]
+pub struct Backup {
+    /// The file.
+    pub database: Source,
+    /// Whether its consistent index is that of its last revision, as in a snapshot from a member.
+    pub has_exact_index: bool,
+}
+
+/// Why a salvage could not be tried. Damage is no error; it is in the [`Report`].
+#[derive(Debug, thiserror::Error)]
+pub enum SalvageError {
+    /// A file cannot be read.
+    #[error("cannot read the member's files: {0}")]
+    Io(#[from] std::io::Error),
+    /// The database cannot be read.
+    #[error(transparent)]
+    Pages(#[from] ReadError),
+    /// The scratch file has failed.
+    #[error("{0}; set TMPDIR to a directory with room for the WAL's content")]
+    Scratch(#[from] DiskError),
+    /// The state machine could not read a record.
+    #[error(transparent)]
+    Backend(#[from] BackendError),
+    /// A record was sound at the first reading only.
+    #[error("the files have changed while they were read: {0}")]
+    Changed(#[from] ScanError),
+    /// The input is past a limit.
+    #[error("there are more than {MAX_ITEMS} {0}, which is the limit")]
+    TooMany(&'static str),
+}
+
+/// The state that was worked out.
+pub struct Salvaged {
+    /// How far it can be trusted.
+    pub report: Report,
+    /// All buckets except `key`.
+    pub small: SmallBuckets,
+    records: Vec<Located>,
+    files: Arc<Files>,
+}
+
+impl Salvaged {
+    /// Visits the records in order.
+    ///
+    /// # Errors
+    /// A file cannot be read, or `visit` fails.
+    pub fn for_each<E: From<SalvageError>>(
+        &self,
+        mut visit: impl FnMut(Record<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.records.iter().try_for_each(|record| {
+            let at = record.key();
+            visit(Record { at, raw_key: &at.encode(), raw_value: &self.files.read(record)? })
+        })
+    }
+}
+
+impl RecordSource for Salvaged {
+    type Error = SalvageError;
+
+    fn scan(
+        &self,
+        visit: &mut dyn FnMut(Record<'_>) -> Result<(), ScanError>,
+    ) -> Result<(), SalvageError> {
+        self.for_each(|record| Ok(visit(record)?))
+    }
+}
+
+/// What was read of the input.
+struct Remains {
+    files: Arc<Files>,
+    log: Log,
+    database: Database,
+}
+
+/// Works out the newest state that the input shows.
+///
+/// # Errors
+/// See [`SalvageError`].
+pub fn salvage(input: Input) -> Result<Salvaged, SalvageError> {
+    let mut log = Log::read(input.segments, input.snapshot_index)?;
+    let backup_file = input.backup.as_ref().map(|backup| backup.database.clone());
+    let files = Arc::new(Files::new(input.database, backup_file, input.scratch, input.check_value));
+    let database = Database::read(&files, Place::Database, &log)?;
+    let backup = input.backup.map(|backup| base::Snapshot::read(&files, &backup)).transpose()?;
+    let of_backup = backup.as_ref().and_then(|backup| backup.database.checkpoints.first());
+    let members = Members::read(&log, database.checkpoints.first().or(of_backup))?;
+    log.keep_committed(database.applied_index, members.is_alone(&log));
+
+    let remains = Remains { files, log, database };
+    let objection = backup.as_ref().and_then(|backup| backup.objection(&remains));
+    let backup = backup.filter(|_| objection.is_none());
+    let mut salvaged = best(&remains, backup.as_ref())?;
+    let Remains { log, database, .. } = remains;
+    let report = &mut salvaged.report;
+    report.notes.extend(objection.map(|reason| format!("the backup is not used: {reason}")));
+    report.notes.extend(database.notes.into_iter().chain(log.notes));
+    report.damage.splice(0..0, database.damage.into_iter().chain(log.damage));
+    report.has_sound_pages = database.is_tree_sound;
+    (report.ids, report.members) = (log.metadata, members.all.len());
+    members.store(&mut salvaged.small);
+    Ok(salvaged)
+}
+
+/// Freed pages are used only if the tree has failed: after `etcdutl snapshot restore` they can
+/// hold records that the old cluster wrote while the snapshot was taken.
+fn best(remains: &Remains, backup: Option<&base::Snapshot>) -> Result<Salvaged, SalvageError> {
+    let pages = if remains.database.is_tree_sound { Pages::Linked } else { Pages::All };
+    let mut best: Option<Salvaged> = None;
+    let independent =
+        backup.map(Base::Backup).into_iter().chain(remains.log.is_whole().then_some(Base::Empty));
+    for base in independent {
+        let salvaged = attempt::run(remains, base, pages)?;
+        if salvaged.report.verdict() == Verdict::Exact {
+            return Ok(salvaged);
+        }
+        best = best.or(salvaged.report.is_consistent().then_some(salvaged));
+    }
+    let mut own = attempt::run(remains, Base::Database(backup), pages)?;
+    if pages == Pages::Linked && own.report.contradicts_tree {
+        drop(own);
+        own = attempt::run(remains, Base::Database(backup), Pages::All)?;
+        own.report.contradicts_tree = true;
+    }
+    let rank = |report: &Report| (report.revision, report.verdict() == Verdict::Exact);
+    Ok(best.filter(|best| rank(&best.report) >= rank(&own.report)).unwrap_or(own))
+}

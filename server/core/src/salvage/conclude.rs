@@ -1,0 +1,349 @@
+//! Ends an attempt: compacts its history, checks the values, and names what is lost or doubtful.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use super::attempt::Attempt;
+use super::audit::{made_up_lease, set_marks};
+use super::base::Base;
+use super::checkpoint::Checkpoint;
+use super::database::Pages;
+use super::files::{Link, Located, Place};
+use super::log::{Entry, Kind};
+use super::writes::Writes;
+use super::{Doubt, Report, SalvageError, Salvaged, ValueCheck};
+use crate::buckets::{LEASE, Lease, META, SmallBuckets};
+use crate::compaction::{LivenessBuilder, RecordState, TombstoneRule};
+use crate::meta::{CONSISTENT_INDEX, CompactionMarks};
+use crate::record::Record;
+
+const NEWEST: RecordState = RecordState::Live { superseded: false };
+
+/// The age of the other versions of branches that stand in for lost ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Branches {
+    /// Nothing shows that they are from before the last compaction.
+    Current,
+    /// They are, and the WAL has the deletions that they lack.
+    Audited,
+    Outdated,
+}
+
+impl Attempt<'_> {
+    pub(super) fn conclude(mut self) -> Result<Salvaged, SalvageError> {
+        let files = self.remains.files.clone();
+        if !self.has_state() {
+            let (report, small) = (Report::default(), SmallBuckets::empty());
+            return Ok(Salvaged { report, small, records: Vec::new(), files });
+        }
+        let last = self.history.records.last().map_or(1, |record| record.main);
+        self.report.revision = last.max(self.history.floor);
+        self.describe_base();
+        self.find_lost_revisions();
+        let mut checkpoint = self.last_checkpoint();
+        let marked = CompactionMarks::read(&checkpoint.small).unwrap_or_default().effective();
+        let own = self.remains.database.compacted(self.pages);
+        let mut compacted = marked.max(self.history.compacted).max(own).min(self.report.revision);
+        let (states, checks) = self.read_records(compacted)?;
+        self.compare_tree(&states);
+        self.check_keys(&states, &checks, &mut checkpoint)?;
+        self.report.is_mixed =
+            self.report.doubtful_count > 0 || !self.report.lost_revisions.is_empty();
+        self.find_lost_entries(&checkpoint)?;
+
+        // Nobody must read or watch a history with wrong or missing records.
+        let Attempt { mut report, history, .. } = self;
+        let mut records = history.records;
+        let is_flawed =
+            |(record, state): (&Located, &RecordState)| state.is_live() && record.doubt.is_some();
+        let drops_history = !report.is_consistent() || records.iter().zip(&states).any(is_flawed);
+        if drops_history {
+            compacted = report.revision;
+            report.notes.push(format!("the result has no history before revision {compacted}"));
+        }
+        let mut states = states.into_iter();
+        records.retain(|record| match states.next() {
+            Some(state) if !drops_history => state.is_live(),
+            state => state == Some(NEWEST) && (!record.is_tombstone || record.main == compacted),
+        });
+        set_marks(&mut checkpoint.small, Some(compacted));
+        checkpoint.small.put(META, CONSISTENT_INDEX, checkpoint.index.to_be_bytes());
+        report.doubtful_keys.sort_unstable();
+        let named = report.doubtful_keys.len();
+        report.doubtful_keys.dedup_by(|one, other| one.0 == other.0);
+        report.doubtful_count -= (named - report.doubtful_keys.len()) as u64;
+        Ok(Salvaged { report, small: checkpoint.small, records, files })
+    }
+
+    /// The revision up to which a checksum covers each record.
+    fn proven_revision(&self) -> i64 {
+        let reach = |proven: i64, replay: &std::ops::Range<super::anchor::Anchor>| {
+            if replay.start.revision <= proven { proven.max(replay.end.revision) } else { proven }
+        };
+        self.replays.iter().fold(self.history.floor, reach)
+    }
+
+    fn has_state(&self) -> bool {
+        let database = &self.remains.database;
+        match self.base {
+            Base::Database(_) => {
+                !self.history.records.is_empty()
+                    || database.is_tree_sound && database.applied_index > 0
+            }
+            // The database cannot continue from before its compaction.
+            _ if self.proven_revision() < database.compacted(self.pages) => false,
+            Base::Empty => !self.replays.is_empty(),
+            Base::Backup(_) => true,
+        }
+    }
+
+    fn describe_base(&mut self) {
+        let floor = self.history.floor;
+        let text = match self.base {
+            Base::Backup(_) => format!("the backup has the same history, up to revision {floor}"),
+            Base::Empty => "the WAL begins with the cluster's first entry".to_owned(),
+            Base::Database(_) if self.pages == Pages::Linked => {
+                let revision = self.remains.database.revision();
+                format!("the database's tree is whole, up to revision {revision}")
+            }
+            Base::Database(_) if floor > 1 && self.remains.database.holes.is_empty() => {
+                format!("the database's tree is whole up to the compaction at revision {floor}")
+            }
+            Base::Database(None) => {
+                "the database's readable pages give the older records".to_owned()
+            }
+            Base::Database(Some(backup)) => format!(
+                "the backup fills the database's holes up to revision {}, but the WAL does not \
+                 continue it",
+                backup.revision
+            ),
+        };
+        self.report.evidence.insert(0, text);
+        self.report.has_backup_base = matches!(self.base, Base::Backup(_));
+    }
+
+    fn find_lost_revisions(&mut self) {
+        let gaps = Vec::from_iter(self.gaps());
+        self.report.contradicts_tree |= !gaps.is_empty();
+        let holes = self.history.holes.iter();
+        let holes =
+            holes.map(|hole| hole.start.main..=hole.end.main - i64::from(hole.end.sub == 0));
+        let mut lost: Vec<RangeInclusive<i64>> = Vec::new();
+        for next in holes.chain(gaps) {
+            match lost.last_mut() {
+                Some(last) if *next.start() <= last.end() + 1 => {
+                    *last = *last.start()..=*next.end().max(last.end());
+                }
+                _ => lost.push(next),
+            }
+        }
+        self.report.lost_revisions = lost;
+        let checked = self.replays.last().map_or(0, |replay| replay.end.revision);
+        let checked = match self.base {
+            Base::Backup(backup) => checked.max(backup.revision),
+            _ => checked,
+        };
+        if self.pages == Pages::All && checked < self.report.revision {
+            self.report.doubts.push(
+                "pages are damaged, and the WAL does not confirm the newest records".to_owned(),
+            );
+        }
+    }
+
+    fn last_checkpoint(&mut self) -> Checkpoint {
+        let all = std::mem::take(&mut self.history.checkpoints).into_iter().rev();
+        let last =
+            all.max_by_key(|checkpoint| checkpoint.index).unwrap_or_else(Checkpoint::unknown);
+        let log = &self.remains.log;
+        // The lost writes cannot be dated, but they lie after the compaction if the tree has no hole.
+        let compaction =
+            log.compactions.iter().rfind(|(_, revision)| *revision <= self.history.floor);
+        let recent = compaction.map_or(0, |(index, _)| *index);
+        let has_changed =
+            log.entries().any(|entry| entry.kind == Kind::Access && entry.index > recent);
+        if last.lacks_users() {
+            let text = "any users and roles are lost, and the result has authentication turned off";
+            self.report.doubts.push(text.to_owned());
+        } else if last.is_outdated || self.pages == Pages::All && last.has_user_pages && has_changed
+        {
+            self.report
+                .doubts
+                .push("the last changes of leases, users or roles may be missing".to_owned());
+        }
+        if last.lacks_leases() {
+            let text = "the leases are from freed pages and the WAL; those without keys may differ";
+            self.report.notes.push(text.to_owned());
+        }
+        last
+    }
+
+    /// For each record: whether a compaction keeps it, and what its value's format shows.
+    fn read_records(
+        &self,
+        compacted: i64,
+    ) -> Result<(Vec<RecordState>, Vec<ValueCheck>), SalvageError> {
+        let mut builder = LivenessBuilder::new(compacted, TombstoneRule::KeepAtCompaction);
+        let (records, mut checks) = (&self.history.records, Vec::new());
+        for record in records {
+            let bytes = self.remains.files.read(record)?;
+            builder.observe(&Record { at: record.key(), raw_key: &[], raw_value: &bytes })?;
+            let content = record.content(&bytes)?;
+            checks.push(match self.is_compared(record) {
+                true => ValueCheck::Opaque,
+                false => (self.remains.files.check_value)(content.key, content.value),
+            });
+        }
+        let liveness = builder.finish();
+        let mut rescan = liveness.rescan();
+        let state = |record: &Located| {
+            rescan.next(&Record { at: record.key(), raw_key: &[], raw_value: &[] })
+        };
+        Ok((records.iter().map(state).collect::<Result<_, _>>()?, checks))
+    }
+
+    fn is_compared(&self, record: &Located) -> bool {
+        record.place != Place::Database || self.remains.log.puts.contains_key(&record.fingerprint)
+    }
+
+    /// Finds the damage that well-formed pages hide.
+    fn compare_tree(&mut self, states: &[RecordState]) {
+        let database = &self.remains.database;
+        if !database.is_tree_sound {
+            return;
+        }
+        let (found, compacted) = (database.revision(), database.compacted(Pages::Linked));
+        let due = self.stored_revision.unwrap_or(found);
+        let (mut missing, mut altered, mut kept) = (0, 0, 0);
+        for (record, _) in
+            self.history.records.iter().zip(states).filter(|(_, state)| state.is_live())
+        {
+            let is_due = record.main <= due && !(record.is_tombstone && record.main <= compacted);
+            missing += u64::from(is_due && record.link != Link::Linked);
+            altered += u64::from(record.link == Link::Linked && record.is_replaced);
+            kept += u64::from(record.link == Link::Linked);
+        }
+        let is_short =
+            missing > 0 || self.report.contradicts_tree || !self.report.lost_revisions.is_empty();
+        let findings = [
+            (due != found).then(|| format!("it has revision {found}, but its consistent index stands for {due}")),
+            is_short.then(|| format!("its tree is well-formed, but its {kept} records are not all that it should have")),
+            (altered > 0).then(|| format!("records have wrong bytes: {altered}")),
+        ];
+        self.report.contradicts_tree |= due != found || is_short;
+        self.report
+            .damage
+            .extend(findings.into_iter().flatten().map(|text| format!("database: {text}")));
+    }
+
+    /// A branch from before the last compaction has keys whose tombstones are gone. Only an audit
+    /// of all entries since the compaction before has removed them.
+    fn branches(&self, states: &[RecordState]) -> Branches {
+        let floor = self.history.floor;
+        let all = self.history.records.iter().zip(states);
+        let mut relinked =
+            all.filter(|(record, _)| record.link == Link::Relinked && record.main <= floor);
+        let requested = self.remains.log.compactions.iter().map(|(_, revision)| *revision);
+        let previous = requested.filter(|revision| *revision < floor).max();
+        let is_audited =
+            self.audited_from.zip(previous).is_some_and(|(from, previous)| from <= previous);
+        let is_old =
+            relinked.clone().any(|(record, state)| record.is_compacted || !state.is_live());
+        let revives = relinked.any(|(record, state)| record.is_compacted && *state == NEWEST);
+        match self.base {
+            Base::Database(_) if is_old && is_audited && !revives => Branches::Audited,
+            Base::Database(_) if is_old => Branches::Outdated,
+            _ => Branches::Current,
+        }
+    }
+
+    fn check_keys(
+        &mut self,
+        states: &[RecordState],
+        checks: &[ValueCheck],
+        checkpoint: &mut Checkpoint,
+    ) -> Result<(), SalvageError> {
+        let branches = self.branches(states);
+        let last_lost = self.report.lost_revisions.last().map_or(0, |lost| *lost.end());
+        let (mut leases, mut damaged) = (BTreeSet::new(), 0);
+        for ((record, state), check) in self.history.records.iter().zip(states).zip(checks) {
+            if *state != NEWEST || record.is_tombstone || record.len == 0 {
+                continue;
+            }
+            let is_compared = self.is_compared(record);
+            let is_unlinked = match record.link {
+                Link::Linked => false,
+                Link::Relinked => {
+                    branches == Branches::Outdated && record.main <= self.history.floor
+                }
+                Link::Loose => !is_compared && record.main <= last_lost,
+            };
+            let is_cleared = record.is_damaged() && record.place == Place::Database && is_compared;
+            let doubt = match check {
+                ValueCheck::Damaged => Some(Doubt::Damaged),
+                _ if is_cleared => (record.link != Link::Linked).then_some(Doubt::FreedPage),
+                _ if (record.link, record.doubt) == (Link::Relinked, Some(Doubt::FreedPage)) => {
+                    record.doubt.filter(|_| branches != Branches::Current)
+                }
+                _ => record.doubt.or(is_unlinked.then_some(Doubt::FreedPage)),
+            };
+            let report = &mut self.report;
+            report.keys += 1;
+            *match check {
+                _ if doubt == Some(Doubt::Damaged) => &mut damaged,
+                _ if is_compared => &mut report.compared_values,
+                ValueCheck::Opaque | ValueCheck::Damaged => &mut report.unchecked_values,
+                ValueCheck::Decoded => &mut report.decoded_values,
+            } += 1;
+            if doubt.is_some() || record.has_lease {
+                let bytes = self.remains.files.read(record)?;
+                let content = record.content(&bytes)?;
+                doubt.into_iter().for_each(|doubt| report.doubt_key(content.key, doubt));
+                leases.extend(
+                    Some(content.lease).filter(|id| *id != 0 && !checkpoint.has_lease(*id)),
+                );
+            }
+        }
+        if damaged > 0 {
+            self.report.damage.push(format!("database: values look damaged: {damaged}"));
+        }
+        // Some releases of etcd leave such keys in a sound database too.
+        if !leases.is_empty() && (self.pages == Pages::All || !checkpoint.lost.is_empty()) {
+            for id in &leases {
+                checkpoint.small.put(LEASE, &Lease::bucket_key(*id), made_up_lease(*id));
+            }
+            self.report
+                .doubts
+                .push(format!("leases are lost, and get a TTL of one hour: {}", leases.len()));
+        }
+        Ok(())
+    }
+
+    /// The committed entries that the result may lack.
+    fn find_lost_entries(&mut self, checkpoint: &Checkpoint) -> Result<(), SalvageError> {
+        let (log, revision) = (&self.remains.log, self.report.revision);
+        let ends = self.replays.iter().map(|replay| &replay.end).chain(&self.history.claims);
+        let reached = ends.filter(|end| end.revision == revision).map(|end| end.index).max();
+        if reached.is_none() && self.report.is_consistent() && log.commit > 0 {
+            self.report
+                .doubts
+                .push("it is not known which entry has made the last revision".to_owned());
+        }
+        let reached = reached.unwrap_or(checkpoint.index);
+        let (writing, harmless): (Vec<&Entry>, Vec<&Entry>) = log
+            .entries()
+            .filter(|entry| entry.index > reached)
+            .partition(|entry| entry.changes_data());
+        self.report.lost_entries = log.commit.saturating_sub(reached + harmless.len() as u64);
+        for entry in writing {
+            for (write, _) in Writes::of(&log.request(entry)?.request).writes {
+                self.report.doubt_key(write.range().0, Doubt::Outdated);
+            }
+        }
+        if log.ends_in_damage || log.entries().next_back().is_none_or(|last| last.index < reached) {
+            self.report.notes.push(format!(
+                "without the end of a WAL, it is not known whether writes followed revision {revision}"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,156 @@
+//! Applies the entries after an anchor, and compares each revision with the records that survive.
+//!
+//! One key that is wrongly there or missing can turn a compare, and so shift all later revisions.
+//! Therefore a replay stops at the first record that contradicts it, and keeps only what an equal
+//! record has confirmed.
+
+use holdfast_api::mvccpb::Event;
+use holdfast_api::mvccpb::event::EventType;
+
+use super::anchor::Anchor;
+use super::audit::Audited;
+use super::files::{Located, Place, find, split_after};
+use super::log::{Entry, Kind};
+use super::machine::Machine;
+use super::{Remains, SalvageError};
+use crate::buckets::SmallBuckets;
+use crate::record::KeyValue;
+use crate::revision::{BucketKey, Revision};
+
+pub(super) struct Replayed {
+    /// The records of all revisions up to `end`.
+    pub(super) records: Vec<Located>,
+    pub(super) end: Anchor,
+    /// How many of them equal a surviving record.
+    pub(super) confirmed: u64,
+    /// Whether a surviving record has another version, so that an earlier one must be missing.
+    pub(super) has_other_versions: bool,
+    /// The revision at the database's consistent index, if the replay has passed that.
+    pub(super) stored_revision: Option<i64>,
+    pub(super) outcome: Outcome,
+}
+
+pub(super) enum Outcome {
+    /// All entries were applied.
+    Finished(SmallBuckets),
+    /// The surviving records of this revision are others.
+    Contradicted(i64),
+}
+
+/// `survivors`: the records so far. `entries`: those after the anchor.
+pub(super) fn replay(
+    remains: &Remains,
+    survivors: &[Located],
+    (anchor, audited): (Anchor, &Audited),
+    entries: &[Entry],
+) -> Result<Replayed, SalvageError> {
+    // A store takes its revision from its last record.
+    let last = BucketKey::tombstone(Revision::new(anchor.revision, i32::MAX.into()));
+    let records = audited.records.iter().copied().chain([Located::of(last, &KeyValue::default())]);
+    let mut machine = Machine::open(&remains.files, &audited.small, records)?;
+    let applied = remains.database.applied_index;
+    let mut replayed = Replayed {
+        records: Vec::new(),
+        end: anchor,
+        confirmed: 0,
+        has_other_versions: false,
+        stored_revision: (anchor.index == applied).then_some(anchor.revision),
+        outcome: Outcome::Contradicted(anchor.revision),
+    };
+    let mut confirmed_end = anchor;
+    for entry in entries {
+        let events = match entry.changes_data() || entry.kind == Kind::Compaction {
+            true => machine.apply(&*remains.log.request(entry)?)?,
+            false => Vec::new(),
+        };
+        let (revision, before) = (machine.store.revision(), replayed.confirmed);
+        replayed.end = Anchor { index: entry.index, revision };
+        if !events.is_empty() && !replayed.add(remains, survivors, &events)? {
+            replayed
+                .records
+                .truncate(split_after(&replayed.records, confirmed_end.revision).0.len());
+            let (end, outcome) = (confirmed_end, Outcome::Contradicted(revision));
+            return Ok(Replayed {
+                end,
+                outcome,
+                confirmed: before,
+                stored_revision: None,
+                ..replayed
+            });
+        }
+        replayed.records.iter().rev().take(events.len()).for_each(|record| machine.keep(*record));
+        if replayed.confirmed > before {
+            confirmed_end = replayed.end;
+        }
+        if entry.index == applied {
+            replayed.stored_revision = Some(revision);
+        }
+    }
+    Ok(Replayed { outcome: Outcome::Finished(machine.into_small_buckets()?), ..replayed })
+}
+
+impl Replayed {
+    /// Adds the records of the last revision. Returns false if a survivor contradicts them.
+    fn add(
+        &mut self,
+        remains: &Remains,
+        survivors: &[Located],
+        events: &[Event],
+    ) -> Result<bool, SalvageError> {
+        let (main, files) = (self.end.revision, &remains.files);
+        let survivors = split_after(split_after(survivors, main).0, main - 1).1;
+        for (sub, event) in (0..).zip(events) {
+            let tombstone = event.r#type() == EventType::Delete;
+            let (at, content) =
+                (BucketKey { revision: Revision::new(main, sub), tombstone }, content_of(event));
+            let Some(survivor) = find(survivors, at.revision) else {
+                self.records.push(files.add(at, &content)?);
+                continue;
+            };
+            let bytes = files.read(survivor)?;
+            let found = survivor.content(&bytes)?;
+            let KeyValue { create_revision, version, .. } = found;
+            if found == (KeyValue { create_revision, version, ..content }) && survivor.key() == at {
+                self.confirmed += 1;
+                self.has_other_versions |= found != content;
+                self.records.push(Located { doubt: None, ..*survivor });
+                continue;
+            }
+            // If no request has put it, it is this record with wrong bytes.
+            let is_logged =
+                !survivor.is_tombstone && remains.log.puts.contains_key(&survivor.fingerprint);
+            let is_alike = found.key == content.key && found.version == content.version
+                || !tombstone && found.value == content.value;
+            let is_garbled = survivor.place == Place::Database
+                && bytes.len() == content.to_bytes().len()
+                && (survivor.is_damaged() || !is_logged && (survivor.overflows || is_alike));
+            if !is_garbled {
+                return Ok(false);
+            }
+            self.records.push(Located {
+                link: survivor.link,
+                is_replaced: true,
+                ..files.add(at, &content)?
+            });
+        }
+        Ok(survivors.last().is_none_or(|last| (last.sub as usize) < events.len()))
+    }
+}
+
+/// What the bucket `key` has for an event.
+fn content_of(event: &Event) -> KeyValue<'_> {
+    match &event.kv {
+        None => KeyValue::default(),
+        Some(kv) if event.r#type() == EventType::Delete => {
+            KeyValue { key: &kv.key, ..KeyValue::default() }
+        }
+        Some(kv) => KeyValue {
+            key: &kv.key,
+            create_revision: kv.create_revision,
+            mod_revision: kv.mod_revision,
+            version: kv.version,
+            value: &kv.value,
+            lease: kv.lease,
+        },
+    }
+}

@@ -1,0 +1,142 @@
+//! What a salvage has found, and the verdict that follows from it.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use serde::Serialize;
+
+use crate::wal::WalMetadata;
+
+/// The keys that are named. Further ones are only counted.
+const MAX_NAMED_KEYS: usize = 1_000_000;
+/// The findings of one kind that are described one by one.
+const MAX_LINES: usize = 5;
+
+/// How far a result can be trusted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// It is the member's state at its revision, and no later write is known.
+    Exact,
+    /// Something is lost or doubtful.
+    Partial,
+    /// No state was found.
+    Nothing,
+}
+
+/// What the format of a value shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ValueCheck {
+    /// It can be decoded.
+    Decoded,
+    /// It begins in a known format, and cannot be decoded.
+    Damaged,
+    /// Its format is not known, or it is encrypted.
+    Opaque,
+}
+
+/// Why a key may be wrong in the result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Doubt {
+    /// Its value does not decode, or lies in a page that was not written with it.
+    Damaged,
+    /// Its record is from a freed page.
+    FreedPage,
+    /// Its record is from a backup that the WAL does not reach.
+    FromBackup,
+    /// Its record is lost, and a request in the WAL gave its value.
+    FromWal,
+    /// The database has it, but the WAL deletes it.
+    LeftOut,
+    /// The WAL has a request for it that could not be applied.
+    Outdated,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Doubt::Damaged => "the value looks damaged",
+            Doubt::FreedPage => "from a freed page; may have been changed or deleted since",
+            Doubt::FromBackup => "from the backup; may have been changed or deleted since",
+            Doubt::FromWal => "the value is from the WAL; revision and version are estimated",
+            Doubt::LeftOut => "left out, because the WAL deletes it",
+            Doubt::Outdated => "a later request for it could not be applied",
+        })
+    }
+}
+
+/// The findings of a salvage. The texts contain no keys and no values.
+#[derive(Debug, Clone, Default)]
+pub struct Report {
+    /// The revision of the result; 0 if there is none.
+    pub revision: i64,
+    /// Its number of keys.
+    pub keys: u64,
+    /// What is wrong with the files.
+    pub damage: Vec<String>,
+    /// What the result rests on.
+    pub evidence: Vec<String>,
+    /// Remarks that do not change the verdict.
+    pub notes: Vec<String>,
+    /// Keys that were last written in these revisions may be missing or outdated.
+    pub lost_revisions: Vec<RangeInclusive<i64>>,
+    /// The entries after the result that the member had committed, and that cannot be applied.
+    pub lost_entries: u64,
+    /// Doubts that concern no single key.
+    pub doubts: Vec<String>,
+    /// The first million doubtful keys.
+    pub doubtful_keys: Vec<(Vec<u8>, Doubt)>,
+    /// The number of all doubtful keys.
+    pub doubtful_count: u64,
+    /// The values that equal those in the WAL or the backup.
+    pub compared_values: u64,
+    /// The other values that can be decoded.
+    pub decoded_values: u64,
+    /// The values that have no checksum, no second source and no known format.
+    pub unchecked_values: u64,
+    /// The member and its cluster, if the WAL names them.
+    pub ids: Option<WalMetadata>,
+    /// The number of members in its cluster; 0 if that is not known.
+    pub members: usize,
+    /// Whether the result is no state that the member ever had, or may not be.
+    pub(super) is_mixed: bool,
+    /// Whether the pages of the database's tree are well-formed.
+    pub has_sound_pages: bool,
+    /// Whether the WAL or the revisions show that the database's tree is wrong.
+    pub contradicts_tree: bool,
+    /// Whether the result begins with all records of the backup.
+    pub has_backup_base: bool,
+}
+
+impl Report {
+    /// The verdict.
+    pub fn verdict(&self) -> Verdict {
+        match self.revision {
+            0 => Verdict::Nothing,
+            _ if self.is_consistent() && self.lost_entries == 0 => Verdict::Exact,
+            _ => Verdict::Partial,
+        }
+    }
+
+    /// Whether the result is the member's state at its revision. Later writes may be lost.
+    pub fn is_consistent(&self) -> bool {
+        self.revision > 0 && !self.is_mixed && self.doubts.is_empty()
+    }
+
+    pub(super) fn doubt_key(&mut self, key: &[u8], doubt: Doubt) {
+        self.doubtful_count += 1;
+        if self.doubtful_keys.len() < MAX_NAMED_KEYS {
+            self.doubtful_keys.push((key.to_vec(), doubt));
+        }
+    }
+}
+
+/// Adds a finding to a short list, whose last line says that there are more.
+pub(super) fn add_line(lines: &mut Vec<String>, file: &str, finding: impl fmt::Display) {
+    if lines.len() < MAX_LINES {
+        lines.push(format!("{file}: {finding}"));
+    } else if lines.len() == MAX_LINES {
+        lines.push(format!("{file}: there is more damage"));
+    }
+}

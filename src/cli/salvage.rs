@@ -1,0 +1,132 @@
+//! `holdfast salvage`: says what is wrong with a member's files, and saves what they hold.
+
+use super::access::DEFAULT_CONFIG;
+use super::input::InputArguments;
+use super::point::PointArguments;
+use super::progress::Progress;
+use super::runtime;
+use super::store::Output;
+use anyhow::{Context, ensure};
+use clap::Args;
+use holdfast_restore::export::{Destination, Exported};
+use holdfast_restore::plan::shell_line;
+use holdfast_restore::salvage::{self, Backup, MemberFiles, Verdict};
+use holdfast_restore::state::StateReader;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// Arguments of `holdfast salvage`.
+#[derive(Args)]
+#[command(
+    after_help = "Exit code 0: the result is exact. 3: it is partial. 4: there is nothing to save. 1: the command has failed or refused.",
+    mut_arg("file", |file| file.help("An earlier snapshot of this cluster, to fill holes with")),
+    mut_arg("config", |config| config.help("The agent's configuration, to fill holes from its vault"))
+)]
+pub(crate) struct SalvageArguments {
+    /// etcd's data directory, or a database file. It is only read
+    path: PathBuf,
+    /// Write the result to this new file, as a snapshot for `recover --file`, etcdutl or k3s
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// Write it although something is lost or doubtful
+    #[arg(long, requires = "to")]
+    accept_partial: bool,
+    /// etcd's --wal-dir, if it has one
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+    #[command(flatten)]
+    backup: InputArguments,
+}
+
+pub(crate) fn run(arguments: &SalvageArguments) -> anyhow::Result<ExitCode> {
+    errln!(
+        "First keep etcd from restarting (`holdfast recover --stop`, or stop its unit): each start \
+         can overwrite what could be saved.\n"
+    );
+    let files = MemberFiles::open(&arguments.path, arguments.wal_dir.as_deref())?;
+    arguments.check_destination()?;
+    let backup = arguments.has_backup().then(|| runtime()?.block_on(arguments.read_backup()));
+    let backup = backup.transpose()?;
+
+    let progress = Progress::start("Salvaging", files.progress(arguments.to.is_some()));
+    let salvaged = files.salvage(backup)?;
+    let verdict = salvaged.report.verdict();
+    let is_accepted =
+        verdict == Verdict::Exact || verdict == Verdict::Partial && arguments.accept_partial;
+    let to = arguments.to.as_deref().filter(|_| is_accepted);
+    let written = to.map(|to| salvage::write(&salvaged, to)).transpose()?;
+    drop(progress);
+
+    let next = arguments.next_steps(verdict, written.as_ref());
+    if arguments.output == Output::Json {
+        let mut report = salvage::as_json(&salvaged.report);
+        report["written"] = serde_json::json!(to.map(Path::to_string_lossy));
+        println!("{report:#}");
+        errln!("{next}");
+    } else {
+        outln!("{}\n{next}", salvage::as_text(&salvaged.report));
+    }
+    Ok(ExitCode::from(match verdict {
+        Verdict::Exact => 0,
+        Verdict::Partial => 3,
+        Verdict::Nothing => 4,
+    }))
+}
+
+impl SalvageArguments {
+    fn has_backup(&self) -> bool {
+        !self.backup.flags().is_empty()
+    }
+
+    fn check_destination(&self) -> anyhow::Result<()> {
+        let Some(to) = &self.to else { return Ok(()) };
+        let is_file = matches!(Destination::inspect(to)?, Destination::File(_));
+        ensure!(is_file, "--to needs the name of a new file");
+        let folder = std::path::absolute(to)?.with_file_name("").canonicalize();
+        let folder = folder.with_context(|| format!("cannot write {}", to.display()))?;
+        for input in [&self.path].into_iter().chain(&self.wal_dir) {
+            let (is_inside, input) = (folder.starts_with(input.canonicalize()?), input.display());
+            ensure!(!is_inside, "nothing is written into {input}: give --to a file outside of it");
+        }
+        Ok(())
+    }
+
+    async fn read_backup(&self) -> anyhow::Result<Backup> {
+        let mut opened = self.backup.open().await?;
+        let selected = PointArguments::default().select(opened.vault.chain()).await?;
+        let state = StateReader::open(&mut opened.vault, &selected).await?;
+        let total = state.reader.fetch_bytes();
+        let _progress = Progress::reading("Reading the backup", opened.vault.store(), total);
+        Ok(salvage::backup_of(&state, &std::env::temp_dir()).await?)
+    }
+
+    fn next_steps(&self, verdict: Verdict, written: Option<&Exported>) -> String {
+        let backup = match verdict == Verdict::Exact || self.has_backup() {
+            true => String::new(),
+            false => format!(
+                "A backup may give more: add --file SNAPSHOT, or --config {DEFAULT_CONFIG}.\n"
+            ),
+        };
+        let to = if self.to.is_some() { "" } else { " --to rescued.db" };
+        backup
+            + &match (written, verdict) {
+                (Some(written), _) => {
+                    let words = ["holdfast", "recover", "--file", &written.path.to_string_lossy()];
+                    format!(
+                        "{written}\nTo bring this node back:\n  {}",
+                        shell_line(&words.map(str::to_owned))
+                    )
+                }
+                (None, Verdict::Exact) => format!("To save it, add{to}"),
+                (None, Verdict::Partial) => {
+                    format!("Nothing was written. To save it, add{to} --accept-partial")
+                }
+                (None, Verdict::Nothing) => {
+                    "Nothing was written. If this is an archive, unpack it first.".into()
+                }
+            }
+    }
+}
