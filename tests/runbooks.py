@@ -295,7 +295,7 @@ class LostQuorumAndUndo(Recovery):
 class LostQuorumAndLog(Recovery):
     """The survivor's database has a write that the vault lacks, and its write-ahead log is damaged."""
 
-    page, way, lost = "lost-quorum.md", "no usable write-ahead log", "cp2,cp3"
+    page, way, lost = "lost-quorum.md", "is damaged (WAL", "cp2,cp3"
 
     def begin(self, site):
         self.write_last(site, stored=False)
@@ -304,19 +304,62 @@ class LostQuorumAndLog(Recovery):
 
 
 class CorruptSurvivor(Recovery):
+    """etcd serves a wrong value, which the vault and the WAL have right."""
+
     page, nodes, sections = "lost-quorum.md", 2, ()
 
     def end(self, site):
-        site.first.succeed("systemctl stop etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
+        site.first.succeed("systemctl stop holdfast-agent etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db; systemctl start etcd")
+        site.first.succeed(HEALTHY % "https://10.0.0.1:2379")
+        site.first.succeed(VALUE.replace("value-7", "wrong-7"))
         site.stop_etcd("cp2")
-        said = self.refuse(site, "--lost cp2", "differs from the vault's in 1 record")
-        site.first.succeed("holdfast recover --yes --lost cp2 " + re.search(r"--revision \d+", said)[0])
+        site.first.succeed("holdfast recover --stop --yes")
+        expect(site.first.succeed("holdfast recover --yes --lost cp2"), "records have wrong bytes: 1", "Continue from this node's data")
         site.first.succeed(VALUE)
-        # The operator thinks that the vault was the wrong one.
+        # The old data is of another cluster now.
         site.first.succeed("holdfast undo --yes; systemctl stop holdfast-agent; until pgrep -x etcd; do sleep 0.1; done; holdfast recover --stop --yes")
         self.refuse(site, "--lost cp2", "Choose: --survivor")
         site.first.succeed("holdfast recover --yes --lost cp2 --survivor")
-        site.first.succeed(VALUE.replace("value-7", "wrong-7"))
+        site.first.succeed(VALUE)
+
+
+class DoesNotStart(Recovery):
+    """The only member has lost both meta pages."""
+
+    page, nodes, sections = "etcd-does-not-start.md", 1, ("",)
+    DAMAGE = "systemctl stop holdfast-agent etcd; dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4096 count=2 conv=notrunc"
+
+    def begin(self, site):
+        site.first.succeed(f"systemctl stop holdfast-agent; ({CLIENT}; holdfast ctl snapshot save night.db)")
+        self.write_last(site, stored=False)
+        site.first.succeed(self.DAMAGE)
+        expect(self.refuse(site, "--file night.db", "--survivor"), "--revision", "holdfast salvage")
+        expect(site.first.succeed("holdfast recover --dry-run"), "neither meta page", "Continue from this node's data")
+
+    def after(self, site, block, printed):
+        if "salvage" in block.script:
+            expect(printed, "EXACT", "Restore from the file", "This node works again")
+
+    def end(self, site):
+        site.first.succeed(VALUE)
+        site.first.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there)")
+
+
+class StartsOnDamage(Recovery):
+    """etcd starts on these files, but serves a wrong value, or skips writes because its WAL is behind."""
+
+    page, nodes, sections = "etcd-does-not-start.md", 1, ()
+
+    def end(self, site):
+        node, healthy = site.first, HEALTHY % "https://10.0.0.1:2379"
+        node.succeed("systemctl stop holdfast-agent etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
+        node.succeed(f"cp -a /var/lib/etcd/member/wal older; systemctl start etcd; {healthy}")
+        self.refuse(site, "", "differs from the vault's in 1 record")
+        self.write_last(site, stored=False)
+        node.succeed("systemctl stop etcd; rm -r /var/lib/etcd/member/wal; mv older /var/lib/etcd/member/wal")
+        expect(node.succeed("holdfast recover --yes"), "is damaged", "This node works again")
+        node.succeed(VALUE)
+        node.succeed(f"({CLIENT}; holdfast ctl get {LAST} | grep there; holdfast ctl put after 1)")
 
 
 class BackTooFar(Recovery):

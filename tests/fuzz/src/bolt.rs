@@ -97,7 +97,7 @@ fn walk(bucket: &Bucket<'_, Vec<u8>>, depth: usize, left: &mut u32) -> Result<()
 
 /// Corrects the checksum of both meta pages: FNV-1a 64 over the first 56 bytes. The page size in
 /// the first one gives the position of the second.
-fn correct_checksums(file: &mut [u8]) {
+pub(crate) fn correct_checksums(file: &mut [u8]) {
     let size = file.get(24..28).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes);
     let second = size.map_or(4096, |size| size as usize).saturating_add(16);
     for at in [16, second] {

@@ -8,6 +8,7 @@ pub mod bolt;
 pub mod member;
 pub mod objects;
 pub mod pieces;
+pub mod salvage;
 pub mod seeds;
 pub mod texts;
 pub mod vault;
@@ -23,7 +24,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     Target { name: "bolt", run: bolt::run, seeds: seeds::bolt },
     Target { name: "envelope", run: vault::envelope, seeds: seeds::envelope },
     Target { name: "clear", run: vault::clear, seeds: seeds::clear },
@@ -37,6 +38,7 @@ pub const TARGETS: [Target; 19] = [
     Target { name: "log", run: vault::log, seeds: seeds::log },
     Target { name: "pack", run: vault::pack, seeds: seeds::pack },
     Target { name: "wal", run: member::wal, seeds: seeds::wal },
+    Target { name: "salvage", run: salvage::run, seeds: salvage::seeds },
     Target { name: "snap", run: member::snap, seeds: seeds::snap },
     Target { name: "peer_stream", run: member::peer_stream, seeds: seeds::peer_stream },
     Target { name: "object", run: objects::run, seeds: objects::seeds },

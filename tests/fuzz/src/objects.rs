@@ -8,6 +8,7 @@ use holdfast_kube::{Keyring, Object};
 /// A stored value.
 pub fn run(data: &[u8]) {
     let keyring = Keyring::default();
+    let _ = holdfast_kube::is_well_formed(data);
     let _ = Object::read_metadata(b"key", data, 1, &keyring);
     let Ok(object) = Object::read(b"key", data, 1, &keyring) else { return };
     let built_in = Resources::built_in().of_kind(object.api_version(), object.kind());

@@ -6,9 +6,9 @@
 
 use std::collections::HashMap;
 
-use super::files::{Link, Located, Place};
-use super::log::Entry;
-use super::writes::{Condition, Writes};
+use super::files::{self, Fingerprint, Link, Located, Place};
+use super::log::{self, Entry};
+use super::writes::{Condition, Write, Writes, covers};
 use super::{Remains, SalvageError};
 
 /// After the entry `index`, the member had `revision`.
@@ -44,6 +44,40 @@ pub(super) fn find(
     }
     matches.dedup();
     Ok(longest_chain(&matches))
+}
+
+/// The last entry up to a database's own anchor that can have written its last record. If the
+/// anchor is right, the entries in between change nothing, which a replay then checks.
+pub(super) fn before_claim(
+    remains: &Remains,
+    records: &[Located],
+    run: &[Entry],
+    claim: Anchor,
+) -> Result<Anchor, SalvageError> {
+    let last = files::split_after(records, claim.revision).0.last();
+    let Some(last) = last.filter(|last| last.main == claim.revision && last.len > 0) else {
+        return Ok(claim);
+    };
+    let key = remains.files.user_key(last)?;
+    let fits = |(write, _): &(Write<'_>, Condition)| match write {
+        Write::Put(put) => {
+            put.key == key
+                && (put.ignore_value || Fingerprint::of(&key, &put.value) == last.fingerprint)
+        }
+        Write::Delete(delete) => {
+            last.is_tombstone && delete.key <= key && covers(write.range(), &key)
+        }
+    };
+    for entry in
+        log::split_after(run, claim.index).0.iter().rev().filter(|entry| entry.changes_data())
+    {
+        let request = remains.log.request(entry)?.request;
+        let revokes = last.is_tombstone && request.lease_revoke.is_some();
+        if revokes || Writes::of(&request).writes.iter().any(fits) {
+            return Ok(Anchor { index: entry.index, ..claim });
+        }
+    }
+    Ok(Anchor { index: run[0].index - 1, ..claim })
 }
 
 /// A record from before or after the run can equal a put in it. But an entry makes one revision at

@@ -30,6 +30,8 @@ pub(super) struct Attempt<'a> {
     pub(super) audited_from: Option<i64>,
     /// The revision that the database must have by its consistent index.
     pub(super) stored_revision: Option<i64>,
+    /// Whether revisions were added on the word of the database's consistent index alone.
+    pub(super) relies_on_index: bool,
 }
 
 pub(super) fn run(
@@ -46,6 +48,7 @@ pub(super) fn run(
         replays: Vec::new(),
         audited_from: None,
         stored_revision: None,
+        relies_on_index: false,
     };
     let runs = &remains.log.runs;
     for run in &runs[runs.len().saturating_sub(MAX_RUNS)..] {
@@ -61,7 +64,7 @@ impl Attempt<'_> {
         let (logged_from, floor) =
             (anchors.first().map(|first| first.revision), self.history.floor);
         let claims = self.history.claims.iter().filter(|claim| reaches(run, claim.index));
-        let claims = Vec::from_iter(claims.copied());
+        let mut claims = Vec::from_iter(claims.copied());
         let mut lowest =
             self.history.compacted.max(self.replays.last().map_or(0, |last| last.end.revision));
         // The earliest anchor checks the most records. After a contradiction, the last one before
@@ -70,6 +73,10 @@ impl Attempt<'_> {
         if !matches!(self.base, Base::Database(_)) {
             anchors.extend(claims.first().filter(|claim| claim.revision == floor));
             anchors.sort_by_key(|anchor| anchor.revision);
+        }
+        if let Some(&claim) = claims.last() {
+            claims
+                .insert(0, anchor::before_claim(self.remains, &self.history.records, run, claim)?);
         }
         let access = Vec::from_iter(run.iter().filter(|entry| entry.kind == Kind::Access).copied());
         let mut contradiction = None;
@@ -84,6 +91,9 @@ impl Attempt<'_> {
             let Some((anchor, checkpoint)) = chosen else { break };
             let checkpoint = checkpoint.clone();
             let Some((revision, is_confirmed)) = self.replay_from(anchor, checkpoint, run)? else {
+                let has_added =
+                    self.replays.last().is_some_and(|last| last.end.revision > anchor.revision);
+                self.relies_on_index |= has_added && !anchors.contains(&anchor);
                 contradiction.take_if(|(_, is_certain): &mut (i64, bool)| !*is_certain);
                 break;
             };
@@ -179,16 +189,12 @@ impl Attempt<'_> {
         self.report.contradicts_tree |= replayed.has_other_versions
             || audited.corrections.iter().any(|record| record.sub >= FIRST_ESTIMATED_SUB);
         if replayed.end.revision > anchor.revision {
-            self.report.evidence.push(format!(
-                "entries {} to {} of the WAL give revisions {} to {}; {} of their {} records \
-                 survive in a database, and are equal",
-                anchor.index + 1,
-                replayed.end.index,
-                anchor.revision + 1,
-                replayed.end.revision,
-                replayed.confirmed,
-                replayed.records.len()
-            ));
+            let (first, last) = (anchor.revision + 1, replayed.end.revision);
+            let equal = match (replayed.confirmed, replayed.records.len()) {
+                (0, _) => String::new(),
+                (equal, all) => format!("; {equal} of their {all} records are stored, and equal"),
+            };
+            self.report.evidence.push(format!("the WAL gives revisions {first} to {last}{equal}"));
         }
         self.merge(audited.corrections.into_iter().chain(replayed.records));
         self.stored_revision = replayed.stored_revision.or(self.stored_revision);

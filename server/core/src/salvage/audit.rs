@@ -15,10 +15,10 @@ use super::anchor::Anchor;
 use super::base::History;
 use super::checkpoint::Checkpoint;
 use super::files::{self, Link, Located, Place};
-use super::log::{self, Entry, Kind, Log};
+use super::log::{self, Entry, Kind};
 use super::machine::Machine;
 use super::scan::FIRST_ESTIMATED_SUB;
-use super::writes::{Condition, Writes};
+use super::writes::{Condition, Ranges, Writes, covers};
 use super::{Doubt, Remains, SalvageError};
 use crate::backend::shared;
 use crate::buckets::{LEASE, Lease, META, SmallBuckets};
@@ -96,7 +96,7 @@ impl Audit<'_> {
 
     fn load(&self) -> Result<BTreeMap<Vec<u8>, Key>, SalvageError> {
         let (log, mut keys) = (&self.remains.log, BTreeMap::new());
-        let (ranges, mut leased) = (Ranges::of(log), HashSet::new());
+        let (ranges, mut leased) = (Ranges::of(&log.ranges), HashSet::new());
         for record in files::split_after(&self.history.records, self.anchor.revision).0 {
             let checksum = record.fingerprint.key;
             leased.extend(record.has_lease.then_some(checksum));
@@ -193,6 +193,7 @@ impl Audit<'_> {
         small: &mut SmallBuckets,
     ) -> Result<(), SalvageError> {
         let (mut seen, leases) = (HashSet::new(), small.create(LEASE));
+        let used_later = self.leases_after_anchor()?;
         for entry in after.iter().filter(|entry| entry.kind == Kind::Lease) {
             let request = self.remains.log.request(entry)?.request;
             let revoked = request.lease_revoke.map(|revoke| revoke.id);
@@ -201,13 +202,21 @@ impl Audit<'_> {
                 continue;
             };
             let is_contained = entry.index <= checkpoint.index;
-            if in_use.contains(&id) || revoked.is_some() && is_contained {
+            // A client may revoke a lease that has long expired.
+            let is_needed = used_later.contains(&id) || !self.remains.database.is_tree_sound;
+            if in_use.contains(&id) || revoked.is_some() && is_contained && is_needed {
                 leases.entry(Lease::bucket_key(id).into()).or_insert_with(|| made_up_lease(id));
-            } else if is_contained {
+            } else if is_contained && revoked.is_none() {
                 leases.remove(&Lease::bucket_key(id)[..]);
             }
         }
         Ok(())
+    }
+
+    fn leases_after_anchor(&self) -> Result<HashSet<i64>, SalvageError> {
+        let later = files::split_after(&self.history.records, self.anchor.revision).1;
+        let lease = |record: &Located| Ok(record.content(&self.remains.files.read(record)?)?.lease);
+        later.iter().filter(|record| record.has_lease).map(lease).collect()
     }
 
     /// A transaction that reads below the compaction revision is refused.
@@ -343,35 +352,5 @@ pub(super) fn set_marks(small: &mut SmallBuckets, compacted: Option<i64>) {
             Some(revision) => small.put(META, mark, Revision::new(revision, 0).encode()),
             None => drop(small.create(META).remove(mark)),
         }
-    }
-}
-
-/// Whether a request's key and range end include `key`, which is not below the first.
-fn covers((first, end): (&[u8], &[u8]), key: &[u8]) -> bool {
-    match end {
-        [] => key == first,
-        [0] => true,
-        _ => key < end,
-    }
-}
-
-/// The ranges of all requests, by their first keys. Each has the furthest end so far.
-struct Ranges<'a>(Vec<(&'a [u8], &'a [u8])>);
-
-impl<'a> Ranges<'a> {
-    fn of(log: &'a Log) -> Ranges<'a> {
-        let mut ranges = Vec::from_iter(log.ranges.iter().map(|(key, end)| (&key[..], &end[..])));
-        ranges.sort_unstable();
-        let mut furthest: &[u8] = &[];
-        for (_, end) in &mut ranges {
-            furthest = std::cmp::max_by_key(furthest, *end, |end| (*end == [0], *end));
-            *end = furthest;
-        }
-        Ranges(ranges)
-    }
-
-    fn contains(&self, key: &[u8]) -> bool {
-        let before = &self.0[..self.0.partition_point(|(first, _)| *first <= key)];
-        before.last().is_some_and(|range| covers(*range, key))
     }
 }

@@ -11,6 +11,9 @@ use super::log::{Kind, Log};
 use super::{Backup, Doubt, Remains, SalvageError};
 use crate::revision::Revision;
 
+/// Histories that have parted never meet again, so their newest common records decide.
+const COMPARED_RECORDS: usize = 16;
+
 /// Where the oldest records come from.
 #[derive(Clone, Copy)]
 pub(super) enum Base<'a> {
@@ -60,16 +63,21 @@ impl Snapshot {
         if !self.database.is_tree_sound {
             return Some("it is damaged too".to_owned());
         }
-        // Histories that have parted never meet again, so the newest common record decides.
         let pages = if remains.database.is_tree_sound { Pages::Linked } else { Pages::All };
-        for own in remains.database.records(pages).rev().filter(|own| !own.is_damaged()) {
-            match find(&self.database.records, own.revision()) {
-                Some(stored) if stored.has_content_of(own) => return None,
-                Some(stored) if !own.overflows || stored.len != own.len => {
-                    return Some(format!("its revision {} is of another history", own.main));
-                }
-                _ => {}
+        let own = remains.database.records(pages).rev().filter(|own| !own.is_damaged());
+        let common =
+            own.filter_map(|own| Some((own, find(&self.database.records, own.revision())?)));
+        let mut has_equal = false;
+        for (own, stored) in common.take(COMPARED_RECORDS) {
+            // Below an equal record, or in an overflow page, other bytes are damage.
+            let is_alike = (own.fingerprint.key, own.len) == (stored.fingerprint.key, stored.len);
+            has_equal |= own.has_content_of(stored);
+            if !is_alike || !has_equal && !own.overflows {
+                return Some(format!("its revision {} is of another history", own.main));
             }
+        }
+        if has_equal {
+            return None;
         }
         let log = &remains.log;
         let newest = self.database.records.iter().rfind(|record| !record.is_tombstone);

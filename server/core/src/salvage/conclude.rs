@@ -1,21 +1,25 @@
 //! Ends an attempt: compacts its history, checks the values, and names what is lost or doubtful.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
+use super::anchor::Anchor;
 use super::attempt::Attempt;
 use super::audit::{made_up_lease, set_marks};
 use super::base::Base;
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
-use super::files::{Link, Located, Place};
+use super::files::{Link, Located, Place, find};
 use super::log::{Entry, Kind};
 use super::writes::Writes;
-use super::{Doubt, Report, SalvageError, Salvaged, ValueCheck};
-use crate::buckets::{LEASE, Lease, META, SmallBuckets};
+use super::{Doubt, Remains, Report, SalvageError, Salvaged, ValueCheck};
+use crate::buckets::{CLUSTER, LEASE, Lease, META, SmallBuckets};
 use crate::compaction::{LivenessBuilder, RecordState, TombstoneRule};
 use crate::meta::{CONSISTENT_INDEX, CompactionMarks};
+use crate::rebuilt::CLUSTER_VERSION;
 use crate::record::Record;
+use crate::revision::Revision;
+use crate::versions::V3_6;
 
 const NEWEST: RecordState = RecordState::Live { superseded: false };
 
@@ -41,6 +45,7 @@ impl Attempt<'_> {
         self.describe_base();
         self.find_lost_revisions();
         let mut checkpoint = self.last_checkpoint();
+        self.check_newest_records(&checkpoint.small);
         let marked = CompactionMarks::read(&checkpoint.small).unwrap_or_default().effective();
         let own = self.remains.database.compacted(self.pages);
         let mut compacted = marked.max(self.history.compacted).max(own).min(self.report.revision);
@@ -75,12 +80,12 @@ impl Attempt<'_> {
         Ok(Salvaged { report, small: checkpoint.small, records, files })
     }
 
-    /// The revision up to which a checksum covers each record.
-    fn proven_revision(&self) -> i64 {
-        let reach = |proven: i64, replay: &std::ops::Range<super::anchor::Anchor>| {
+    /// How far the replays lead from a revision without a break.
+    fn replayed_from(&self, revision: i64) -> i64 {
+        let reach = |proven: i64, replay: &Range<Anchor>| {
             if replay.start.revision <= proven { proven.max(replay.end.revision) } else { proven }
         };
-        self.replays.iter().fold(self.history.floor, reach)
+        self.replays.iter().fold(revision, reach)
     }
 
     fn has_state(&self) -> bool {
@@ -91,7 +96,7 @@ impl Attempt<'_> {
                     || database.is_tree_sound && database.applied_index > 0
             }
             // The database cannot continue from before its compaction.
-            _ if self.proven_revision() < database.compacted(self.pages) => false,
+            _ if self.replayed_from(self.history.floor) < database.compacted(self.pages) => false,
             Base::Empty => !self.replays.is_empty(),
             Base::Backup(_) => true,
         }
@@ -123,7 +128,18 @@ impl Attempt<'_> {
     }
 
     fn find_lost_revisions(&mut self) {
-        let gaps = Vec::from_iter(self.gaps());
+        let is_lost = |at: &&Revision| {
+            let has = |replay: &Range<Anchor>| {
+                (replay.start.revision + 1..=replay.end.revision).contains(&at.main)
+            };
+            self.pages == Pages::All
+                && (self.history.floor + 1..=self.report.revision).contains(&at.main)
+                && find(&self.history.records, **at).is_none()
+                && !self.replays.iter().any(has)
+        };
+        let cut = self.remains.database.continuations.iter().filter(is_lost);
+        let mut gaps = Vec::from_iter(self.gaps().chain(cut.map(|at| at.main..=at.main)));
+        gaps.sort_by_key(|gap| *gap.start());
         self.report.contradicts_tree |= !gaps.is_empty();
         let holes = self.history.holes.iter();
         let holes =
@@ -138,15 +154,28 @@ impl Attempt<'_> {
             }
         }
         self.report.lost_revisions = lost;
-        let checked = self.replays.last().map_or(0, |replay| replay.end.revision);
-        let checked = match self.base {
-            Base::Backup(backup) => checked.max(backup.revision),
-            _ => checked,
+    }
+
+    /// The last commits are those that a disk loses, and an earlier version of the last leaf is as
+    /// well-formed as the right one.
+    fn check_newest_records(&mut self, small: &SmallBuckets) {
+        let (Remains { log, database, .. }, revision) = (self.remains, self.report.revision);
+        let from = match (self.base, self.replays.first()) {
+            (Base::Database(_), first) => first.map_or(0, |first| first.start.revision),
+            _ => self.history.floor,
         };
-        if self.pages == Pages::All && checked < self.report.revision {
-            self.report.doubts.push(
-                "pages are damaged, and the WAL does not confirm the newest records".to_owned(),
-            );
+        let is_unconfirmed = self.pages == Pages::All && self.replayed_from(from) < revision;
+        let is_sound =
+            log.damage.is_empty() && database.damage.is_empty() && self.pages == Pages::Linked;
+        let is_guessed = self.relies_on_index && !is_sound;
+        // Releases before 3.6 may compact away the last record, if that is a tombstone.
+        let version = small.get(CLUSTER, CLUSTER_VERSION).map(String::from_utf8_lossy);
+        let is_old = version.is_some_and(|text| text.parse().is_ok_and(|version| V3_6 > version));
+        let last = self.history.records.last().map_or(1, |record| record.main);
+        let lacks_last = last < revision && !(is_old && is_sound) && !self.report.has_backup_base;
+        if is_unconfirmed || is_guessed || lacks_last {
+            let text = "the newest records may be incomplete, and the WAL does not confirm them";
+            self.report.doubts.push(text.to_owned());
         }
     }
 

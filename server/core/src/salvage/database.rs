@@ -1,6 +1,7 @@
 //! Reads all that a database file still has, and says what is wrong with its pages.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use holdfast_bolt::{Db, PageSource, RawFile};
@@ -43,6 +44,8 @@ pub(super) struct Database {
     compacted: i64,
     /// The holes up to that revision, in order.
     pub(super) holes: Vec<Range<Revision>>,
+    /// Records in the middle of a revision that the pages refer to. No gap shows their loss.
+    pub(super) continuations: BTreeSet<Revision>,
     pub(super) damage: Vec<String>,
     pub(super) notes: Vec<String>,
 }
@@ -67,7 +70,8 @@ impl Database {
         database.compacted = marked.max(requested).unwrap_or(newest);
 
         let mut tree = Tree::new(&scan.nodes);
-        database.check_tree(&mut tree, &scan.nodes, &roots);
+        database.check_tree(&mut tree, &scan.nodes, &roots, log);
+        database.continuations.extend(tree.keys().filter(|key| key.sub > 0));
         let is_newest = |root: &&Root| Some(root.marks.effective()) == marked;
         let pages = Vec::from_iter(roots.iter().filter(is_newest).filter_map(|root| root.records));
         database.holes = tree.relink(&pages, database.compacted);
@@ -161,7 +165,7 @@ impl Database {
         roots
     }
 
-    fn check_tree(&mut self, tree: &mut Tree<'_>, nodes: &[Node], roots: &[Root]) {
+    fn check_tree(&mut self, tree: &mut Tree<'_>, nodes: &[Node], roots: &[Root], log: &Log) {
         let Some(own @ Root { records: Some(page), .. }) = self.root else { return };
         let (holes, is_used) = (tree.link(page), self.is_tree_sound);
         for hole in holes.iter().filter(|_| is_used) {
@@ -170,11 +174,17 @@ impl Database {
                 "page {page} lacks the records that the tree expects there, from revision {first}"
             ));
         }
+        let short = holes.iter().map(|hole| &hole.revisions);
+        let short = short
+            .filter(|hole| hole.end <= Revision::new(hole.start.main + 1, 0) && !hole.is_empty());
+        self.continuations.extend(short.map(|hole| hole.start));
         // Only a compaction removes the first record.
         let first = |root: &Root| Some(nodes[tree.at_page(root.records?)?].first);
         let has_same_start = |root: &&Root| root.marks == own.marks && !own.marks.is_running();
         let lowest = roots.iter().filter(has_same_start).filter_map(first).min();
-        let is_fragment = lowest < first(&own) && lowest.is_some();
+        let is_fragment = lowest < first(&own) && lowest.is_some()
+// A compaction can leave a child as the root, so this counts only if no audit can tell.
+ || !log.damage.is_empty() && tree.is_later_child(page);
         if is_fragment && is_used {
             self.add_damage(format_args!("page {page} holds only a part of the tree of records"));
         }

@@ -232,7 +232,7 @@ impl Reader {
                         .notes
                         .push(format!("the WAL ends in a torn write: {}", damage.fault));
                 }
-                Some(damage) => format!("{} at byte {offset}", damage.fault),
+                Some(damage) => format!("the frame at byte {offset}: {}", damage.fault),
             };
             if !std::mem::replace(&mut is_in_damage, true) {
                 add_line(&mut self.log.damage, &file, finding);

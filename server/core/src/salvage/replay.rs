@@ -121,9 +121,12 @@ impl Replayed {
                 !survivor.is_tombstone && remains.log.puts.contains_key(&survivor.fingerprint);
             let is_alike = found.key == content.key && found.version == content.version
                 || !tombstone && found.value == content.value;
+            let has_other_lease = found == KeyValue { lease: found.lease, ..content };
             let is_garbled = survivor.place == Place::Database
                 && bytes.len() == content.to_bytes().len()
-                && (survivor.is_damaged() || !is_logged && (survivor.overflows || is_alike));
+                && (survivor.is_damaged()
+                    || survivor.overflows && has_other_lease
+                    || !is_logged && (survivor.overflows || is_alike));
             if !is_garbled {
                 return Ok(false);
             }

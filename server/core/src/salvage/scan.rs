@@ -16,6 +16,8 @@ pub(super) const MAX_REVISION: i64 = i64::MAX / 2;
 pub(super) const FIRST_ESTIMATED_SUB: u32 = 1 << 30;
 /// The leases that are collected, in case their bucket cannot be read.
 const MAX_LEASES: usize = 250_000;
+/// A tombstone does not repeat its revision, so only its distance shows wrong bytes in that.
+const MAX_TOMBSTONE_STEP: i64 = 1 << 40;
 /// A value that ends in so many zeros may end in a page that was written for a shorter one.
 const TRAILING_ZEROS: usize = 16;
 
@@ -88,7 +90,10 @@ impl Scan {
         for (key, value) in leaf.elements() {
             let previous = self.records[start..].last().map(Located::revision);
             let found = decode(key, &leaf.bytes()[value.clone()]).filter(|(at, _)| {
-                previous < Some(at.revision) && leaf.offset() + value.end as u64 <= size_bytes
+                let step = previous.map_or(0, |previous| at.revision.main - previous.main);
+                (!at.tombstone || step < MAX_TOMBSTONE_STEP)
+                    && previous < Some(at.revision)
+                    && leaf.offset() + value.end as u64 <= size_bytes
             });
             let Some((at, content)) = found else {
                 sound.get_or_insert(self.records.len());

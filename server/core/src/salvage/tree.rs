@@ -73,6 +73,20 @@ impl<'a> Tree<'a> {
         self.nodes.binary_search_by_key(&page, |node| node.page).ok()
     }
 
+    /// Whether a branch has the node at this page as a child, after another one that is there.
+    pub(super) fn is_later_child(&self, page: u64) -> bool {
+        let fits = |&(first, page): &(Revision, u64)| {
+            self.at_page(page).is_some_and(|node| self.nodes[node].first == first)
+        };
+        let mut pairs = (0..self.nodes.len()).flat_map(|node| self.entries(node).windows(2));
+        pairs.any(|pair| pair[1].1 == page && pair.iter().all(fits))
+    }
+
+    /// The keys in all branches.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Revision> {
+        (0..self.nodes.len()).flat_map(|node| self.entries(node)).map(|entry| entry.0)
+    }
+
     fn entries(&self, node: usize) -> &'a [(Revision, u64)] {
         match &self.nodes[node].content {
             Content::Branch(children) => children,

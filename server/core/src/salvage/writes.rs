@@ -1,5 +1,7 @@
 //! What a request may do to keys, as far as that shows without the state.
 
+use std::collections::HashSet;
+
 use holdfast_api::etcdserverpb::alarm_request::AlarmAction;
 use holdfast_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use holdfast_api::etcdserverpb::request_op::Request;
@@ -125,4 +127,34 @@ pub(super) fn changes_access(request: &InternalRaftRequest) -> bool {
         || request.auth_role_delete.is_some()
         || request.auth_role_grant_permission.is_some()
         || request.auth_role_revoke_permission.is_some()
+}
+
+/// Whether a request's key and range end include `key`, which is not below the first.
+pub(super) fn covers((first, end): (&[u8], &[u8]), key: &[u8]) -> bool {
+    match end {
+        [] => key == first,
+        [0] => true,
+        _ => key < end,
+    }
+}
+
+/// The ranges of all requests, by their first keys. Each has the furthest end so far.
+pub(super) struct Ranges<'a>(Vec<(&'a [u8], &'a [u8])>);
+
+impl<'a> Ranges<'a> {
+    pub(super) fn of(all: &'a HashSet<(Vec<u8>, Vec<u8>)>) -> Ranges<'a> {
+        let mut ranges = Vec::from_iter(all.iter().map(|(key, end)| (&key[..], &end[..])));
+        ranges.sort_unstable();
+        let mut furthest: &[u8] = &[];
+        for (_, end) in &mut ranges {
+            furthest = std::cmp::max_by_key(furthest, *end, |end| (*end == [0], *end));
+            *end = furthest;
+        }
+        Ranges(ranges)
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let before = &self.0[..self.0.partition_point(|(first, _)| *first <= key)];
+        before.last().is_some_and(|range| covers(*range, key))
+    }
 }

@@ -9,7 +9,6 @@
 mod checks;
 mod cluster;
 mod member;
-mod random;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -10,7 +10,7 @@ use holdfast_core::raftpb::{ConfChange, ConfChangeKind};
 
 use super::checks::Checks;
 use super::member::Member;
-use super::random::{Random, fold};
+use crate::random::{Random, fold};
 
 /// How the members break raft's rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use holdfast_core::meta::ConfState;
 use holdfast_core::raft::{Config, Entry, LogStorage, MemoryLog, Node, Ready, Snapshot, Start};
 use holdfast_core::raftpb::{ConfChange, EntryKind, HardState, SnapshotMetadata};
 
-use super::random::fold;
+use crate::random::fold;
 
 /// The content of a disk.
 #[derive(Debug, Clone, Default)]

@@ -1,0 +1,192 @@
+//! Salvages simulated members after power cuts and other damage. `tests/salvage.py` does that with
+//! upstream's etcd; here every seed repeats exactly, and the workloads are less friendly.
+//! `HOLDFAST_SALVAGE_SEEDS` sets the number of members.
+
+mod member;
+
+use std::sync::Arc;
+
+use holdfast_bolt::fault::MemoryDisk;
+use holdfast_core::buckets::LEASE;
+use holdfast_core::salvage::{Backup, Input, SalvageError, Salvaged, ValueCheck, Verdict};
+use holdfast_core::wal::segment_name;
+
+use crate::random::Random;
+use member::{Commit, Member, PAGE, State};
+
+/// Members with a case that takes hundreds of seeds to find.
+const RARE_SEEDS: [u64; 10] = [99, 101, 105, 106, 115, 122, 248, 417, 563, 574];
+const CASES_PER_MEMBER: usize = 12;
+
+/// One moment of a member, whose WAL begins at an earlier commit.
+struct Case<'a> {
+    member: &'a Member,
+    random: Random,
+    /// From that commit to the last.
+    commits: &'a [Commit],
+    last: &'a Commit,
+}
+
+fn for_each_case(check: impl Fn(&mut Case<'_>) -> Result<(), String>) {
+    let seeds = std::env::var("HOLDFAST_SALVAGE_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    let mut failures = Vec::new();
+    for seed in (0..seeds).chain(RARE_SEEDS) {
+        let (member, mut random) = (Member::run(seed), Random::new(seed));
+        for number in 0..CASES_PER_MEMBER {
+            let end = 20 + random.below(member.commits.len() - 20);
+            let commits = &member.commits[random.below(end - 10)..=end];
+            let (last, random) = (&member.commits[end], Random::new(random.next()));
+            let checked = check(&mut Case { member: &member, random, commits, last });
+            failures
+                .extend(checked.err().map(|text| format!("seed {seed}, case {number}: {text}")));
+        }
+    }
+    assert!(failures.is_empty(), "{} cases:\n{}", failures.len(), failures.join("\n"));
+}
+
+fn salvage(database: Vec<u8>, wal: Vec<u8>, backup: Option<&Commit>) -> Salvaged {
+    let input = Input {
+        database: Arc::new(database),
+        segments: vec![(segment_name(0, 0), Arc::new(wal))],
+        snapshot_index: 0,
+        backup: backup.map(|commit| Backup {
+            database: Arc::new(commit.file.clone()),
+            has_exact_index: true,
+        }),
+        scratch: Box::new(MemoryDisk::new()),
+        check_value: |_, value| match value.chunks(8).all(|part| value.starts_with(part)) {
+            true => ValueCheck::Decoded,
+            false => ValueCheck::Damaged,
+        },
+    };
+    holdfast_core::salvage::salvage(input).unwrap()
+}
+
+fn state_of(salvaged: &Salvaged) -> State {
+    let mut state = State::new();
+    let read = salvaged.for_each(|record| {
+        let key = record.user_key().unwrap().to_vec();
+        state.remove(&key);
+        state.extend((!record.at.tombstone).then(|| (key, record.raw_value.to_vec())));
+        Ok::<_, SalvageError>(())
+    });
+    read.map(|()| state).unwrap()
+}
+
+fn expect(holds: bool, what: &str, salvaged: &Salvaged) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| format!("{what}: {:?}", salvaged.report))
+}
+
+impl Case<'_> {
+    fn wal(&self) -> Vec<u8> {
+        self.member.wal(self.commits[0].index, self.last.index)
+    }
+
+    /// Page writes of the last commits are lost.
+    fn power_cut(&mut self) -> Vec<u8> {
+        let cached = &self.commits[self.commits.len() - 2 - self.random.below(8)..];
+        let (mut file, times) = (cached[0].file.clone(), self.random.pick(&[2, 3, 10]).unwrap());
+        file.resize(self.last.file.len(), 0);
+        for (old, new) in cached.iter().zip(&cached[1..]) {
+            for (number, page) in new.file.chunks(PAGE).enumerate() {
+                if old.file.chunks(PAGE).nth(number) != Some(page) && !self.random.once_in(times) {
+                    file[number * PAGE..][..PAGE].copy_from_slice(page);
+                }
+            }
+        }
+        file
+    }
+
+    /// A result that is called consistent is a state that the member had.
+    fn check_claim(&self, salvaged: &Salvaged) -> Result<(), String> {
+        let (found, then) = (state_of(salvaged), self.member.state_at(salvaged.report.revision));
+        let wrong = found.keys().chain(then.keys()).find(|key| found.get(*key) != then.get(*key));
+        let Some(key) = wrong.filter(|_| salvaged.report.is_consistent()) else { return Ok(()) };
+        let (name, has, had) =
+            (key.escape_ascii(), found.contains_key(key), then.contains_key(key));
+        expect(false, &format!("{name} is wrong (present: {has}, expected: {had})"), salvaged)
+    }
+
+    fn check_last_state(&self, salvaged: &Salvaged) -> Result<(), String> {
+        self.check_claim(salvaged)?;
+        expect(salvaged.report.verdict() == Verdict::Exact, "not exact", salvaged)?;
+        expect(salvaged.report.revision == self.last.revision, "another revision", salvaged)?;
+        let leases = self.last.leases.iter().map(|(key, value)| (&key[..], &value[..]));
+        let is_noted = salvaged.report.notes.iter().any(|note| note.contains("leases"));
+        expect(is_noted || salvaged.small.entries(LEASE).eq(leases), "other leases", salvaged)
+    }
+}
+
+#[test]
+fn a_sound_member_is_exact_and_has_no_damage() {
+    for_each_case(|case| {
+        let behind = &case.commits[case.commits.len() - 1 - case.random.below(4)];
+        let salvaged = salvage(behind.file.clone(), case.wal(), None);
+        case.check_last_state(&salvaged)?;
+        expect(salvaged.report.damage.is_empty(), "a false alarm", &salvaged)
+    });
+}
+
+#[test]
+fn an_exact_result_after_a_power_cut_is_the_last_state() {
+    let exact = std::cell::Cell::new((0, 0));
+    for_each_case(|case| {
+        let salvaged = salvage(case.power_cut(), case.wal(), None);
+        let is_exact = salvaged.report.verdict() == Verdict::Exact;
+        exact.update(|(exact, all)| (exact + usize::from(is_exact), all + 1));
+        if is_exact { case.check_last_state(&salvaged) } else { case.check_claim(&salvaged) }
+    });
+    let (exact, all) = exact.get();
+    println!("{exact} of {all} are exact");
+    assert!(exact * 2 > all);
+}
+
+#[test]
+fn a_backup_that_the_wal_reaches_makes_any_power_cut_exact() {
+    for_each_case(|case| {
+        let backup = &case.commits[5 + case.random.below(case.commits.len() - 5)];
+        let salvaged = salvage(case.power_cut(), case.wal(), Some(backup));
+        case.check_last_state(&salvaged)
+    });
+}
+
+#[test]
+fn a_hole_in_the_wal_gives_a_true_state_or_a_doubt() {
+    for_each_case(|case| {
+        let mut wal = case.wal();
+        let start = wal.len() - case.random.below(wal.len().min(6000));
+        wal[start..].iter_mut().take(512 << case.random.below(5)).for_each(|byte| *byte = 0);
+        let salvaged = salvage(case.power_cut(), wal, None);
+        case.check_claim(&salvaged)
+    });
+}
+
+#[test]
+fn a_lost_page_gives_a_true_state_or_a_doubt_also_with_an_old_or_foreign_backup() {
+    let foreign = Member::run(u64::MAX);
+    for_each_case(|case| {
+        let (mut file, member) = (case.last.file.clone(), case.member);
+        let page = case.random.below(file.len() / PAGE / 2);
+        file[page * PAGE..][..PAGE].fill(0);
+        let backups =
+            [&member.commits, &foreign.commits].map(|all| all.get(case.random.below(all.len())));
+        let backup = case.random.pick(&[None, backups[0], backups[1]]).unwrap();
+        case.check_claim(&salvage(file, case.wal(), backup))
+    });
+}
+
+#[test]
+fn wrong_lengths_and_pointers_cause_no_panic() {
+    for_each_case(|case| {
+        let (mut file, mut wal) = (case.power_cut(), case.wal());
+        for _ in 0..case.random.below(200) {
+            let [byte, ..] = case.random.next().to_le_bytes();
+            let (page, in_wal) =
+                (case.random.below(file.len() / PAGE), case.random.below(wal.len()));
+            file[page * PAGE + case.random.below(128)] = byte;
+            wal[in_wal] ^= u8::from(byte < 8);
+        }
+        state_of(&salvage(file, wal, None));
+        Ok(())
+    });
+}
