@@ -430,7 +430,9 @@ class CorruptMemberBehindACompaction(Recovery):
     page, sections = "lost-node.md", ()
 
     def end(self, site):
-        site.first.succeed("systemctl stop etcd; sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
+        # The vault lacks this key, and the two changes cancel out in the WAL's CRC-32C, but not in HashKV.
+        site.first.succeed(f"({CLIENT}; holdfast ctl put /unstored aaaaa-value); systemctl stop etcd")
+        site.first.succeed(r"LC_ALL=C sed -i 's/unstored/unstoree/g; s/aaaaa-/\x1f\xf3\x20\xc4a-/g' /var/lib/etcd/member/{snap/db,wal/*.wal}")
         site.first.succeed(HEALTHY % "https://10.0.0.2:2379,https://10.0.0.3:2379")
         site.first.succeed(f"({AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done; holdfast ctl compaction 20 --physical)")
         self.refuse(site, "", "so it is stopped again")
@@ -438,7 +440,7 @@ class CorruptMemberBehindACompaction(Recovery):
         site.first.succeed(f"({AT_CP2}; for n in $(seq 30); do holdfast ctl put /later $n; done; holdfast ctl compaction 50 --physical)")
         self.refuse(site, "", "this node has data of another history")
         site.first.succeed("holdfast recover --yes --join cp2")
-        site.first.succeed(VALUE)
+        site.first.succeed(f"({CLIENT}; holdfast ctl get /unstored | grep aaaaa-value)")
 
 
 class NewerReplica(Recovery):

@@ -50,7 +50,9 @@ impl Survey {
     /// etcd may have started once more since the plan. Returns the revision.
     pub(super) fn check_as_planned(&self, report: &Report) -> Result<i64, RecoverError> {
         let planned = self.situation.local.data().map_or(1, |data| data.revision);
-        if report.revision >= planned && (report.is_consistent() || self.request.keeps_survivor) {
+        if report.revision >= planned
+            && (report.damage.is_empty() || report.is_consistent() || self.request.keeps_survivor)
+        {
             return Ok(report.revision);
         }
         Err(RecoverError::Unfit(format!(

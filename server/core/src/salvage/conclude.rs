@@ -167,7 +167,7 @@ impl Attempt<'_> {
         let is_unconfirmed = self.pages == Pages::All && self.replayed_from(from) < revision;
         let is_sound =
             log.damage.is_empty() && database.damage.is_empty() && self.pages == Pages::Linked;
-        let is_guessed = self.relies_on_index && !is_sound;
+        let is_guessed = self.relies_on_index && (!is_sound || database.has_later_root);
         // Releases before 3.6 may compact away the last record, if that is a tombstone.
         let version = small.get(CLUSTER, CLUSTER_VERSION).map(String::from_utf8_lossy);
         let is_old = version.is_some_and(|text| text.parse().is_ok_and(|version| V3_6 > version));

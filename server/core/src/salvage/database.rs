@@ -40,6 +40,8 @@ pub(super) struct Database {
     pub(super) is_tree_sound: bool,
     /// The last entry that a commit has contained.
     pub(super) applied_index: u64,
+    /// Whether a later commit has left its root bucket, so that the tree may be that commit's.
+    pub(super) has_later_root: bool,
     /// The last compaction that may have changed any page.
     compacted: i64,
     /// The holes up to that revision, in order.
@@ -167,6 +169,7 @@ impl Database {
 
     fn check_tree(&mut self, tree: &mut Tree<'_>, nodes: &[Node], roots: &[Root], log: &Log) {
         let Some(own @ Root { records: Some(page), .. }) = self.root else { return };
+        self.has_later_root = roots.iter().any(|root| root.index > own.index);
         let (holes, is_used) = (tree.link(page), self.is_tree_sound);
         for hole in holes.iter().filter(|_| is_used) {
             let (page, first) = (hole.page, hole.revisions.start.main);

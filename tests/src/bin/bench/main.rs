@@ -32,6 +32,7 @@ mod reference;
 mod replay;
 mod replication;
 mod restic;
+mod salvage;
 mod server;
 mod store;
 mod traffic;
@@ -59,7 +60,7 @@ struct Arguments {
     /// Approximate size of the store's database, in MB
     #[arg(long, value_name = "MB", default_value_t = 1000)]
     size_mb: u64,
-    /// Make the store eight times as large, and measure only the first backup's time and memory
+    /// Make the store eight times as large, and measure only the first backup and the salvage
     #[arg(long)]
     huge: bool,
     /// What to measure [default: everything]
@@ -107,6 +108,8 @@ enum Part {
     Backup,
     /// Restore and boot, against etcdutl.
     Recovery,
+    /// The salvage of a damaged member, against a restore by etcdutl.
+    Salvage,
     /// Size of a second backup, compared with the new records alone and with restic.
     Growth,
     /// Hourly backups.
@@ -192,12 +195,16 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     if !arguments.huge && wanted(Part::Year) {
         year::compare(&setup, &arguments.days, arguments.share).await?;
     }
-    let needs_no_store =
-        |part: &Part| matches!(part, Part::Far | Part::Kubernetes | Part::Objects | Part::Year);
+    let size_mb = if arguments.huge { 8 * arguments.size_mb } else { arguments.size_mb };
+    if wanted(Part::Salvage) {
+        salvage::compare(&setup, size_mb, arguments.runs).await?;
+    }
+    let needs_no_store = |part: &Part| {
+        matches!(part, Part::Far | Part::Kubernetes | Part::Objects | Part::Year | Part::Salvage)
+    };
     if !arguments.only.is_empty() && arguments.only.iter().all(needs_no_store) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);
     }
-    let size_mb = if arguments.huge { 8 * arguments.size_mb } else { arguments.size_mb };
     let spec = StoreSpec::of_size(size_mb);
     let plain = store::obtain(&spec, &cache(arguments)?).await?;
     compare_apart(arguments, &setup, &plain, &spec).await?;
