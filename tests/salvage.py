@@ -86,7 +86,7 @@ class Trial:
 
     def salvage_with_backup(self, commit):
         report, is_last = self.salvage(commit, "--file", self.history.backup)
-        self.expect(is_last and report["verdict"] == "exact", f"with a backup: {report}")
+        self.expect(is_last and report["revision"] == commit.revision, f"with a backup: {report}")
         return is_last
 
     def served(self, directory, seconds):

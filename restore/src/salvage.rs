@@ -1,5 +1,5 @@
 //! Rescues the data of a member that does not start: opens its files for
-//! [`holdfast_core::salvage`], and writes the result as a snapshot. The member's files are only read.
+//! [`holdfast_core::salvage`], and writes the result as a snapshot. Those files are only read.
 
 mod file;
 mod print;
@@ -79,7 +79,11 @@ impl MemberFiles {
     /// It is none of these, cannot be read, or is in use.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<MemberFiles, RescueError> {
         let real = fs::canonicalize(path).map_err(at(path))?;
-        wal_dir.iter().try_for_each(|dir| fs::read_dir(dir).map(drop).map_err(at(dir)))?;
+        if let Some(dir) = wal_dir
+            && names(dir)?.iter().all(|name| parse_segment_name(name).is_none())
+        {
+            return Err(at(dir)(io::Error::other("it has no WAL files")));
+        }
         if !real.is_dir() {
             let mut files = MemberFiles::of_files(&real, wal_dir)?;
             if wal_dir.is_none()
@@ -96,13 +100,17 @@ impl MemberFiles {
         let has = |member: &PathBuf| {
             ["snap", "wal"].iter().any(|name| member.join(name).try_exists().unwrap_or(true))
         };
-        let member = [real.join("member"), real].into_iter().find(has);
+        // Debian has its data directory in /var/lib/etcd/default.
+        let member = [real.join("member"), real.join("default/member"), real].into_iter().find(has);
         let member = member.ok_or_else(|| RescueError::NoMember(path.to_owned()))?;
         MemberFiles::of_member(&MemberDirs::of_member(&member, wal_dir))
     }
 
     pub(crate) fn of_member(dirs: &MemberDirs) -> Result<MemberFiles, RescueError> {
         let mut files = MemberFiles::of_files(&dirs.db(), Some(dirs.wal()))?;
+        if files.segments.is_empty() {
+            files.notes.push("if etcd has a --wal-dir, give that flag here too".into());
+        }
         for name in names(&dirs.snap())? {
             let index = holdfast_core::snap::parse_file_name(&name).map_or(0, |(_, index)| index);
             files.snapshot_index = files.snapshot_index.max(index);
@@ -193,7 +201,7 @@ impl MemberFiles {
             ) if !report.damage.is_empty() => {}
             // Without the advice that follows the cause.
             Some(obstacle) => {
-                report.damage.extend(obstacle.to_string().split("; ").next().map(str::to_owned))
+                report.damage.extend(obstacle.to_string().split("; ").next().map(str::to_owned));
             }
             None => {}
         }

@@ -124,6 +124,10 @@ impl SalvageArguments {
                 (None, Verdict::Partial) => {
                     format!("Nothing was written. To save it, add{to} --accept-partial")
                 }
+                (None, Verdict::Nothing) if self.has_backup() => {
+                    "Nothing was written. Restore the backup itself, with `holdfast recover`."
+                        .into()
+                }
                 (None, Verdict::Nothing) => {
                     "Nothing was written. If this is an archive, unpack it first.".into()
                 }

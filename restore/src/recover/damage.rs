@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use holdfast_core::salvage::Doubt;
+
 use super::RecoverError;
 use super::decide::Way;
 use super::survey::Survey;
@@ -17,19 +19,27 @@ pub(super) struct Damage {
     pub(super) is_consistent: bool,
     /// The highest revision that the member may have served.
     pub(super) highest: i64,
-    /// Whether its database is well-formed, so that little of it may be wrong.
-    has_sound_pages: bool,
+    /// The first keys whose values look damaged, as text.
+    damaged_keys: Vec<String>,
 }
 
 impl Damage {
     pub(super) fn of(report: &Report) -> Option<Damage> {
+        let damaged = report.doubtful_keys.iter().filter(|(_, doubt)| *doubt == Doubt::Damaged);
         Some(Damage {
             cause: report.damage.first()?.clone(),
             revision: report.revision,
             is_consistent: report.is_consistent(),
-            has_sound_pages: report.has_sound_pages,
+            damaged_keys: damaged.take(20).map(|(key, _)| key.escape_ascii().to_string()).collect(),
             highest: report.revision.saturating_add_unsigned(report.lost_entries),
         })
+    }
+
+    /// What remains to do on a node that has continued from the salvage.
+    pub(super) fn pending(&self) -> Option<String> {
+        let keys = self.damaged_keys.join(", ");
+        (!keys.is_empty())
+            .then(|| format!("delete or rewrite the keys with damaged values: {keys}"))
     }
 }
 
@@ -38,6 +48,9 @@ impl fmt::Display for Damage {
         write!(f, "is damaged ({}); ", self.cause)?;
         match self.revision {
             0 => f.write_str("nothing can be salvaged"),
+            revision if self.is_consistent && self.highest > revision => {
+                write!(f, "a salvage gives revision {revision}, without the writes after it")
+            }
             revision if self.is_consistent => {
                 write!(f, "a salvage gives revision {revision} exactly")
             }
@@ -60,23 +73,23 @@ impl Survey {
         )))
     }
 
-    /// Warns of a partial salvage, and of a restore that gives up a damaged member's later writes.
-    /// Only a vault replaces a broken database without a choice.
+    /// Refuses a restore that would give up a damaged member's later writes unasked. Returns the
+    /// warning of a partial salvage.
     pub(super) fn check_damage(&self, way: Way) -> Result<Option<String>, RecoverError> {
         let Some(damage) = &self.damage else { return Ok(None) };
         let (origin, stored) = (self.node.prepared.origin, self.contents.revision);
         let details =
             format!("`holdfast salvage {}` has the details", self.place.data_dir.display());
         if way == Way::Restore && !self.request.has_moment && damage.revision > stored {
-            let choice = format!(
+            return Err(RecoverError::Unfit(format!(
                 "this node's member {damage}, which is later than the {origin}'s. {details}. \
                  Choose: --survivor continues from the salvage; --revision {stored} restores the \
                  {origin}'s data"
-            );
-            let must_choose = self.request.is_of_file() || damage.has_sound_pages;
-            return if must_choose { Err(RecoverError::Unfit(choice)) } else { Ok(Some(choice)) };
+            )));
         }
         let is_partial = way == Way::Survivor && !damage.is_consistent;
-        Ok(is_partial.then(|| format!("keys may be missing, outdated or damaged; {details}")))
+        Ok(is_partial.then(|| {
+            format!("keys may be missing, outdated or damaged; before you go on, {details}")
+        }))
     }
 }

@@ -229,7 +229,7 @@ impl Refusal {
             Refusal::Foreign(name) => format!(
                 "{name} holds another cluster than the one in this {origin}. Check {flags}; \
                  if that data is of no use, stop its etcd (`holdfast recover --stop`) and move \
-                 its directory away"
+                 its directory away. If it has lost its keys in a crash, stop it and run this again"
             ),
             Refusal::NewerElsewhere { name, revision } => format!(
                 "{name} has newer data than this node and the {origin}, revision {revision}: recover there"

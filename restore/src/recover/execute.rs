@@ -10,6 +10,7 @@ use holdfast_api::etcdserverpb::Member;
 use holdfast_vault::snapshot::ReadOptions;
 use serde::Serialize;
 
+use super::damage::Damage;
 use super::decide::{Other, Way, has_other_data, shares_url};
 use super::plan::Recovery;
 use super::probe::{connection, host_and_port, with_endpoints};
@@ -119,6 +120,7 @@ impl Run<'_> {
                 let bump = BumpDecision::decide(BumpChoice::Auto, revision, mark, is_kubernetes);
                 let spec = RebuildSpec { bump_to: bump.map_err(failed)?.to, ..spec };
                 local::restore(salvaged, spec, place, now_ms).await?;
+                self.steps.outcome.pending.extend(survey.damage.as_ref().and_then(Damage::pending));
                 self.steps.done("made a new cluster");
             }
             Way::Join if !decision.keeps_data => {

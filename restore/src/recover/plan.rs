@@ -282,7 +282,7 @@ impl Survey {
                 steps.push(format!("restore revision {} into {dir}{aside}", restore.revision));
             }
             Way::Survivor => {
-                steps.push(format!("make a new cluster from the data in {dir}{aside}"))
+                steps.push(format!("make a new cluster from the data in {dir}{aside}"));
             }
             Way::Join => {
                 let remove = |it: &holdfast_api::etcdserverpb::Member| {

@@ -69,7 +69,7 @@ fn losses(report: &Report) -> Vec<String> {
     let all = [
         (!ranges.is_empty()).then(|| format!("revisions {ranges}")),
         (!ranges.is_empty())
-            .then(|| "keys that were last written then may be missing or outdated".into()),
+            .then(|| "keys written then may be missing or outdated, deleted ones back".into()),
         (report.lost_entries > 0).then(|| format!("up to {later} after revision {revision}")),
     ];
     all.into_iter().flatten().collect()
@@ -83,7 +83,10 @@ fn doubts(report: &Report) -> Vec<String> {
             Some([resource, namespace, name]) => format!("{resource} {namespace}/{name}"),
             None => String::from_utf8_lossy(key).into_owned(),
         };
-        format!("{}: {doubt}", name.escape_debug())
+        match *doubt == Doubt::Damaged && name.as_bytes() != key {
+            true => format!("{}: {doubt} ({})", name.escape_debug(), key.escape_ascii()),
+            false => format!("{}: {doubt}", name.escape_debug()),
+        }
     });
     report.doubts.iter().cloned().chain(keys).chain(more(report.doubtful_count)).collect()
 }

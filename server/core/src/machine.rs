@@ -80,8 +80,17 @@ impl Shared {
     /// # Errors
     /// See [`ApplyError`].
     pub fn apply(&self, store: &mut Store, entry: &EntryRequest, now: Duration) -> Applied {
+        self.check_allowed(&entry.request, &entry.identity())?;
+        self.apply_allowed(store, entry, now)
+    }
+
+    pub(crate) fn apply_allowed(
+        &self,
+        store: &mut Store,
+        entry: &EntryRequest,
+        now: Duration,
+    ) -> Applied {
         let (request, identity) = (&entry.request, entry.identity());
-        self.check_allowed(request, &identity)?;
         let of_users = exclusive(&self.auth).apply(&identity, request).transpose()?;
         let effect = if let Some(applied) = of_users {
             store.backend().change(applied.changes);

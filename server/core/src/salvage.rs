@@ -3,6 +3,7 @@
 //! ```text
 //! database.rs    every record in any page (scan.rs), and which of them were alive (tree.rs)
 //! log.rs         the WAL's entries, also behind damage
+//! backup.rs      how much of a backup is the member's own history
 //!  └ base.rs         records to begin with: the backup's, none, or the database's
 //!    └ attempt.rs    for each unbroken run of entries:
 //!       ├ anchor.rs     finds an entry whose revision is known
@@ -18,9 +19,11 @@
 //! Values stay in their files. Memory grows with the number of records and entries, which are
 //! limited, and with the keys that the WAL names.
 
+mod access;
 mod anchor;
 mod attempt;
 mod audit;
+mod backup;
 mod base;
 mod checkpoint;
 mod conclude;
@@ -44,6 +47,7 @@ use crate::buckets::SmallBuckets;
 use crate::compaction::ScanError;
 use crate::hashkv::RecordSource;
 use crate::record::Record;
+use backup::Snapshot;
 use base::Base;
 use database::{Database, Pages};
 use files::{Files, Located, Place};
@@ -147,6 +151,7 @@ struct Remains {
     files: Arc<Files>,
     log: Log,
     database: Database,
+    members: Members,
 }
 
 /// Works out the newest state that the input shows.
@@ -157,40 +162,52 @@ pub fn salvage(input: Input) -> Result<Salvaged, SalvageError> {
     let mut log = Log::read(input.segments, input.snapshot_index)?;
     let backup_file = input.backup.as_ref().map(|backup| backup.database.clone());
     let files = Arc::new(Files::new(input.database, backup_file, input.scratch, input.check_value));
-    let database = Database::read(&files, Place::Database, &log)?;
-    let backup = input.backup.map(|backup| base::Snapshot::read(&files, &backup)).transpose()?;
-    let of_backup = backup.as_ref().and_then(|backup| backup.database.checkpoints.first());
+    let mut database = Database::read(&files, Place::Database, &log)?;
+    for checkpoint in database
+        .checkpoints
+        .iter_mut()
+        .filter(|read| read.has_user_pages || !database.is_tree_sound)
+    {
+        checkpoint.is_outdated = access::lacks_changes(&files, &log, checkpoint)?;
+    }
+    let backup = input.backup.map(|backup| Snapshot::read(&files, &backup)).transpose()?;
+    let of_backup =
+        backup.as_ref().filter(|_| log.entry(1).is_none()).map(|backup| &backup.checkpoint);
     let members = Members::read(&log, database.checkpoints.first().or(of_backup))?;
-    log.keep_committed(database.applied_index, members.is_alone(&log));
+    let applied = database.root.map_or((0, 0), |root| (root.index, root.term));
+    log.keep_committed(applied, members.is_alone(&log));
 
-    let remains = Remains { files, log, database };
-    let objection = backup.as_ref().and_then(|backup| backup.objection(&remains));
-    let backup = backup.filter(|_| objection.is_none());
-    let mut salvaged = best(&remains, backup.as_ref())?;
-    let Remains { log, database, .. } = remains;
-    let report = &mut salvaged.report;
-    report.notes.extend(objection.map(|reason| format!("the backup is not used: {reason}")));
+    let remains = Remains { files, log, database, members };
+    let stored = backup.as_ref().map_or(0, |backup| backup.revision);
+    let backup = backup.map(|backup| backup.fit(&remains)).transpose();
+    let mut salvaged = best(&remains, backup.as_ref().ok().and_then(Option::as_ref))?;
+    let (Remains { log, database, members, .. }, report) = (remains, &mut salvaged.report);
+    report.notes.extend(match backup {
+        Err(reason) => Some(format!("the backup is not used: {reason}")),
+        Ok(_) if stored > report.revision => {
+            Some(format!("the backup goes further, to revision {stored}"))
+        }
+        Ok(_) => None,
+    });
     report.notes.extend(database.notes.into_iter().chain(log.notes));
     report.damage.splice(0..0, database.damage.into_iter().chain(log.damage));
-    report.has_sound_pages = database.is_tree_sound;
     (report.ids, report.members) = (log.metadata, members.all.len());
     members.store(&mut salvaged.small);
     Ok(salvaged)
 }
 
-/// Freed pages are used only if the tree has failed: after `etcdutl snapshot restore` they can
-/// hold records that the old cluster wrote while the snapshot was taken.
-fn best(remains: &Remains, backup: Option<&base::Snapshot>) -> Result<Salvaged, SalvageError> {
-    let pages = if remains.database.is_tree_sound { Pages::Linked } else { Pages::All };
-    let mut best: Option<Salvaged> = None;
-    let independent =
-        backup.map(Base::Backup).into_iter().chain(remains.log.is_whole().then_some(Base::Empty));
-    for base in independent {
+/// Tries the bases that do not depend on the database first.
+fn best(remains: &Remains, backup: Option<&Snapshot>) -> Result<Salvaged, SalvageError> {
+    let (pages, empty) = (remains.database.pages(), remains.log.is_whole().then_some(Base::Empty));
+    let (mut best, mut parting) = (None, None);
+    for base in backup.map(Base::Backup).into_iter().chain(empty) {
         let salvaged = attempt::run(remains, base, pages)?;
-        if salvaged.report.verdict() == Verdict::Exact {
-            return Ok(salvaged);
+        match &salvaged.report {
+            report if report.verdict() == Verdict::Exact => return Ok(salvaged),
+            Report { parts_at: Some(index), .. } => parting = parting.or(Some((base, *index))),
+            report if report.lost_revisions.is_empty() => best = best.or(Some(salvaged)),
+            _ => {}
         }
-        best = best.or(salvaged.report.is_consistent().then_some(salvaged));
     }
     let mut own = attempt::run(remains, Base::Database(backup), pages)?;
     if pages == Pages::Linked && own.report.contradicts_tree {
@@ -198,6 +215,43 @@ fn best(remains: &Remains, backup: Option<&base::Snapshot>) -> Result<Salvaged, 
         own = attempt::run(remains, Base::Database(backup), Pages::All)?;
         own.report.contradicts_tree = true;
     }
-    let rank = |report: &Report| (report.revision, report.verdict() == Verdict::Exact);
+    if let Some((base, index)) = parting {
+        return after_parting(remains, base, index, own);
+    }
+    let rank = |report: &Report| {
+        (report.revision, report.verdict() == Verdict::Exact, report.is_consistent())
+    };
     Ok(best.filter(|best| rank(&best.report) >= rank(&own.report)).unwrap_or(own))
+}
+
+/// At the entry `index`, the member has not done what its own history calls for. If it had started
+/// on a database that lacked keys, its state before that start is worth more than its last.
+fn after_parting(
+    remains: &Remains,
+    base: Base<'_>,
+    index: u64,
+    own: Salvaged,
+) -> Result<Salvaged, SalvageError> {
+    let last = remains.log.restart_near(index);
+    let earlier = last.map(|last| attempt::run_until(remains, base, last)).transpose()?;
+    let (revision, keys) = (own.report.revision, own.report.keys);
+    let has_losses = own.report.is_mixed;
+    let is_better = |earlier: &Salvaged| {
+        earlier.report.revision > 0 && (has_losses || earlier.report.keys > keys + keys / 10)
+    };
+    let (mut chosen, doubt) = match earlier.filter(is_better) {
+        Some(earlier) => (
+            earlier,
+            format!(
+                "this is the state before a restart; etcd then went on to revision {revision}, on damaged data"
+            ),
+        ),
+        None => (own, "keys that the WAL does not name may be missing".to_owned()),
+    };
+    chosen.report.doubts.push(doubt);
+    chosen
+        .report
+        .damage
+        .push(format!("database: it is not what the WAL's entries up to {index} give"));
+    Ok(chosen)
 }

@@ -7,7 +7,7 @@ mod member;
 use std::sync::Arc;
 
 use holdfast_bolt::fault::MemoryDisk;
-use holdfast_core::buckets::LEASE;
+use holdfast_core::buckets::{AUTH_USERS, LEASE};
 use holdfast_core::salvage::{Backup, Input, SalvageError, Salvaged, ValueCheck, Verdict};
 use holdfast_core::wal::segment_name;
 
@@ -15,7 +15,7 @@ use crate::random::Random;
 use member::{Commit, Member, PAGE, State};
 
 /// Members with a case that takes hundreds of seeds to find.
-const RARE_SEEDS: [u64; 10] = [99, 101, 105, 106, 115, 122, 248, 417, 563, 574];
+const RARE_SEEDS: [u64; 12] = [39, 143, 99, 101, 105, 106, 115, 122, 248, 417, 563, 574];
 const CASES_PER_MEMBER: usize = 12;
 
 /// One moment of a member, whose WAL begins at an earlier commit.
@@ -28,7 +28,7 @@ struct Case<'a> {
 }
 
 fn for_each_case(check: impl Fn(&mut Case<'_>) -> Result<(), String>) {
-    let seeds = std::env::var("HOLDFAST_SALVAGE_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("HOLDFAST_SALVAGE_SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
     let mut failures = Vec::new();
     for seed in (0..seeds).chain(RARE_SEEDS) {
         let (member, mut random) = (Member::run(seed), Random::new(seed));
@@ -66,6 +66,7 @@ fn state_of(salvaged: &Salvaged) -> State {
     let mut state = State::new();
     let read = salvaged.for_each(|record| {
         let key = record.user_key().unwrap().to_vec();
+        assert!(record.at.revision.sub < 10_000, "a later salvage would refuse this record");
         state.remove(&key);
         state.extend((!record.at.tombstone).then(|| (key, record.raw_value.to_vec())));
         Ok::<_, SalvageError>(())
@@ -112,6 +113,8 @@ impl Case<'_> {
         expect(salvaged.report.verdict() == Verdict::Exact, "not exact", salvaged)?;
         expect(salvaged.report.revision == self.last.revision, "another revision", salvaged)?;
         let leases = self.last.leases.iter().map(|(key, value)| (&key[..], &value[..]));
+        let users = self.last.users.iter().map(|(key, value)| (&key[..], &value[..]));
+        expect(salvaged.small.entries(AUTH_USERS).eq(users), "other users", salvaged)?;
         let is_noted = salvaged.report.notes.iter().any(|note| note.contains("leases"));
         expect(is_noted || salvaged.small.entries(LEASE).eq(leases), "other leases", salvaged)
     }
@@ -186,7 +189,33 @@ fn wrong_lengths_and_pointers_cause_no_panic() {
             file[page * PAGE + case.random.below(128)] = byte;
             wal[in_wal] ^= u8::from(byte < 8);
         }
-        state_of(&salvage(file, wal, None));
+        salvage(file, wal, None).for_each(|_| Ok::<_, SalvageError>(())).unwrap();
         Ok(())
+    });
+}
+
+#[test]
+fn a_member_that_ran_on_without_its_keys_gives_its_state_before_that() {
+    let members = (0..7).map(|seed| Member::run_with_loss(seed, 500));
+    let mut tried = 0;
+    for member in members.filter(|member| member.state_at(300).len() > 100) {
+        let before = member.commits.iter().find(|commit| commit.index == 500).unwrap();
+        let last = member.commits.last().unwrap();
+        let run = |backup| salvage(last.file.clone(), member.wal(50, last.index), backup);
+        assert!(!run(None).report.is_consistent());
+        let salvaged = run(Some(&member.commits[60]));
+        assert_eq!(salvaged.report.verdict(), Verdict::Partial);
+        assert!(state_of(&salvaged) == member.state_at(before.revision), "{:?}", salvaged.report);
+        tried += 1;
+    }
+    assert!(tried > 0);
+}
+
+#[test]
+fn a_later_backup_does_not_move_a_sound_member_forward() {
+    for_each_case(|case| {
+        let salvaged = salvage(case.last.file.clone(), case.wal(), case.member.commits.last());
+        case.check_last_state(&salvaged)?;
+        expect(salvaged.report.damage.is_empty(), "a false alarm", &salvaged)
     });
 }

@@ -6,9 +6,9 @@
 
 use std::collections::HashMap;
 
-use super::files::{self, Fingerprint, Link, Located, Place};
+use super::files::{self, Link, Located, Place};
 use super::log::{self, Entry};
-use super::writes::{Condition, Write, Writes, covers};
+use super::writes::{Condition, Writes};
 use super::{Remains, SalvageError};
 
 /// After the entry `index`, the member had `revision`.
@@ -33,7 +33,7 @@ pub(super) fn find(
     }
     let mut matches = Vec::new();
     for record in puts {
-        if let Some(&Some(index)) = log.puts.get(&record.fingerprint)
+        if let Some(index) = log.only_put(record)
             && indexes.contains(&index)
             && counts[&record.fingerprint] == 1
             && (record.link != Link::Linked || index <= remains.database.applied_index)
@@ -59,21 +59,12 @@ pub(super) fn before_claim(
         return Ok(claim);
     };
     let key = remains.files.user_key(last)?;
-    let fits = |(write, _): &(Write<'_>, Condition)| match write {
-        Write::Put(put) => {
-            put.key == key
-                && (put.ignore_value || Fingerprint::of(&key, &put.value) == last.fingerprint)
-        }
-        Write::Delete(delete) => {
-            last.is_tombstone && delete.key <= key && covers(write.range(), &key)
-        }
-    };
     for entry in
         log::split_after(run, claim.index).0.iter().rev().filter(|entry| entry.changes_data())
     {
         let request = remains.log.request(entry)?.request;
         let revokes = last.is_tombstone && request.lease_revoke.is_some();
-        if revokes || Writes::of(&request).writes.iter().any(fits) {
+        if revokes || Writes::of(&request).can_give(&key, last) {
             return Ok(Anchor { index: entry.index, ..claim });
         }
     }

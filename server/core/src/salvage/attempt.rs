@@ -2,14 +2,15 @@
 
 use std::ops::{Range, RangeInclusive};
 
+use super::access::Access;
 use super::anchor::{self, Anchor};
 use super::audit::Audit;
 use super::base::{Base, History};
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
 use super::files::{self, Located, Place};
-use super::log::{self, Entry, Kind};
-use super::replay::{Outcome, replay};
+use super::log::{self, Entry};
+use super::replay::{Outcome, Replay};
 use super::scan::FIRST_ESTIMATED_SUB;
 use super::{Doubt, Remains, Report, SalvageError, Salvaged};
 use crate::revision::Revision;
@@ -22,6 +23,8 @@ pub(super) struct Attempt<'a> {
     pub(super) remains: &'a Remains,
     pub(super) base: Base<'a>,
     pub(super) pages: Pages,
+    /// Whether the database's later records count.
+    pub(super) uses_database: bool,
     pub(super) history: History,
     pub(super) report: Report,
     /// Where each replay began and ended, in order.
@@ -30,8 +33,18 @@ pub(super) struct Attempt<'a> {
     pub(super) audited_from: Option<i64>,
     /// The revision that the database must have by its consistent index.
     pub(super) stored_revision: Option<i64>,
-    /// Whether revisions were added on the word of the database's consistent index alone.
-    pub(super) relies_on_index: bool,
+    /// Whether revisions were added on the word of one match, or of the consistent index alone.
+    pub(super) has_weak_anchor: bool,
+}
+
+/// A replay that a surviving record has stopped.
+#[derive(Clone, Copy)]
+struct Contradiction {
+    at: Anchor,
+    /// Whether its anchor is known to be right. A failed request can look like a record's.
+    is_certain: bool,
+    /// Whether a wrongly guessed permission can be the cause.
+    has_guessed: bool,
 }
 
 pub(super) fn run(
@@ -39,74 +52,105 @@ pub(super) fn run(
     base: Base<'_>,
     pages: Pages,
 ) -> Result<Salvaged, SalvageError> {
-    let mut attempt = Attempt {
-        remains,
-        base,
-        pages,
-        history: History::of(remains, base, pages)?,
-        report: Report::default(),
-        replays: Vec::new(),
-        audited_from: None,
-        stored_revision: None,
-        relies_on_index: false,
-    };
-    let runs = &remains.log.runs;
+    let (mut attempt, runs) = (Attempt::new(remains, base, pages)?, &remains.log.runs);
     for run in &runs[runs.len().saturating_sub(MAX_RUNS)..] {
         attempt.follow(run)?;
     }
     attempt.conclude()
 }
 
-impl Attempt<'_> {
+/// The state after the entry `last`, from the base and the WAL alone.
+pub(super) fn run_until(
+    remains: &Remains,
+    base: Base<'_>,
+    last: u64,
+) -> Result<Salvaged, SalvageError> {
+    let mut attempt =
+        Attempt { uses_database: false, ..Attempt::new(remains, base, Pages::Linked)? };
+    let history = &mut attempt.history;
+    history.records.retain(|record| record.main <= history.floor);
+    history.checkpoints.truncate(1);
+    history.claims.retain(|claim| claim.revision == history.floor);
+    let mut runs = remains.log.runs.iter().map(|run| log::split_after(run, last).0);
+    runs.rfind(|run| !run.is_empty()).map_or(Ok(()), |run| attempt.follow(run))?;
+    attempt.conclude()
+}
+
+impl<'a> Attempt<'a> {
+    fn new(
+        remains: &'a Remains,
+        base: Base<'a>,
+        pages: Pages,
+    ) -> Result<Attempt<'a>, SalvageError> {
+        Ok(Attempt {
+            remains,
+            base,
+            pages,
+            uses_database: true,
+            history: History::of(remains, base, pages)?,
+            report: Report::default(),
+            replays: Vec::new(),
+            audited_from: None,
+            stored_revision: None,
+            has_weak_anchor: false,
+        })
+    }
+
     fn follow(&mut self, run: &[Entry]) -> Result<(), SalvageError> {
         let mut anchors = anchor::find(self.remains, &self.history.records, run)?;
         self.suspect_unlogged(&anchors);
         let (logged_from, floor) =
             (anchors.first().map(|first| first.revision), self.history.floor);
-        let claims = self.history.claims.iter().filter(|claim| reaches(run, claim.index));
-        let mut claims = Vec::from_iter(claims.copied());
-        let mut lowest =
-            self.history.compacted.max(self.replays.last().map_or(0, |last| last.end.revision));
+        let mut claims =
+            self.history.claims.iter().copied().filter(|claim| reaches(run, claim.index));
+        let is_independent = !matches!(self.base, Base::Database(_));
+        // Two matches among the base's records show that the WAL is that of its history.
+        let is_base_proven =
+            is_independent && anchors.get(1).is_some_and(|second| second.revision <= floor);
+        let own = claims.clone().next().filter(|claim| is_independent && claim.revision == floor);
+        anchors.extend(own);
+        anchors.sort_by_key(|anchor| anchor.revision);
+        let claim = claims
+            .next_back()
+            .map(|claim| anchor::before_claim(self.remains, &self.history.records, run, claim));
+        let claim = claim.transpose()?;
+
         // The earliest anchor checks the most records. After a contradiction, the last one before
         // the next gap relies on the fewest.
-        let mut wanted = floor;
-        if !matches!(self.base, Base::Database(_)) {
-            anchors.extend(claims.first().filter(|claim| claim.revision == floor));
-            anchors.sort_by_key(|anchor| anchor.revision);
-        }
-        if let Some(&claim) = claims.last() {
-            claims
-                .insert(0, anchor::before_claim(self.remains, &self.history.records, run, claim)?);
-        }
-        let access = Vec::from_iter(run.iter().filter(|entry| entry.kind == Kind::Access).copied());
-        let mut contradiction = None;
+        let replayed = self.replays.last().map_or(0, |last| last.end.revision);
+        let (mut lowest, mut wanted) = (self.history.compacted.max(replayed), floor);
+        let mut first: Option<Contradiction> = None;
         for _ in 0..MAX_REPLAYS_PER_RUN {
-            let usable = |anchor: &Anchor| {
-                let checkpoint = self.checkpoint_for(*anchor, run, &access)?;
-                (anchor.revision >= lowest).then_some((*anchor, checkpoint))
-            };
             let (before, after) =
                 anchors.split_at(anchors.partition_point(|anchor| anchor.revision <= wanted));
-            let chosen = before.iter().rev().chain(after).chain(&claims).find_map(usable);
-            let Some((anchor, checkpoint)) = chosen else { break };
-            let checkpoint = checkpoint.clone();
-            let Some((revision, is_confirmed)) = self.replay_from(anchor, checkpoint, run)? else {
+            let mut all = before.iter().rev().chain(after).chain(&claim);
+            let Some(&anchor) = all.find(|anchor| anchor.revision >= lowest) else { break };
+            let Some(found) = self.replay_from(anchor, run)? else {
                 let has_added =
                     self.replays.last().is_some_and(|last| last.end.revision > anchor.revision);
-                self.relies_on_index |= has_added && !anchors.contains(&anchor);
-                contradiction.take_if(|(_, is_certain): &mut (i64, bool)| !*is_certain);
+                self.has_weak_anchor |= has_added
+                    && own != Some(anchor)
+                    && (anchors.len() < 2 || !anchors.contains(&anchor));
+                first.take_if(|first| !first.is_certain);
                 break;
             };
-            // One anchor may be a failed request that only looks like its record's.
-            contradiction =
-                Some(contradiction.map_or((revision, is_confirmed), |(first, _)| (first, true)));
-            lowest = if is_confirmed { revision } else { anchor.revision + 1 };
-            if contradiction.is_some_and(|(_, is_certain)| is_certain) {
-                let gap = self.gaps().find(|gap| *gap.start() > revision);
+            if found.has_guessed {
+                (lowest, wanted) = (found.at.revision, i64::MAX);
+                continue;
+            }
+            let is_certain = found.is_certain || first.is_some();
+            first.get_or_insert(found).is_certain = is_certain;
+            if is_independent && anchor.revision <= floor && (found.is_certain || is_base_proven) {
+                self.report.parts_at = Some(found.at.index);
+                break;
+            }
+            lowest = if found.is_certain { found.at.revision } else { anchor.revision + 1 };
+            if is_certain {
+                let gap = self.gaps().find(|gap| *gap.start() > found.at.revision);
                 wanted = gap.map_or(i64::MAX, |gap| gap.start() - 1);
             }
         }
-        if let Some((revision, _)) = contradiction {
+        if let Some(Contradiction { at: Anchor { revision, .. }, .. }) = first {
             self.report.contradicts_tree = true;
             self.report.doubts.push(format!(
                 "the WAL does not lead to the stored records of revision {revision}, so an earlier \
@@ -133,44 +177,46 @@ impl Attempt<'_> {
         }
     }
 
-    /// The checkpoint that gives the users at an anchor. Changes of users cannot be undone, so a
-    /// later checkpoint must have none in between.
-    fn checkpoint_for(
-        &self,
-        anchor: Anchor,
-        run: &[Entry],
-        access: &[Entry],
-    ) -> Option<&Checkpoint> {
-        let next_change = log::split_after(access, anchor.index).1.first();
+    /// The first checkpoint that the run can bring up to date, or else the latest.
+    fn checkpoint_for(&self, run: &[Entry]) -> Checkpoint {
         let all = &self.history.checkpoints;
-        let mut reached =
-            all.iter().filter(|checkpoint| checkpoint.index + 1 >= run[0].index).peekable();
-        if reached.peek().is_none() {
-            return all.iter().max_by_key(|checkpoint| checkpoint.index);
-        }
-        reached.find(|checkpoint| next_change.is_none_or(|next| next.index > checkpoint.index))
+        let is_reached = |checkpoint: &&Checkpoint| {
+            !checkpoint.is_outdated && checkpoint.index + 1 >= run[0].index
+        };
+        all.iter().find(is_reached).cloned().unwrap_or_else(|| {
+            let latest = all.iter().max_by_key(|checkpoint| checkpoint.index).cloned();
+            Checkpoint { is_outdated: true, ..latest.unwrap_or_else(Checkpoint::unknown) }
+        })
     }
 
-    /// After a contradiction, returns its revision and whether a record had confirmed the anchor.
     fn replay_from(
         &mut self,
         anchor: Anchor,
-        mut checkpoint: Checkpoint,
         run: &[Entry],
-    ) -> Result<Option<(i64, bool)>, SalvageError> {
-        checkpoint.is_outdated |= checkpoint.index + 1 < run[0].index;
+    ) -> Result<Option<Contradiction>, SalvageError> {
+        let checkpoint = self.checkpoint_for(run);
+        let access = &Access::of(&self.remains.log, &checkpoint)?;
         let has_losses = !self.history.holes.is_empty()
             || self.history.records.iter().any(|record| record.doubt == Some(Doubt::FromBackup))
             || self.gaps().next().is_some_and(|gap| *gap.start() <= anchor.revision);
-        let audit = Audit { remains: self.remains, history: &self.history, anchor, has_losses };
+        let audit =
+            Audit { remains: self.remains, history: &self.history, anchor, has_losses, access };
         let audited = audit.run(run, &checkpoint)?;
-        let entries = log::split_after(run, anchor.index).1;
-        let replayed = replay(self.remains, &self.history.records, (anchor, &audited), entries)?;
+        let is_complete = self.pages == Pages::Linked && self.uses_database;
+        let replay = Replay {
+            remains: self.remains,
+            survivors: &self.history.records,
+            is_complete,
+            checkpoint: &checkpoint,
+            access,
+        };
+        let replayed = replay.run(anchor, &audited, log::split_after(run, anchor.index).1)?;
+        let has_guessed = replayed.has_guessed;
         let contradiction = match replayed.outcome {
-            Outcome::Contradicted(revision) if replayed.confirmed == 0 => {
-                return Ok(Some((revision, false)));
+            Outcome::Contradicted(at) if replayed.confirmed == 0 => {
+                return Ok(Some(Contradiction { at, is_certain: false, has_guessed }));
             }
-            Outcome::Contradicted(revision) => Some((revision, true)),
+            Outcome::Contradicted(at) => Some(Contradiction { at, is_certain: true, has_guessed }),
             Outcome::Finished(small) => {
                 self.history
                     .checkpoints
@@ -178,16 +224,17 @@ impl Attempt<'_> {
                 None
             }
         };
-        for (key, doubt) in &audited.absent {
+        for (key, doubt) in audited.absent.iter().chain(&replayed.skipped) {
             self.report.doubt_key(key, *doubt);
         }
-        if replayed.has_other_versions && !has_losses {
-            self.report
-                .doubts
-                .push("the WAL gives a key another version than the database has".into());
+        let mut added =
+            audited.corrections.iter().filter(|record| record.sub >= FIRST_ESTIMATED_SUB);
+        self.report.contradicts_tree |= replayed.has_other_versions || added.clone().count() > 0;
+        if !has_losses && (replayed.has_other_versions || added.any(|record| !record.is_tombstone))
+        {
+            let text = "the WAL shows that records are missing, so older keys may be missing too";
+            self.report.doubts.push(text.to_owned());
         }
-        self.report.contradicts_tree |= replayed.has_other_versions
-            || audited.corrections.iter().any(|record| record.sub >= FIRST_ESTIMATED_SUB);
         if replayed.end.revision > anchor.revision {
             let (first, last) = (anchor.revision + 1, replayed.end.revision);
             let equal = match (replayed.confirmed, replayed.records.len()) {

@@ -11,6 +11,7 @@ mod expectation;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use super::access::{Access, Permission};
 use super::anchor::Anchor;
 use super::base::History;
 use super::checkpoint::Checkpoint;
@@ -26,6 +27,9 @@ use crate::meta::{CompactionMarks, FINISHED_COMPACT_REV, SCHEDULED_COMPACT_REV};
 use crate::record::KeyValue;
 use crate::revision::{BucketKey, Revision};
 use expectation::{Expectation, Expected};
+
+/// A few late requests may be for keys that were deleted before the WAL begins. So many are not.
+const VANISHED_KEYS: usize = 8;
 
 /// The state at an anchor, of all keys that the WAL may touch.
 pub(super) struct Audited {
@@ -54,6 +58,7 @@ pub(super) struct Audit<'a> {
     pub(super) remains: &'a Remains,
     pub(super) history: &'a History,
     pub(super) anchor: Anchor,
+    pub(super) access: &'a Access,
     /// Whether records up to the anchor are known to be lost.
     pub(super) has_losses: bool,
 }
@@ -63,7 +68,7 @@ type LeaseChanges = HashMap<i64, u64>;
 
 impl Audit<'_> {
     pub(super) fn run(
-        &self,
+        mut self,
         run: &[Entry],
         checkpoint: &Checkpoint,
     ) -> Result<Audited, SalvageError> {
@@ -71,6 +76,9 @@ impl Audit<'_> {
         let mut keys = self.load()?;
         let mut machine = Machine::open(&self.remains.files, &checkpoint.small, [])?;
         let changes = self.follow(before, checkpoint, &mut machine, &mut keys)?;
+        let vanished =
+            keys.values().filter(|key| key.revision == 0 && key.expectation.is_only_put());
+        self.has_losses |= vanished.count() >= VANISHED_KEYS;
         if self.has_losses {
             self.look_ahead(after, &mut keys)?;
         }
@@ -122,26 +130,24 @@ impl Audit<'_> {
         machine: &mut Machine,
         keys: &mut BTreeMap<Vec<u8>, Key>,
     ) -> Result<LeaseChanges, SalvageError> {
-        // Which requests were refused before the checkpoint's users and alarms is not known.
-        let contained = log::split_after(entries, checkpoint.index).0;
-        let known_from = contained.iter().rposition(|entry| entry.kind == Kind::Access);
         let (mut changes, mut old_revoked) = (LeaseChanges::new(), 0);
-        for entry in &entries[known_from.map_or(0, |place| place + 1)..] {
-            if !entry.changes_data() {
-                continue;
-            }
+        for entry in entries.iter().filter(|entry| entry.changes_data()) {
             let request = self.remains.log.request(entry)?;
-            if machine.state.check_allowed(&request.request, &request.identity()).is_err() {
-                continue;
-            }
+            let is_granted = match self.access.permission(machine, entry.index, &request) {
+                Permission::Skipped => continue,
+                permission => permission == Permission::Granted,
+            };
             // Whether another user may use a lease depends on the keys that it had.
-            let is_admin = shared(&machine.state.auth).check_admin(&request.identity()).is_ok();
+            let is_admin =
+                is_granted && shared(&machine.state.auth).check_admin(&request.identity()).is_ok();
             if entry.kind != Kind::Keys {
                 let revoked = request.request.lease_revoke.map(|revoke| revoke.id);
                 let granted = request.request.lease_grant.map(|grant| grant.id);
                 let was_refused = !is_admin
                     && entry.index <= checkpoint.index
-                    && revoked.is_some_and(|id| checkpoint.has_lease(id));
+                    && revoked.is_some_and(|id| checkpoint.has_lease(id))
+                    || !is_granted
+                        && granted.is_some_and(|id| !checkpoint.knows_lease(id, &self.remains.log));
                 if !was_refused {
                     machine.apply(&request)?;
                     if revoked.is_some_and(|id| !changes.contains_key(&id)) {
@@ -151,6 +157,7 @@ impl Audit<'_> {
                 }
             }
             for (write, condition) in Writes::of(&request.request).writes {
+                let condition = if is_granted { condition } else { Condition::Other };
                 let (first, end) = write.range();
                 if end.is_empty() && !keys.contains_key(first) {
                     keys.insert(first.to_vec(), Key::default());
@@ -158,8 +165,7 @@ impl Audit<'_> {
                 let later = keys.range_mut(first.to_vec()..);
                 for (_, key) in later.take_while(|(name, _)| covers((first, end), name)) {
                     key.expectation.end_lease(|id, put| changes.get(&id) > Some(&put));
-                    let record = key.record.map(|record| record.main);
-                    key.expectation.add((write, condition), (entry.index, is_admin), record);
+                    key.expectation.add((write, condition), (entry.index, is_admin), key.record);
                 }
             }
         }

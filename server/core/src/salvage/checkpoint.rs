@@ -13,6 +13,9 @@ use crate::database::SMALL_BUCKETS_LIMIT_BYTES;
 use crate::lease::{LeaseConfig, Leases};
 use crate::membership::Member;
 use crate::meta::{CompactionMarks, Meta};
+use crate::rebuilt::CLUSTER_VERSION;
+use crate::versions::V3_6;
+use crate::wire::{Field, Reader};
 
 /// The most bytes of the buckets `meta` and `members`, which are read for every version.
 const SUMMARY_BYTES: usize = 64 << 10;
@@ -24,10 +27,12 @@ const MAX_BUCKETS: usize = 64;
 pub(super) struct Root {
     pub(super) page: u64,
     pub(super) index: u64,
+    /// 0 before etcd 3.5.
+    pub(super) term: u64,
     pub(super) marks: CompactionMarks,
     /// The page of the bucket `key`; `None` if that is empty.
     pub(super) records: Option<u64>,
-    /// Whether the WAL does not speak against it. A restored file has versions from its old cluster.
+    /// Whether the WAL does not speak against it. A restored file has its old cluster's too.
     pub(super) fits_log: bool,
 }
 
@@ -54,6 +59,7 @@ impl Root {
         (marks.effective() < MAX_REVISION && index < MAX_REVISION.cast_unsigned()).then(|| Root {
             page: db.meta().root.root,
             index,
+            term,
             marks,
             records: (!is_empty).then(|| records.page()),
             fits_log: log.runs.is_empty() || is_member && has_term,
@@ -91,6 +97,11 @@ impl Checkpoint {
         Checkpoint { lost: vec![AUTH.into(), buckets::LEASE.into()], ..Checkpoint::empty() }
     }
 
+    /// Whether it has the lease, or may have had it.
+    pub(super) fn knows_lease(&self, id: i64, log: &Log) -> bool {
+        self.has_lease(id) || log.revoked.get(&id).is_some_and(|index| *index <= self.index)
+    }
+
     pub(super) fn has_lease(&self, id: i64) -> bool {
         self.small.get(buckets::LEASE, &buckets::Lease::bucket_key(id)).is_some()
     }
@@ -110,6 +121,12 @@ impl Checkpoint {
             read.small.create(AUTH).clear();
         }
         read
+    }
+
+    pub(super) fn is_before_3_6(&self) -> bool {
+        let version =
+            self.small.get(buckets::CLUSTER, CLUSTER_VERSION).map(String::from_utf8_lossy);
+        version.is_some_and(|text| text.parse().is_ok_and(|version| V3_6 > version))
     }
 
     pub(super) fn lacks_leases(&self) -> bool {
@@ -142,6 +159,11 @@ fn is_valid(name: &[u8], entries: &Entries) -> bool {
         buckets::ALARM => crate::alarm::Alarms::restore(all.map(|(key, _)| key)).is_ok(),
         buckets::MEMBERS => all.all(|(_, json)| Member::from_json(json).is_ok()),
         buckets::MEMBERS_REMOVED => all.all(|(key, _)| key.iter().all(u8::is_ascii_hexdigit)),
+        AUTH_USERS | AUTH_ROLES if !all.clone().all(begins_with_name) => false,
         _ => Auth::restore(only(AUTH), only(AUTH_USERS), only(AUTH_ROLES)).is_ok(),
     }
+}
+
+fn begins_with_name((name, message): (&[u8], &[u8])) -> bool {
+    matches!(Reader::new(message).next_field(), Ok(Some((1, Field::Bytes(own)))) if own == name)
 }

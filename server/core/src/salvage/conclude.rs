@@ -10,16 +10,15 @@ use super::base::Base;
 use super::checkpoint::Checkpoint;
 use super::database::Pages;
 use super::files::{Link, Located, Place, find};
-use super::log::{Entry, Kind};
+use super::log::Entry;
+use super::scan::FIRST_ESTIMATED_SUB;
 use super::writes::Writes;
 use super::{Doubt, Remains, Report, SalvageError, Salvaged, ValueCheck};
-use crate::buckets::{CLUSTER, LEASE, Lease, META, SmallBuckets};
+use crate::buckets::{LEASE, Lease, META, SmallBuckets};
 use crate::compaction::{LivenessBuilder, RecordState, TombstoneRule};
 use crate::meta::{CONSISTENT_INDEX, CompactionMarks};
-use crate::rebuilt::CLUSTER_VERSION;
 use crate::record::Record;
 use crate::revision::Revision;
-use crate::versions::V3_6;
 
 const NEWEST: RecordState = RecordState::Live { superseded: false };
 
@@ -37,7 +36,10 @@ impl Attempt<'_> {
     pub(super) fn conclude(mut self) -> Result<Salvaged, SalvageError> {
         let files = self.remains.files.clone();
         if !self.has_state() {
-            let (report, small) = (Report::default(), SmallBuckets::empty());
+            let (report, small) = (
+                Report { parts_at: self.report.parts_at, ..Report::default() },
+                SmallBuckets::empty(),
+            );
             return Ok(Salvaged { report, small, records: Vec::new(), files });
         }
         let last = self.history.records.last().map_or(1, |record| record.main);
@@ -45,7 +47,7 @@ impl Attempt<'_> {
         self.describe_base();
         self.find_lost_revisions();
         let mut checkpoint = self.last_checkpoint();
-        self.check_newest_records(&checkpoint.small);
+        self.check_newest_records(&checkpoint);
         let marked = CompactionMarks::read(&checkpoint.small).unwrap_or_default().effective();
         let own = self.remains.database.compacted(self.pages);
         let mut compacted = marked.max(self.history.compacted).max(own).min(self.report.revision);
@@ -71,12 +73,14 @@ impl Attempt<'_> {
             Some(state) if !drops_history => state.is_live(),
             state => state == Some(NEWEST) && (!record.is_tombstone || record.main == compacted),
         });
+        number_estimates(&mut records);
         set_marks(&mut checkpoint.small, Some(compacted));
         checkpoint.small.put(META, CONSISTENT_INDEX, checkpoint.index.to_be_bytes());
         report.doubtful_keys.sort_unstable();
         let named = report.doubtful_keys.len();
         report.doubtful_keys.dedup_by(|one, other| one.0 == other.0);
         report.doubtful_count -= (named - report.doubtful_keys.len()) as u64;
+        report.doubtful_keys.sort_by_key(|(_, doubt)| *doubt);
         Ok(Salvaged { report, small: checkpoint.small, records, files })
     }
 
@@ -95,6 +99,7 @@ impl Attempt<'_> {
                 !self.history.records.is_empty()
                     || database.is_tree_sound && database.applied_index > 0
             }
+            _ if !self.uses_database => !self.replays.is_empty(),
             // The database cannot continue from before its compaction.
             _ if self.replayed_from(self.history.floor) < database.compacted(self.pages) => false,
             Base::Empty => !self.replays.is_empty(),
@@ -158,22 +163,32 @@ impl Attempt<'_> {
 
     /// The last commits are those that a disk loses, and an earlier version of the last leaf is as
     /// well-formed as the right one.
-    fn check_newest_records(&mut self, small: &SmallBuckets) {
+    fn check_newest_records(&mut self, checkpoint: &Checkpoint) {
         let (Remains { log, database, .. }, revision) = (self.remains, self.report.revision);
         let from = match (self.base, self.replays.first()) {
             (Base::Database(_), first) => first.map_or(0, |first| first.start.revision),
             _ => self.history.floor,
         };
         let is_unconfirmed = self.pages == Pages::All && self.replayed_from(from) < revision;
-        let is_sound =
-            log.damage.is_empty() && database.damage.is_empty() && self.pages == Pages::Linked;
-        let is_guessed = self.relies_on_index && (!is_sound || database.has_later_root);
+        let is_sound = log.damage.is_empty()
+            && log.entries().next_back().is_none_or(|last| last.index >= database.applied_index)
+            && database.damage.is_empty()
+            && self.pages == Pages::Linked;
+        let is_guessed = self.has_weak_anchor && (!is_sound || database.has_later_root);
         // Releases before 3.6 may compact away the last record, if that is a tombstone.
-        let version = small.get(CLUSTER, CLUSTER_VERSION).map(String::from_utf8_lossy);
-        let is_old = version.is_some_and(|text| text.parse().is_ok_and(|version| V3_6 > version));
         let last = self.history.records.last().map_or(1, |record| record.main);
-        let lacks_last = last < revision && !(is_old && is_sound) && !self.report.has_backup_base;
-        if is_unconfirmed || is_guessed || lacks_last {
+        let lacks_last = last < revision
+            && !(checkpoint.is_before_3_6() && is_sound)
+            && !self.report.has_backup_base;
+        // A snapshot's freed pages can have later records, and so can a member restored from it.
+        let is_snapshot =
+            !self.remains.files.database(Place::Database).size_bytes().is_multiple_of(512);
+        let has_later = self.uses_database
+            && !is_snapshot
+            && !log.is_restored
+            && database.records.last().is_some_and(|record| record.main > revision);
+        self.report.contradicts_tree |= has_later || lacks_last && !is_sound;
+        if is_unconfirmed || is_guessed || lacks_last || has_later {
             let text = "the newest records may be incomplete, and the WAL does not confirm them";
             self.report.doubts.push(text.to_owned());
         }
@@ -183,18 +198,10 @@ impl Attempt<'_> {
         let all = std::mem::take(&mut self.history.checkpoints).into_iter().rev();
         let last =
             all.max_by_key(|checkpoint| checkpoint.index).unwrap_or_else(Checkpoint::unknown);
-        let log = &self.remains.log;
-        // The lost writes cannot be dated, but they lie after the compaction if the tree has no hole.
-        let compaction =
-            log.compactions.iter().rfind(|(_, revision)| *revision <= self.history.floor);
-        let recent = compaction.map_or(0, |(index, _)| *index);
-        let has_changed =
-            log.entries().any(|entry| entry.kind == Kind::Access && entry.index > recent);
         if last.lacks_users() {
             let text = "any users and roles are lost, and the result has authentication turned off";
             self.report.doubts.push(text.to_owned());
-        } else if last.is_outdated || self.pages == Pages::All && last.has_user_pages && has_changed
-        {
+        } else if last.is_outdated {
             self.report
                 .doubts
                 .push("the last changes of leases, users or roles may be missing".to_owned());
@@ -237,7 +244,7 @@ impl Attempt<'_> {
     /// Finds the damage that well-formed pages hide.
     fn compare_tree(&mut self, states: &[RecordState]) {
         let database = &self.remains.database;
-        if !database.is_tree_sound {
+        if !database.is_tree_sound || !self.uses_database {
             return;
         }
         let (found, compacted) = (database.revision(), database.compacted(Pages::Linked));
@@ -292,6 +299,9 @@ impl Attempt<'_> {
         checkpoint: &mut Checkpoint,
     ) -> Result<(), SalvageError> {
         let branches = self.branches(states);
+        let page_size = self.remains.database.page_size;
+        let has_lost_old_pages =
+            self.remains.database.has_lost_old_pages || branches != Branches::Current;
         let last_lost = self.report.lost_revisions.last().map_or(0, |lost| *lost.end());
         let (mut leases, mut damaged) = (BTreeSet::new(), 0);
         for ((record, state), check) in self.history.records.iter().zip(states).zip(checks) {
@@ -300,7 +310,11 @@ impl Attempt<'_> {
             }
             let is_compared = self.is_compared(record);
             let is_unlinked = match record.link {
-                Link::Linked => false,
+                Link::Linked => {
+                    self.pages == Pages::All
+                        && record.is_compacted
+                        && record.main <= self.history.floor
+                }
                 Link::Relinked => {
                     branches == Branches::Outdated && record.main <= self.history.floor
                 }
@@ -310,11 +324,15 @@ impl Attempt<'_> {
             let doubt = match check {
                 ValueCheck::Damaged => Some(Doubt::Damaged),
                 _ if is_cleared => (record.link != Link::Linked).then_some(Doubt::FreedPage),
-                _ if (record.link, record.doubt) == (Link::Relinked, Some(Doubt::FreedPage)) => {
-                    record.doubt.filter(|_| branches != Branches::Current)
-                }
                 _ => record.doubt.or(is_unlinked.then_some(Doubt::FreedPage)),
             };
+            let has_whole_page = record.offset.next_multiple_of(page_size) + page_size
+                <= record.offset + u64::from(record.len);
+            let is_at_risk = has_lost_old_pages
+                && has_whole_page
+                && !is_compared
+                && *check == ValueCheck::Opaque;
+            let doubt = doubt.or(is_at_risk.then_some(Doubt::Unchecked));
             let report = &mut self.report;
             report.keys += 1;
             *match check {
@@ -374,5 +392,16 @@ impl Attempt<'_> {
             ));
         }
         Ok(())
+    }
+}
+
+/// Gives estimated records the sub revisions that follow the others of their main revision.
+fn number_estimates(records: &mut [Located]) {
+    for revision in records.chunk_by_mut(|one, next| one.main == next.main) {
+        let mut next = 0;
+        for record in revision {
+            record.sub = if record.sub < FIRST_ESTIMATED_SUB { record.sub } else { next };
+            next = record.sub + 1;
+        }
     }
 }

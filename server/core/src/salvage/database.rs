@@ -7,7 +7,7 @@ use std::ops::Range;
 use holdfast_bolt::{Db, PageSource, RawFile};
 
 use super::checkpoint::{Checkpoint, Root};
-use super::files::{Files, Link, Located, Place};
+use super::files::{Files, Link, Located, Place, split_after};
 use super::log::Log;
 use super::report::add_line;
 use super::scan::{Content, Node, Scan};
@@ -44,10 +44,13 @@ pub(super) struct Database {
     pub(super) has_later_root: bool,
     /// The last compaction that may have changed any page.
     compacted: i64,
+    /// Whether the damage reaches pages that only a compaction writes.
+    pub(super) has_lost_old_pages: bool,
     /// The holes up to that revision, in order.
     pub(super) holes: Vec<Range<Revision>>,
     /// Records in the middle of a revision that the pages refer to. No gap shows their loss.
     pub(super) continuations: BTreeSet<Revision>,
+    pub(super) page_size: u64,
     pub(super) damage: Vec<String>,
     pub(super) notes: Vec<String>,
 }
@@ -83,6 +86,10 @@ impl Database {
             }
         }
         database.records = best_copies(scan, files, log)?;
+        let old = split_after(&database.records, database.compacted).0;
+        database.has_lost_old_pages |=
+            old.iter().any(|record| record.link != Link::Loose && record.is_replaced);
+        database.page_size = file.page_size() as u64;
         if database.damage.is_empty() {
             database.check_freelist(source)?;
         }
@@ -91,6 +98,12 @@ impl Database {
 
     pub(super) fn records(&self, pages: Pages) -> impl DoubleEndedIterator<Item = &Located> {
         self.records.iter().filter(move |record| pages == Pages::All || record.link == Link::Linked)
+    }
+
+    /// Freed pages are used only if the tree has failed: after `etcdutl snapshot restore` they can
+    /// hold records that the old cluster wrote while the snapshot was taken.
+    pub(super) fn pages(&self) -> Pages {
+        if self.is_tree_sound { Pages::Linked } else { Pages::All }
     }
 
     pub(super) fn compacted(&self, pages: Pages) -> i64 {
@@ -191,6 +204,11 @@ impl Database {
         if is_fragment && is_used {
             self.add_damage(format_args!("page {page} holds only a part of the tree of records"));
         }
+        if is_fragment {
+            tree.links.fill(Link::Loose);
+        }
+        self.has_lost_old_pages =
+            holes.iter().any(|hole| hole.revisions.end.main <= self.compacted);
         self.is_tree_sound &= holes.is_empty() && !is_fragment;
     }
 

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use holdfast_bolt::PageSource;
 
-use super::files::Fingerprint;
+use super::files::{Fingerprint, Located};
 use super::report::add_line;
 use super::scan::MAX_REVISION;
 use super::writes::{Writes, changes_access};
@@ -67,7 +67,7 @@ pub(super) struct Log {
     pub(super) metadata: Option<WalMetadata>,
     pub(super) last_snapshot: SnapshotRecord,
     /// Whether it begins as that of a restored member, whose database was not empty.
-    is_restored: bool,
+    pub(super) is_restored: bool,
     /// Whether damage follows the last entry.
     pub(super) ends_in_damage: bool,
     /// The index and the revision of each request for a compaction.
@@ -76,6 +76,8 @@ pub(super) struct Log {
     pub(super) puts: HashMap<Fingerprint, Option<u64>>,
     /// The checksums of the keys that are put with their old value.
     pub(super) kept_values: HashSet<u32>,
+    /// For each lease, the first entry that revokes it.
+    pub(super) revoked: HashMap<i64, u64>,
     /// The checksums of all keys that a request writes or compares.
     pub(super) keys: HashSet<u32>,
     /// The ranges that a request deletes or compares, as key and range end.
@@ -127,7 +129,11 @@ impl Log {
 
     /// Drops the entries that other members may have replaced. A member that is alone commits all
     /// that it has written.
-    pub(super) fn keep_committed(&mut self, applied: u64, is_alone: bool) {
+    pub(super) fn keep_committed(&mut self, (applied, term): (u64, u64), is_alone: bool) {
+        // The lost end of the WAL may have replaced entries.
+        if self.entries().next_back().is_some_and(|last| last.index < applied && last.term < term) {
+            self.drop_uncommitted();
+        }
         let last = self.entries().next_back().filter(|_| is_alone).map_or(0, |entry| entry.index);
         self.commit = self.commit.max(applied).max(last);
         let is_dropped = |entry: &&Entry| entry.index > self.commit && entry.changes_data();
@@ -138,6 +144,10 @@ impl Log {
                  whether they were committed: {dropped}"
             ));
         }
+        self.drop_uncommitted();
+    }
+
+    fn drop_uncommitted(&mut self) {
         self.runs.iter_mut().for_each(|run| run.retain(|entry| entry.index <= self.commit));
         self.runs.retain(|run| !run.is_empty());
     }
@@ -154,6 +164,19 @@ impl Log {
     pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
         let run = self.runs[..self.runs.partition_point(|run| run[0].index <= index)].last()?;
         run.get(usize::try_from(index - run[0].index).ok()?)
+    }
+
+    /// The index of the one entry that puts a record's key and value.
+    pub(super) fn only_put(&self, record: &Located) -> Option<u64> {
+        self.puts.get(&record.fingerprint).copied().flatten().filter(|_| !record.is_tombstone)
+    }
+
+    /// The last entry of a term that is nearest to this one. A restart ends a term, and then
+    /// applies the last entries of that term again.
+    pub(super) fn restart_near(&self, index: u64) -> Option<u64> {
+        let pairs = self.runs.iter().flat_map(|run| run.windows(2));
+        let ends = pairs.filter(|pair| pair[0].term < pair[1].term).map(|pair| pair[0].index);
+        ends.min_by_key(|end| end.abs_diff(index))
     }
 
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
@@ -186,6 +209,9 @@ impl Log {
             let fingerprint = Fingerprint::of(&put.key, &put.value);
             self.kept_values.extend(put.ignore_value.then_some(fingerprint.key));
             self.puts.entry(fingerprint).or_insert(Some(index)).take_if(|other| *other != index);
+        }
+        if let Some(revoke) = request.lease_revoke {
+            self.revoked.entry(revoke.id).or_insert(index);
         }
         if let Some(compaction) = &request.compaction {
             self.compactions.push((index, compaction.revision.max(-1)));
@@ -227,6 +253,7 @@ impl Reader {
                 None if !goes_on => return,
                 None => format!("zeros at byte {offset}, before further entries"),
                 Some(damage) if damage.torn && !records.clone().skip_damage() => {
+                    self.log.ends_in_damage = true;
                     return self
                         .log
                         .notes

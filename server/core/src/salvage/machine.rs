@@ -67,13 +67,14 @@ impl Machine {
         Ok(Machine { store, state, storage })
     }
 
+    /// Alarms and key permissions are not checked: see [`super::access`].
     /// A refused request has no events. Each record among the events must be given to
     /// [`Machine::keep`] before the next request.
     pub(super) fn apply(&mut self, request: &EntryRequest) -> Result<Vec<Event>, BackendError> {
         if self.store.backend().pending_bytes() > PENDING_BYTES {
             self.store.backend().commit()?;
         }
-        match self.state.apply(&mut self.store, request, Duration::ZERO) {
+        match self.state.apply_allowed(&mut self.store, request, Duration::ZERO) {
             Err(ApplyError::Mvcc(error)) if error.is_fatal() => Err(BackendError::read(error)),
             applied => Ok(applied.map(|(_, events)| events).unwrap_or_default()),
         }

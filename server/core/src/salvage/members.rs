@@ -14,7 +14,7 @@ use crate::rebuilt::CLUSTER_VERSION;
 #[derive(Default)]
 pub(super) struct Members {
     pub(super) all: BTreeMap<u64, Member>,
-    /// The cluster's version, if it has changed since the checkpoint.
+    /// The cluster's version.
     version: Option<String>,
 }
 
@@ -22,7 +22,9 @@ impl Members {
     pub(super) fn read(log: &Log, since: Option<&Checkpoint>) -> Result<Members, SalvageError> {
         let stored = since.into_iter().flat_map(|checkpoint| checkpoint.small.entries(MEMBERS));
         let stored = stored.filter_map(|(_, json)| Member::from_json(json).ok());
-        let mut members = Members::default();
+        let version = since.and_then(|checkpoint| checkpoint.small.get(CLUSTER, CLUSTER_VERSION));
+        let version = version.map(|text| String::from_utf8_lossy(text).into_owned());
+        let mut members = Members { version, ..Members::default() };
         members.all.extend(stored.map(|member| (member.id, member)));
         let later = since.map_or(1, |checkpoint| checkpoint.index + 1)..=log.commit;
         for entry in log.entries().filter(|entry| later.contains(&entry.index)) {
@@ -72,10 +74,10 @@ impl Members {
         log.metadata.is_some_and(|ids| voters == [ids.node_id])
     }
 
-    pub(super) fn store(self, small: &mut SmallBuckets) {
+    pub(super) fn store(&self, small: &mut SmallBuckets) {
         let entry = |member: &Member| (crate::ids::hex(member.id).into_bytes(), member.to_json());
         *small.create(MEMBERS) = self.all.values().map(entry).collect();
-        if let Some(version) = self.version {
+        if let Some(version) = self.version.clone() {
             small.put(CLUSTER, CLUSTER_VERSION, version);
         }
     }

@@ -7,12 +7,16 @@
 use holdfast_api::mvccpb::Event;
 use holdfast_api::mvccpb::event::EventType;
 
+use super::access::{Access, Permission};
 use super::anchor::Anchor;
 use super::audit::Audited;
+use super::checkpoint::Checkpoint;
 use super::files::{Located, Place, find, split_after};
 use super::log::{Entry, Kind};
 use super::machine::Machine;
-use super::{Remains, SalvageError};
+use super::writes::Writes;
+use super::{Doubt, Remains, SalvageError};
+use crate::backend::shared;
 use crate::buckets::SmallBuckets;
 use crate::record::KeyValue;
 use crate::revision::{BucketKey, Revision};
@@ -27,66 +31,130 @@ pub(super) struct Replayed {
     pub(super) has_other_versions: bool,
     /// The revision at the database's consistent index, if the replay has passed that.
     pub(super) stored_revision: Option<i64>,
+    /// The keys of requests of which nothing tells whether they were refused.
+    pub(super) skipped: Vec<(Vec<u8>, Doubt)>,
+    /// Whether any permission was not known.
+    pub(super) has_guessed: bool,
     pub(super) outcome: Outcome,
 }
 
 pub(super) enum Outcome {
     /// All entries were applied.
     Finished(SmallBuckets),
-    /// The surviving records of this revision are others.
-    Contradicted(i64),
+    /// The surviving records of this entry's revision are others.
+    Contradicted(Anchor),
 }
 
-/// `survivors`: the records so far. `entries`: those after the anchor.
-pub(super) fn replay(
-    remains: &Remains,
-    survivors: &[Located],
-    (anchor, audited): (Anchor, &Audited),
-    entries: &[Entry],
-) -> Result<Replayed, SalvageError> {
-    // A store takes its revision from its last record.
-    let last = BucketKey::tombstone(Revision::new(anchor.revision, i32::MAX.into()));
-    let records = audited.records.iter().copied().chain([Located::of(last, &KeyValue::default())]);
-    let mut machine = Machine::open(&remains.files, &audited.small, records)?;
-    let applied = remains.database.applied_index;
-    let mut replayed = Replayed {
-        records: Vec::new(),
-        end: anchor,
-        confirmed: 0,
-        has_other_versions: false,
-        stored_revision: (anchor.index == applied).then_some(anchor.revision),
-        outcome: Outcome::Contradicted(anchor.revision),
-    };
-    let mut confirmed_end = anchor;
-    for entry in entries {
-        let events = match entry.changes_data() || entry.kind == Kind::Compaction {
-            true => machine.apply(&*remains.log.request(entry)?)?,
-            false => Vec::new(),
+pub(super) struct Replay<'a> {
+    pub(super) remains: &'a Remains,
+    /// The records so far.
+    pub(super) survivors: &'a [Located],
+    /// Whether they are all, up to the database's consistent index.
+    pub(super) is_complete: bool,
+    pub(super) checkpoint: &'a Checkpoint,
+    pub(super) access: &'a Access,
+}
+
+impl Replay<'_> {
+    /// Applies an entry. If it is not known whether it was refused, the next record tells.
+    fn apply(
+        &self,
+        machine: &mut Machine,
+        entry: &Entry,
+        replayed: &mut Replayed,
+    ) -> Result<Vec<Event>, SalvageError> {
+        let request = self.remains.log.request(entry)?;
+        match self.access.permission(machine, entry.index, &request) {
+            Permission::Granted => return Ok(machine.apply(&request)?),
+            Permission::Skipped => return Ok(Vec::new()),
+            Permission::Unknown => replayed.has_guessed = true,
+        }
+        let (all, revoked) =
+            (Writes::of(&request.request), request.request.lease_revoke.map(|revoke| revoke.id));
+        let leased = Vec::from_iter(
+            shared(&machine.state.leases).keys(revoked.unwrap_or(0)).map(|key| key.to_vec()),
+        );
+        let was_allowed = match find(self.survivors, Revision::new(machine.store.revision() + 1, 0))
+        {
+            _ if all.writes.is_empty() && leased.is_empty() => {
+                let granted = request.request.lease_grant.map(|grant| grant.id);
+                revoked.is_none_or(|id| !self.checkpoint.has_lease(id))
+                    && granted.is_none_or(|id| self.checkpoint.knows_lease(id, &self.remains.log))
+            }
+            Some(next) => {
+                let key = self.remains.files.user_key(next)?;
+                all.can_give(&key, next) || next.is_tombstone && leased.contains(&key)
+            }
+            None if self.is_complete && entry.index <= self.remains.database.applied_index => false,
+            None => {
+                let keys = all.writes.iter().map(|(write, _)| write.range().0.to_vec());
+                replayed.skipped.extend(keys.chain(leased).map(|key| (key, Doubt::Outdated)));
+                false
+            }
         };
-        let (revision, before) = (machine.store.revision(), replayed.confirmed);
-        replayed.end = Anchor { index: entry.index, revision };
-        if !events.is_empty() && !replayed.add(remains, survivors, &events)? {
+        Ok(if was_allowed { machine.apply(&request)? } else { Vec::new() })
+    }
+
+    /// `entries`: those after the anchor.
+    pub(super) fn run(
+        &self,
+        anchor: Anchor,
+        audited: &Audited,
+        entries: &[Entry],
+    ) -> Result<Replayed, SalvageError> {
+        let Replay { remains, survivors, .. } = *self;
+        // A store takes its revision from its last record.
+        let last = BucketKey::tombstone(Revision::new(anchor.revision, i32::MAX.into()));
+        let records =
+            audited.records.iter().copied().chain([Located::of(last, &KeyValue::default())]);
+        let mut machine = Machine::open(&remains.files, &audited.small, records)?;
+        let applied = remains.database.applied_index;
+        let mut replayed = Replayed {
+            records: Vec::new(),
+            end: anchor,
+            confirmed: 0,
+            has_other_versions: false,
+            stored_revision: (anchor.index == applied).then_some(anchor.revision),
+            outcome: Outcome::Contradicted(anchor),
+            skipped: Vec::new(),
+            has_guessed: false,
+        };
+        let mut confirmed_end = anchor;
+        for entry in entries {
+            let events = match entry.changes_data() || entry.kind == Kind::Compaction {
+                true => self.apply(&mut machine, entry, &mut replayed)?,
+                false => Vec::new(),
+            };
+            let (revision, before) = (machine.store.revision(), replayed.confirmed);
+            replayed.end = Anchor { index: entry.index, revision };
+            if !events.is_empty() && !replayed.add(remains, survivors, &events)? {
+                replayed
+                    .records
+                    .truncate(split_after(&replayed.records, confirmed_end.revision).0.len());
+                let (end, outcome) = (confirmed_end, Outcome::Contradicted(replayed.end));
+                return Ok(Replayed {
+                    end,
+                    outcome,
+                    confirmed: before,
+                    stored_revision: None,
+                    ..replayed
+                });
+            }
             replayed
                 .records
-                .truncate(split_after(&replayed.records, confirmed_end.revision).0.len());
-            let (end, outcome) = (confirmed_end, Outcome::Contradicted(revision));
-            return Ok(Replayed {
-                end,
-                outcome,
-                confirmed: before,
-                stored_revision: None,
-                ..replayed
-            });
+                .iter()
+                .rev()
+                .take(events.len())
+                .for_each(|record| machine.keep(*record));
+            if replayed.confirmed > before {
+                confirmed_end = replayed.end;
+            }
+            if entry.index == applied {
+                replayed.stored_revision = Some(revision);
+            }
         }
-        replayed.records.iter().rev().take(events.len()).for_each(|record| machine.keep(*record));
-        if replayed.confirmed > before {
-            confirmed_end = replayed.end;
-        }
-        if entry.index == applied {
-            replayed.stored_revision = Some(revision);
-        }
+        Ok(Replayed { outcome: Outcome::Finished(machine.into_small_buckets()?), ..replayed })
     }
-    Ok(Replayed { outcome: Outcome::Finished(machine.into_small_buckets()?), ..replayed })
 }
 
 impl Replayed {

@@ -41,6 +41,8 @@ pub enum ValueCheck {
 pub enum Doubt {
     /// Its value does not decode, or lies in a page that was not written with it.
     Damaged,
+    /// The database has another value for its record than the backup, whose value is taken.
+    Differs,
     /// Its record is from a freed page.
     FreedPage,
     /// Its record is from a backup that the WAL does not reach.
@@ -51,12 +53,16 @@ pub enum Doubt {
     LeftOut,
     /// The WAL has a request for it that could not be applied.
     Outdated,
+    /// Its value fills a page that nothing can check, and pages of that age are lost.
+    Unchecked,
 }
 
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Doubt::Damaged => "the value looks damaged",
+            Doubt::Differs => "the database and the backup differ; this is the backup's value",
+            Doubt::Unchecked => "a large value that cannot be checked, among lost pages",
             Doubt::FreedPage => "from a freed page; may have been changed or deleted since",
             Doubt::FromBackup => "from the backup; may have been changed or deleted since",
             Doubt::FromWal => "the value is from the WAL; revision and version are estimated",
@@ -101,8 +107,8 @@ pub struct Report {
     pub members: usize,
     /// Whether the result is no state that the member ever had, or may not be.
     pub(super) is_mixed: bool,
-    /// Whether the pages of the database's tree are well-formed.
-    pub has_sound_pages: bool,
+    /// The entry at which a replay from a base outside the database was contradicted.
+    pub(super) parts_at: Option<u64>,
     /// Whether the WAL or the revisions show that the database's tree is wrong.
     pub contradicts_tree: bool,
     /// Whether the result begins with all records of the backup.

@@ -9,6 +9,8 @@ use holdfast_api::etcdserverpb::{
     Compare, DeleteRangeRequest, InternalRaftRequest, PutRequest, TxnRequest,
 };
 
+use super::files::{Fingerprint, Located};
+
 /// When a write happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Condition {
@@ -65,6 +67,19 @@ impl<'a> Writes<'a> {
         self.writes.iter().filter_map(|(write, _)| match write {
             Write::Put(put) => Some(*put),
             Write::Delete(_) => None,
+        })
+    }
+
+    /// Whether one of them can have made the record, which has this key.
+    pub(super) fn can_give(&self, key: &[u8], record: &Located) -> bool {
+        self.writes.iter().any(|(write, _)| match write {
+            Write::Put(put) if put.key != key || record.is_tombstone => false,
+            Write::Put(put) => {
+                put.ignore_value || Fingerprint::of(key, &put.value) == record.fingerprint
+            }
+            Write::Delete(delete) => {
+                record.is_tombstone && *delete.key <= *key && covers(write.range(), key)
+            }
         })
     }
 

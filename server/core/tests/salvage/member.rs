@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_api::authpb::UserAddOptions;
 use holdfast_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use holdfast_api::etcdserverpb::request_op::Request;
 use holdfast_api::etcdserverpb::*;
@@ -33,6 +34,7 @@ pub(super) struct Commit {
     pub(super) index: usize,
     pub(super) revision: i64,
     pub(super) leases: Entries,
+    pub(super) users: Entries,
 }
 
 pub(super) struct Member {
@@ -49,10 +51,16 @@ pub(super) struct Member {
     /// The number of kinds of requests; the first ones are those of Kubernetes.
     kinds: usize,
     lease: i64,
+    restart: usize,
 }
 
 impl Member {
     pub(super) fn run(seed: u64) -> Member {
+        Member::run_with_loss(seed, usize::MAX)
+    }
+
+    /// After the entry `restart`, the member starts on a database that has only its last records.
+    pub(super) fn run_with_loss(seed: u64, restart: usize) -> Member {
         let (mut random, disk) = (Random::new(seed), SharedDisk::new(MemoryDisk::new()));
         let options = StoreOptions { page_size: 1024, ..StoreOptions::default() };
         let file = Arc::new(holdfast_bolt::Store::open(disk.clone(), options).unwrap());
@@ -71,6 +79,7 @@ impl Member {
             values: random.pick(&[2, 1_000_000, 1_000_000]).unwrap(),
             kinds: random.pick(&[12, 20]).unwrap(),
             lease: 0,
+            restart,
             random,
         };
         let lag = member.random.pick(&[0, 20, 100, 10_000]).unwrap();
@@ -82,12 +91,53 @@ impl Member {
                 request =
                     InternalRaftRequest { compaction: Some(compaction), ..Default::default() };
             }
+            if seed % 8 == 7 {
+                member.add_access(step, &mut request);
+            }
             member.apply(request);
+            if step == restart {
+                member.lose_records();
+            }
             if member.store.compact_batch(150).unwrap().is_some() || member.random.once_in(3) {
                 member.commit();
             }
         }
         member
+    }
+
+    fn lose_records(&mut self) {
+        self.commit();
+        let backend = self.store.backend().clone();
+        for (revision, _) in backend.latest().entries(buckets::KEY).unwrap().iter().rev().skip(3) {
+            backend.delete(buckets::KEY, revision);
+        }
+        self.store = Store::open(backend).unwrap().0;
+    }
+
+    /// Turns authentication on, and then changes users and alarms. A guest may not write.
+    fn add_access(&mut self, step: usize, request: &mut InternalRaftRequest) {
+        let (mut change, options) =
+            (InternalRaftRequest::default(), Some(UserAddOptions { no_password: true }));
+        let user = |name: String| {
+            Some(AuthUserAddRequest { name: name.into(), options, ..Default::default() })
+        };
+        let alarm = |action| Some(AlarmRequest { action, member_id: 1, alarm: 1 });
+        match step {
+            1 => change.auth_user_add = user("root".into()),
+            2 => {
+                change.auth_user_grant_role =
+                    Some(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() })
+            }
+            200 => change.auth_enable = Some(AuthEnableRequest {}),
+            400 => change.alarm = alarm(1),
+            420 => change.alarm = alarm(2),
+            _ if step.is_multiple_of(23) => change.auth_user_add = user(format!("user{step}")),
+            _ => change = request.clone(),
+        }
+        let username = if step % 11 == 3 { "guest" } else { "root" }.into();
+        let auth_revision = self.shared.auth.read().unwrap().revision();
+        let header = (step > 200).then_some(RequestHeader { id: 1, username, auth_revision });
+        *request = InternalRaftRequest { header, ..change };
     }
 
     fn put(&mut self) -> PutRequest {
@@ -135,15 +185,15 @@ impl Member {
                     Some(LeaseGrantRequest { id: self.lease, ttl: 100 + self.lease });
             }
             0 if self.lease > 2 => {
-                request.lease_revoke = Some(LeaseRevokeRequest { id: self.lease - 2 })
+                request.lease_revoke = Some(LeaseRevokeRequest { id: self.lease - 2 });
             }
             1 | 2 => {
-                request.txn = txn(unchanged, step(Request::RequestDeleteRange(delete)), vec![])
+                request.txn = txn(unchanged, step(Request::RequestDeleteRange(delete)), vec![]);
             }
             0..12 => request.txn = txn(unchanged, step(Request::RequestPut(put)), vec![]),
             12 => {
                 request.delete_range =
-                    Some(DeleteRangeRequest { range_end: [&key[..3], b"5"].concat(), ..delete })
+                    Some(DeleteRangeRequest { range_end: [&key[..3], b"5"].concat(), ..delete });
             }
             13 => request.put = Some(PutRequest { key, ignore_value: true, ..Default::default() }),
             14 => {
@@ -184,7 +234,8 @@ impl Member {
         backend.commit().unwrap();
         let file = self.disk.with(|disk| disk.as_slice().to_vec());
         let leases = backend.latest().entries(LEASE).unwrap();
-        self.commits.push(Commit { file, index, revision: self.store.revision(), leases });
+        let users = backend.latest().entries(buckets::AUTH_USERS).unwrap();
+        self.commits.push(Commit { file, index, revision: self.store.revision(), leases, users });
     }
 
     pub(super) fn state_at(&self, revision: i64) -> State {
@@ -197,8 +248,9 @@ impl Member {
     pub(super) fn wal(&self, after: usize, last: usize) -> Vec<u8> {
         let mut wal = WalEncoder::new(0, WalMetadata { node_id: 1, cluster_id: 1 });
         for (index, data) in (1..).zip(&self.entries).take(last).skip(after) {
-            wal.entry(&Entry { kind: EntryKind::Normal, term: 2, index, data });
-            wal.hard_state(HardState { term: 2, vote: 1, commit: index });
+            let term = 2 + u64::from(index > self.restart as u64);
+            wal.entry(&Entry { kind: EntryKind::Normal, term, index, data });
+            wal.hard_state(HardState { term, vote: 1, commit: index });
         }
         wal.bytes().to_vec()
     }

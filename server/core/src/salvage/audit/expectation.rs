@@ -1,6 +1,6 @@
 //! What the requests for one key say about its state, without their revisions.
 
-use crate::salvage::files::Fingerprint;
+use crate::salvage::files::{Fingerprint, Located};
 use crate::salvage::writes::{Condition, Write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,6 +39,8 @@ pub(super) struct Expectation {
     /// Whether a request has certainly replaced or deleted the record that the key has.
     pub(super) is_replaced: bool,
     certain: Certain,
+    /// Whether any request may have deleted it or given it a lease.
+    may_have_ended: bool,
     /// The entry of the first request, if that creates the key unless it exists.
     first_creation: Option<u64>,
 }
@@ -49,12 +51,12 @@ impl Expectation {
         matches!(condition, Condition::Revision(revision) if revision <= self.after.max(1))
     }
 
-    /// Takes the next write. `record`: the mod revision of the key's record.
+    /// Takes the next write. `record`: that of the key at the anchor.
     pub(super) fn add(
         &mut self,
         (write, condition): (Write<'_>, Condition),
         (index, is_admin): (u64, bool),
-        record: Option<i64>,
+        record: Option<Located>,
     ) {
         let (expected, has_lease) = match write {
             Write::Delete(_) => (Expected::Absent, false),
@@ -64,6 +66,7 @@ impl Expectation {
             }
         };
         let deletes = expected == Expected::Absent;
+        self.may_have_ended |= deletes || has_lease;
         let exists = matches!(self.expected, Expected::Put { .. });
         let certain = match condition {
             Condition::Always => Certain::All,
@@ -80,7 +83,8 @@ impl Expectation {
             Condition::Absent => Certain::Nothing,
             Condition::Revision(revision) => {
                 // A put fails if its lease has expired.
-                self.is_replaced |= record == Some(revision) && !has_lease;
+                self.is_replaced |=
+                    record.is_some_and(|record| record.main == revision) && !has_lease;
                 let stays = exists && !deletes && !has_lease && !self.has_lease();
                 self.certain =
                     self.certain.min(if stays { Certain::Existence } else { Certain::Nothing });
@@ -92,7 +96,9 @@ impl Expectation {
             }
             Condition::Other => {
                 let was_absent = [Expected::Absent, Expected::Unknown { may_be_deleted: true }];
-                let may_be_deleted = deletes || was_absent.contains(&self.expected);
+                let gives_record = matches!((expected, record), (Expected::Put { fingerprint, .. }, Some(record)) if fingerprint == record.fingerprint);
+                let may_be_deleted =
+                    deletes || was_absent.contains(&self.expected) && !gives_record;
                 (self.expected, self.certain) =
                     (Expected::Unknown { may_be_deleted }, Certain::Nothing);
                 return;
@@ -100,6 +106,11 @@ impl Expectation {
         };
         self.expected = expected;
         self.certain = if has_lease && !is_admin { Certain::Nothing } else { certain };
+    }
+
+    /// Whether the WAL puts it, and has nothing that would explain its absence.
+    pub(super) fn is_only_put(&self) -> bool {
+        matches!(self.expected, Expected::Put { .. }) && !self.may_have_ended
     }
 
     fn has_lease(&self) -> bool {
