@@ -108,6 +108,8 @@ class Trial:
             shutil.rmtree(self.restored, ignore_errors=True)
             restore(self.history.version, self.result, self.restored)
             self.expect(self.served(self.restored, 120) == values(formats.state(self.result.read_bytes())), "etcd serves other keys")
+            again = subprocess.run([HOLDFAST, "salvage", self.result, "-o", "json"], capture_output=True, check=False)
+            self.expect(not json.loads(again.stdout)["lost_revisions"], f"the result is damaged itself: {again.stdout}")
         if report["verdict"] != "exact":
             self.salvage_with_backup(commit)
         print(f"{self.name:26}{report['verdict']:9}{'; '.join(report['damage'])[:120]}", flush=True)

@@ -30,6 +30,7 @@ mod released;
 mod restores;
 mod revert;
 mod s3;
+mod salvage;
 mod snapshot_files;
 mod tutorial;
 mod units;

@@ -15,7 +15,7 @@ use crate::random::Random;
 use member::{Commit, Member, PAGE, State};
 
 /// Members with a case that takes hundreds of seeds to find.
-const RARE_SEEDS: [u64; 12] = [39, 143, 99, 101, 105, 106, 115, 122, 248, 417, 563, 574];
+const RARE_SEEDS: [u64; 13] = [39, 78, 99, 101, 105, 106, 115, 122, 143, 248, 417, 563, 574];
 const CASES_PER_MEMBER: usize = 12;
 
 /// One moment of a member, whose WAL begins at an earlier commit.

@@ -103,7 +103,7 @@ impl<'a> Attempt<'a> {
             (anchors.first().map(|first| first.revision), self.history.floor);
         let mut claims =
             self.history.claims.iter().copied().filter(|claim| reaches(run, claim.index));
-        let is_independent = !matches!(self.base, Base::Database(_));
+        let is_independent = !self.history.is_from_database;
         // Two matches among the base's records show that the WAL is that of its history.
         let is_base_proven =
             is_independent && anchors.get(1).is_some_and(|second| second.revision <= floor);

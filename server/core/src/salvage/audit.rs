@@ -293,8 +293,8 @@ impl Audit<'_> {
             (Expected::Unknown { .. }, Some(record)) if expectation.is_replaced => {
                 Some(Located { doubt: Some(Doubt::Outdated), ..record })
             }
-            (Expected::Unknown { may_be_deleted: true }, Some(record))
-                if record.link == Link::Relinked =>
+            (_, Some(record))
+                if self.may_be_compacted(&record) && expectation.may_have_deleted(record.main) =>
             {
                 Some(Located { doubt: record.doubt.or(Some(Doubt::FreedPage)), ..record })
             }
@@ -306,6 +306,13 @@ impl Audit<'_> {
             }
             _ => None,
         })
+    }
+
+    /// Whether only a branch that may be older than the last compaction leads to it.
+    fn may_be_compacted(&self, record: &Located) -> bool {
+        self.history.is_from_database
+            && record.link == Link::Relinked
+            && record.main <= self.history.compacted
     }
 
     fn is_lost(&self, main: i64) -> bool {

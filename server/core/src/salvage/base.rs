@@ -30,6 +30,8 @@ pub(super) struct History {
     pub(super) floor: i64,
     /// In order.
     pub(super) holes: Vec<Range<Revision>>,
+    /// Whether the records up to `floor` are from the damaged database.
+    pub(super) is_from_database: bool,
     /// States before this revision cannot be told from the records.
     pub(super) compacted: i64,
     /// The entries and revisions that the databases give as their own.
@@ -50,6 +52,7 @@ impl History {
             records: Vec::with_capacity(own.records.len()),
             floor: 1,
             holes: Vec::new(),
+            is_from_database: matches!(base, Base::Database(_)),
             compacted: -1,
             claims: Vec::from_iter((pages == Pages::Linked && claim.index > 0).then_some(claim)),
             checkpoints: own.checkpoints.clone(),

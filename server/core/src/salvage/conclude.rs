@@ -282,8 +282,9 @@ impl Attempt<'_> {
         let previous = requested.filter(|revision| *revision < floor).max();
         let is_audited =
             self.audited_from.zip(previous).is_some_and(|(from, previous)| from <= previous);
-        let is_old =
-            relinked.clone().any(|(record, state)| record.is_compacted || !state.is_live());
+        let is_old = self.remains.database.has_lost_old_pages
+            && self.remains.database.holes.is_empty()
+            || relinked.clone().any(|(record, state)| record.is_compacted || !state.is_live());
         let revives = relinked.any(|(record, state)| record.is_compacted && *state == NEWEST);
         match self.base {
             Base::Database(_) if is_old && is_audited && !revives => Branches::Audited,

@@ -127,7 +127,11 @@ impl Replay<'_> {
             };
             let (revision, before) = (machine.store.revision(), replayed.confirmed);
             replayed.end = Anchor { index: entry.index, revision };
-            if !events.is_empty() && !replayed.add(remains, survivors, &events)? {
+            let agrees = events.is_empty() || replayed.add(remains, survivors, &events)?;
+            let is_wrong_guess = replayed.has_guessed
+                && self.is_complete
+                && (1..events.len() as u64).contains(&(replayed.confirmed - before));
+            if !agrees || is_wrong_guess {
                 replayed
                     .records
                     .truncate(split_after(&replayed.records, confirmed_end.revision).0.len());

@@ -96,7 +96,11 @@ impl Expectation {
             }
             Condition::Other => {
                 let was_absent = [Expected::Absent, Expected::Unknown { may_be_deleted: true }];
-                let gives_record = matches!((expected, record), (Expected::Put { fingerprint, .. }, Some(record)) if fingerprint == record.fingerprint);
+                let stored = record.map(|record| record.fingerprint);
+                let gives_record = match expected {
+                    Expected::Put { fingerprint, .. } => stored == Some(fingerprint),
+                    _ => false,
+                };
                 let may_be_deleted =
                     deletes || was_absent.contains(&self.expected) && !gives_record;
                 (self.expected, self.certain) =
@@ -111,6 +115,14 @@ impl Expectation {
     /// Whether the WAL puts it, and has nothing that would explain its absence.
     pub(super) fn is_only_put(&self) -> bool {
         matches!(self.expected, Expected::Put { .. }) && !self.may_have_ended
+    }
+
+    /// Whether a request may have deleted the key after its record of this revision.
+    pub(super) fn may_have_deleted(&self, revision: i64) -> bool {
+        match self.expected {
+            Expected::Absent => self.after == 0 || revision <= self.after,
+            other => other == Expected::Unknown { may_be_deleted: true },
+        }
     }
 
     fn has_lease(&self) -> bool {
