@@ -60,6 +60,8 @@ impl<'a> Writes<'a> {
         if all.may_fail || all.puts().any(may_fail) {
             all.writes.iter_mut().for_each(|(_, condition)| *condition = Condition::Other);
         }
+        // If a request either puts or deletes a key, the key may be gone afterwards.
+        all.writes.sort_by_key(|write| matches!(write, (Write::Delete(_), Condition::Other)));
         all
     }
 
