@@ -9,7 +9,7 @@
 //!       ├ anchor.rs     finds an entry whose revision is known
 //!       ├ audit.rs      checks the records up to there against the entries before it
 //!       └ replay.rs     applies the entries after it, and compares with the surviving records
-//!         └ conclude.rs    compacts, checks the values, and names what is lost or doubtful
+//!         └ conclude.rs    compacts, and names what is lost or doubtful (keys.rs)
 //! ```
 //!
 //! The method rests on three facts. A record never changes, so a copy in a freed page is as good
@@ -29,6 +29,7 @@ mod checkpoint;
 mod conclude;
 mod database;
 mod files;
+mod keys;
 mod log;
 mod machine;
 mod members;

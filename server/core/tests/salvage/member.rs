@@ -126,7 +126,7 @@ impl Member {
             1 => change.auth_user_add = user("root".into()),
             2 => {
                 change.auth_user_grant_role =
-                    Some(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() })
+                    Some(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() });
             }
             200 => change.auth_enable = Some(AuthEnableRequest {}),
             400 => change.alarm = alarm(1),
