@@ -53,6 +53,7 @@ class Trial:
 
     def keep(self):
         if self.options.keep and not (to := self.options.keep / self.name).exists():
+            self.options.keep.mkdir(parents=True, exist_ok=True)
             subprocess.run(["cp", "-a", "--sparse=always", self.directory, to], check=True)
             shutil.copy(self.history.backup, to)
 
