@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use holdfast_bolt::fault::MemoryDisk;
 use holdfast_core::buckets::{AUTH_USERS, LEASE};
+use holdfast_core::record::KeyValue;
 use holdfast_core::salvage::{Backup, Input, SalvageError, Salvaged, ValueCheck, Verdict};
 use holdfast_core::wal::segment_name;
 
@@ -217,5 +218,23 @@ fn a_later_backup_does_not_move_a_sound_member_forward() {
         let salvaged = salvage(case.last.file.clone(), case.wal(), case.member.commits.last());
         case.check_last_state(&salvaged)?;
         expect(salvaged.report.damage.is_empty(), "a false alarm", &salvaged)
+    });
+}
+
+/// So many losses take several replays, and a later one must not vouch for an earlier one's guess.
+#[test]
+fn a_record_that_the_member_never_wrote_is_named() {
+    for_each_case(|case| {
+        let mut file = case.last.file.clone();
+        file.chunks_mut(PAGE).filter(|_| case.random.once_in(3)).for_each(|page| page.fill(0));
+        let salvaged = salvage(file, case.wal(), None);
+        let revision = |record: &Vec<u8>| KeyValue::decode(record).unwrap().mod_revision;
+        for (key, record) in state_of(&salvaged) {
+            let written = case.member.state_at(revision(&record)).get(&key).map(revision);
+            let is_named = salvaged.report.doubtful_keys.iter().any(|(name, _)| *name == key);
+            let text = format!("{} at {} is not named", key.escape_ascii(), revision(&record));
+            expect(is_named || written == Some(revision(&record)), &text, &salvaged)?;
+        }
+        case.check_claim(&salvaged)
     });
 }

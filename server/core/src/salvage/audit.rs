@@ -265,7 +265,11 @@ impl Audit<'_> {
                     && named.is_none()
                     && !expectation.is_replaced =>
             {
-                Some(Located { doubt: None, ..record })
+                // An earlier audit's estimate is from this very request.
+                Some(Located {
+                    doubt: record.doubt.filter(|doubt| *doubt == Doubt::FromWal),
+                    ..record
+                })
             }
             (Expected::Put { index, .. }, Some(record))
                 if record.is_damaged() && record.main > expectation.after =>

@@ -79,7 +79,8 @@ impl Database {
         database.continuations.extend(tree.keys().filter(|key| key.sub > 0));
         let is_newest = |root: &&Root| Some(root.marks.effective()) == marked;
         let pages = Vec::from_iter(roots.iter().filter(is_newest).filter_map(|root| root.records));
-        database.holes = tree.relink(&pages, database.compacted);
+        let is_before_3_6 = database.checkpoints.iter().any(Checkpoint::is_before_3_6);
+        database.holes = tree.relink(&pages, database.compacted, is_before_3_6);
         for (node, link) in scan.nodes.iter().zip(tree.links) {
             if let Content::Leaf(records, _) = &node.content {
                 scan.records[records.clone()].iter_mut().for_each(|record| record.link = link);
@@ -198,9 +199,9 @@ impl Database {
         let first = |root: &Root| Some(nodes[tree.at_page(root.records?)?].first);
         let has_same_start = |root: &&Root| root.marks == own.marks && !own.marks.is_running();
         let lowest = roots.iter().filter(has_same_start).filter_map(first).min();
-        let is_fragment = lowest < first(&own) && lowest.is_some()
-// A compaction can leave a child as the root, so this counts only if no audit can tell.
- || !log.damage.is_empty() && tree.is_later_child(page);
+        // A compaction can leave a child as the root, so that counts only if no audit can tell.
+        let is_child = !log.damage.is_empty() && tree.is_later_child(page);
+        let is_fragment = is_child || lowest < first(&own) && lowest.is_some();
         if is_fragment && is_used {
             self.add_damage(format_args!("page {page} holds only a part of the tree of records"));
         }

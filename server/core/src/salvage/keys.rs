@@ -124,6 +124,7 @@ impl Attempt<'_> {
         let has_lost_old_pages =
             self.remains.database.has_lost_old_pages || branches != Branches::Current;
         let last_lost = self.report.lost_revisions.last().map_or(0, |lost| *lost.end());
+        let first_lost = self.report.lost_revisions.first().map_or(i64::MAX, |lost| *lost.start());
         let (mut leases, mut damaged) = (BTreeSet::new(), 0);
         for ((record, state), check) in self.history.records.iter().zip(states).zip(checks) {
             if *state != NEWEST || record.is_tombstone || record.len == 0 {
@@ -153,7 +154,11 @@ impl Attempt<'_> {
                 && has_whole_page
                 && !is_compared
                 && *check == ValueCheck::Opaque;
-            let doubt = doubt.or(is_at_risk.then_some(Doubt::Unchecked));
+            // With a key missing, a replay may have taken the wrong branch of a transaction.
+            let is_unconfirmed = record.place == Place::Scratch && record.main > first_lost;
+            let doubt = doubt
+                .or(is_at_risk.then_some(Doubt::Unchecked))
+                .or(is_unconfirmed.then_some(Doubt::FromWal));
             let report = &mut self.report;
             report.keys += 1;
             *match check {

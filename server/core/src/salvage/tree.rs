@@ -7,7 +7,7 @@
 //! takes. But the tree matters only up to the compaction revision, and that part changes only in a
 //! compaction. On the path to that revision, any recent version of a node is as good as the last.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use holdfast_bolt::layout::MAX_TREE_DEPTH;
@@ -178,8 +178,14 @@ impl<'a> Tree<'a> {
 
     /// Puts the tree up to `compacted` together from the best versions of its nodes, and returns
     /// the holes in that part, in order. `roots`: the pages that root buckets name for it.
-    pub(super) fn relink(&mut self, roots: &[u64], compacted: i64) -> Vec<Range<Revision>> {
-        let (versions, mut walk) = (self.versions(compacted), self.begin(Link::Relinked));
+    pub(super) fn relink(
+        &mut self,
+        roots: &[u64],
+        compacted: i64,
+        is_before_3_6: bool,
+    ) -> Vec<Range<Revision>> {
+        let (versions, mut walk) =
+            (self.versions(compacted, is_before_3_6), self.begin(Link::Relinked));
         let limit = Revision::new(compacted + 1, 0);
         let (mut next, is_start) = self.first_key(roots).unwrap_or((limit, false));
         if !is_start {
@@ -208,10 +214,15 @@ impl<'a> Tree<'a> {
     }
 
     /// For each first key, the node that leads best from there to the compaction revision.
-    fn versions(&self, compacted: i64) -> HashMap<Revision, Version> {
+    fn versions(&self, compacted: i64, is_before_3_6: bool) -> HashMap<Revision, Version> {
+        // Releases before 3.6 may remove the tombstones at that revision, so a leaf can end early.
+        let next = Revision::new(compacted + 1, 0);
+        let pairs = (0..self.nodes.len()).flat_map(|node| self.entries(node).windows(2));
+        let last_leaves: HashSet<(Revision, u64)> =
+            pairs.filter(|pair| is_before_3_6 && pair[1].0 == next).map(|pair| pair[0]).collect();
         let branches = (0..self.nodes.len())
             .filter_map(|node| Some(self.entries(node)[self.child_with(node, compacted)?].0));
-        let on_path = std::collections::HashSet::<Revision>::from_iter(branches);
+        let on_path = HashSet::<Revision>::from_iter(branches);
         let is_wanted = |place: &usize| {
             let node = &self.nodes[*place];
             match self.child_with(*place, compacted) {
@@ -224,9 +235,10 @@ impl<'a> Tree<'a> {
         order.sort_unstable_by_key(|node| std::cmp::Reverse(self.nodes[*node].first));
         let mut versions = HashMap::<Revision, Version>::new();
         for node in order {
-            let Node { first, last, .. } = self.nodes[node];
+            let Node { first, last, page, .. } = self.nodes[node];
             let Subtree { height, is_whole, end } = self.subtree(node);
             let is_whole = match self.child_with(node, compacted) {
+                None if last_leaves.contains(&(first, page)) && is_whole => true,
                 None => last.main > compacted || last.main == compacted && is_whole,
                 Some(place) => {
                     let rest = versions.get(&self.entries(node)[place].0);
