@@ -295,7 +295,7 @@ class LostQuorumAndUndo(Recovery):
 class LostQuorumAndLog(Recovery):
     """The survivor's database has a write that the vault lacks, and its write-ahead log is damaged."""
 
-    page, way, lost = "lost-quorum.md", "is damaged (WAL", "cp2,cp3"
+    page, way, lost = "lost-quorum.md", "is damaged (cannot read the WAL", "cp2,cp3"
 
     def begin(self, site):
         self.write_last(site, stored=False)
@@ -513,7 +513,7 @@ class FromFile(Recovery):
         self.refuse(site, self.FILE, "--lost cp2")
         expect(site.first.succeed(f"holdfast recover {self.FILE} --lost cp2 --dry-run"), "Continue from this node's data")
         site.first.succeed("sed -i s/value-7/wrong-7/ /var/lib/etcd/member/snap/db")
-        self.refuse(site, f"{self.FILE} --lost cp2", "differs from the file's in 1 record")
+        self.refuse(site, f"{self.FILE} --lost cp2", "records have wrong bytes: 1); a salvage gives revision 6 exactly")
         said = site.first.succeed(f"holdfast recover --yes {back} --lost cp2")
         expect(said, "Restore from the file", "This node works again", "run `holdfast setup` afterwards")
         following = re.search(r"(?m)^  (holdfast recover --file /root/night.gz --join \S+)", said)[1]
