@@ -123,6 +123,19 @@ impl<'a> Agent<'a> {
     /// Sends a signal.
     pub(crate) fn signal(&self, name: &str) {
         holdfast_peers::signal(name, self.id());
+        // While the thread that gets the signal waits for the disk, the others run on.
+        let end = Instant::now() + DEADLINE;
+        while name == "STOP" && !self.is_stopped() {
+            assert!(Instant::now() < end, "the agent does not stop");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.id())).unwrap().flatten();
+        threads
+            .filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok())
+            .all(|status| status.contains("T (stopped)"))
     }
 
     /// Waits until it ends.
