@@ -19,6 +19,7 @@ pub mod machine;
 mod object_lock;
 mod reference;
 mod revision_log;
+mod run;
 pub mod sandbox;
 mod sections;
 mod size;
@@ -30,6 +31,7 @@ pub use hooks::{Command, Format, HooksConfig, Receiver};
 pub use object_lock::ObjectLockConfig;
 pub use reference::reference;
 pub use revision_log::RevisionLogConfig;
+pub use run::{Recovery, RestoreFrom, RunConfig};
 pub use sections::{
     DrillConfig, EtcdConfig, LogConfig, LogFormat, PruneConfig, ScheduleConfig, Sealing,
     SpoolConfig, VaultConfig,
@@ -137,6 +139,9 @@ pub struct Config {
     /// Notifications of failures and recoveries; left out: none.
     #[serde(default)]
     pub hooks: Option<HooksConfig>,
+    /// How `holdfast run` begins and recovers the cluster.
+    #[serde(default, deserialize_with = "values::or_default")]
+    pub run: RunConfig,
     /// Where a snapshot is buffered while a round reads it.
     #[serde(default, deserialize_with = "values::or_default")]
     pub spool: SpoolConfig,

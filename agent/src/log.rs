@@ -29,15 +29,17 @@ use crate::report::outage::Outage;
 use crate::stop::Shutdown;
 use crate::vaults::KeyFileDigest;
 use holdfast_api::client::ClientError;
-use holdfast_vault::Vault;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::format::ClusterId;
 pub(crate) use holdfast_vault::log::Place;
+use holdfast_vault::log::store_verified;
 use holdfast_vault::proto::LogEpoch;
 use holdfast_vault::snapshot::SnapshotError;
+use holdfast_vault::{StoreError, Vault};
 use spool::LogSpool;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -119,6 +121,24 @@ pub(crate) async fn run(
 pub fn spooled(state_directory: &Path, cluster: ClusterId) -> Vec<Place> {
     let found = spool::list(&spool_folder(state_directory, cluster)).unwrap_or_default();
     found.into_iter().map(|(place, _)| place).collect()
+}
+
+/// Stores what an agent that has ended left in its spool.
+///
+/// # Errors
+/// The spool cannot be opened, or the store has failed.
+pub async fn upload_spool(state_directory: &Path, vault: &Vault) -> std::io::Result<()> {
+    let (access, epochs) = (vault.access(), vault.head().log_epochs());
+    let spool = LogSpool::open(&spool_folder(state_directory, access.cluster()), u64::MAX)?;
+    spool.drop_foreign(epochs, &machine::host());
+    for place in BTreeSet::from_iter(spooled(state_directory, access.cluster())) {
+        let Some(bytes) = spool.read(place) else { continue };
+        match store_verified(access.store(), &access.names().log(place.0, place.1), &bytes).await {
+            Ok(()) | Err(StoreError::AlreadyExists { .. }) => spool.remove(place),
+            Err(error) => return Err(std::io::Error::other(error)),
+        }
+    }
+    Ok(())
 }
 
 fn spool_folder(state_directory: &Path, cluster: ClusterId) -> PathBuf {

@@ -308,8 +308,11 @@ impl VaultPlace {
         if error.may_be_loss() { self.hidden(store).await } else { None }
     }
 
-    /// Opens it for the agent.
-    pub(crate) async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
+    /// Opens it.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub async fn open(&self, options: VaultOptions) -> Result<Vault, OpenError> {
         let cluster = options.cluster.map(|it| it.to_string()).or(self.cluster.clone());
         let (store, place) = (self.store(false)?, VaultPlace { cluster, ..self.clone() });
         match Vault::open(store.clone(), options).await {

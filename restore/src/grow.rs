@@ -170,7 +170,7 @@ pub enum GrowError {
 /// The cluster cannot be reached, or the options are invalid.
 pub async fn plan(request: &GrowRequest, report: Report<'_>) -> Result<GrowPlan, GrowError> {
     let look = async |narrator| {
-        let steps = Steps { request, client: connect(request, &narrator).await?, narrator };
+        let steps = Steps::new(request, connect(request, &narrator).await?, narrator);
         let all = steps.members().await?;
         let mut plan = GrowPlan::make(&all, &request.members)?;
         let mut versions = Vec::new();
@@ -196,7 +196,7 @@ pub async fn grow<S: Starter>(
     report: Report<'_>,
 ) -> Result<GrowReport, GrowError> {
     let work = move |narrator| async move {
-        let steps = Steps { request, client: connect(request, &narrator).await?, narrator };
+        let steps = Steps::new(request, connect(request, &narrator).await?, narrator);
         let plan = GrowPlan::make(&steps.members().await?, &request.members)?;
         let (mut joined_ms, mut equal_hash) = (Vec::new(), None);
         for step in plan.steps.iter().filter(|step| step.stage != Stage::Voter) {
@@ -221,7 +221,7 @@ pub async fn grow<S: Starter>(
 /// See [`GrowError`].
 pub async fn remove(request: &GrowRequest, id: u64, report: Report<'_>) -> Result<(), GrowError> {
     let work = async |narrator| {
-        let steps = Steps { request, client: connect(request, &narrator).await?, narrator };
+        let steps = Steps::new(request, connect(request, &narrator).await?, narrator);
         steps.remove(|member| member.id == id, |_| true).await.map(drop)
     };
     narrate(report, work).await

@@ -38,6 +38,7 @@ pub mod services;
 mod settings;
 mod stage;
 mod steps;
+pub mod stopped;
 mod stored;
 pub mod survey;
 mod survivor;

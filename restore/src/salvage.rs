@@ -70,6 +70,7 @@ pub struct MemberFiles {
     obstacle: Option<Obstacle>,
     notes: Vec<String>,
     read_bytes: Arc<AtomicU64>,
+    check_value: fn(&[u8], &[u8]) -> ValueCheck,
 }
 
 impl MemberFiles {
@@ -153,7 +154,18 @@ impl MemberFiles {
             obstacle: None,
             notes: Vec::new(),
             read_bytes,
+            check_value,
         })
+    }
+
+    /// An application may store anything, so no value counts as damaged because of its format.
+    pub(crate) fn with_opaque_values(self) -> MemberFiles {
+        MemberFiles { check_value: |_, _| ValueCheck::Opaque, ..self }
+    }
+
+    /// What keeps the member from starting, if that is no damage.
+    pub(crate) fn other_obstacle(&self) -> Option<&Obstacle> {
+        self.obstacle.as_ref().filter(|obstacle| !obstacle.is_damage())
     }
 
     /// The bytes that were read so far, and about how many a salvage reads.
@@ -186,7 +198,7 @@ impl MemberFiles {
             snapshot_index: self.snapshot_index,
             backup,
             scratch: Box::new(scratch),
-            check_value,
+            check_value: self.check_value,
         })?;
         self.add_findings(&mut salvaged.report)?;
         Ok(salvaged)

@@ -38,6 +38,11 @@ pub trait Member: Send + Sync + 'static {
     /// Its ids and current position.
     fn position(&self) -> Position;
 
+    /// The index of the last raft entry that it has applied; 0 if that is not known.
+    fn applied_index(&self) -> u64 {
+        0
+    }
+
     /// The leader's id, or 0 if there is none. The receiver is notified of changes.
     fn leader(&self) -> watch::Receiver<u64>;
 

@@ -8,6 +8,7 @@
 
 mod advice;
 mod announce;
+pub mod supervised;
 
 use crate::config::{self, Config, ConfigError, LogConfig, Mode, Notice};
 use crate::grpc::{Gate, GateConfig, RpcMetrics, Services};
@@ -22,6 +23,7 @@ use serde_json::json;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use supervised::{Port, Supervisor, with_pages};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Time that running calls get to end after a signal.
@@ -108,7 +110,12 @@ pub fn run(
             return ExitCode::FAILURE;
         }
     };
-    let outcome = runtime.block_on(serve(config, arguments, &logger, boot));
+    let outcome = runtime.block_on(async {
+        // Installed first, so that a signal also ends a start in progress.
+        let mut signals =
+            Signals::new().map_err(|error| EndReason::Start(format!("signals: {error}")))?;
+        serve(config, arguments, &logger, boot, None, signals.next(&logger)).await
+    });
     runtime.shutdown_timeout(STOP_TIMEOUT);
     match outcome {
         Ok(None) => ExitCode::SUCCESS,
@@ -194,16 +201,16 @@ impl EndReason {
     }
 }
 
-/// Serves until a signal arrives or the member stops. Returns the signal's number.
-async fn serve(
+/// Serves until the member stops by itself, or until `stop` gives a value, which is returned.
+async fn serve<T>(
     mut config: Config,
     arguments: &[String],
     logger: &Logger,
     boot: Box<dyn Boot>,
-) -> Result<Option<i32>, EndReason> {
-    // Installed first, so that a signal also ends a start in progress.
-    let mut signals =
-        Signals::new().map_err(|error| EndReason::Start(format!("signals: {error}")))?;
+    supervisor: Option<&Arc<dyn Supervisor>>,
+    stop: impl Future<Output = T>,
+) -> Result<Option<T>, EndReason> {
+    let mut stop = std::pin::pin!(stop);
     announce::prepare(&mut config, logger);
     make_certificates(&mut config, logger).map_err(|error| EndReason::Start(error.to_string()))?;
     let listeners = Listeners::bind(&config, logger).await;
@@ -213,18 +220,21 @@ async fn serve(
     announce::set_constant_metrics(&config, &metrics);
     let config = Arc::new(config);
     let peer_port = Arc::new(OnceLock::new());
-    let mut running = listeners.serve(&config, &peer_handler(Arc::clone(&peer_port)), logger);
+    let peers = with_pages(peer_handler(Arc::clone(&peer_port)), supervisor, Port::Peer);
+    let mut running = listeners.serve(&config, &peers, logger);
     let booting = boot.boot(config.clone(), logger.clone(), metrics.clone());
     let mut started = tokio::select! {
         started = booting => started.map_err(EndReason::Start)?,
-        number = signals.next(logger) => return Ok(Some(number)),
+        cause = &mut stop => return Ok(Some(cause)),
     };
-    let handlers = handlers(&config, &started, logger, &metrics, arguments);
+    let mut handlers = handlers(&config, &started, logger, &metrics, arguments);
+    handlers.metrics = with_pages(handlers.metrics, supervisor, Port::Metrics);
+    supervisor.inspect(|supervisor| supervisor.started(started.member.clone()));
     let _ = peer_port.set((PeerPages::new(started.member.clone()), started.peers));
     running.serve_metrics(&handlers);
     let early_end = tokio::select! {
         () = started.ready => None,
-        number = signals.next(logger) => Some(Ok(Some(number))),
+        cause = &mut stop => Some(Ok(Some(cause))),
         ended = &mut started.ended => Some(ended.map(|()| None).map_err(EndReason::Start)),
     };
     if let Some(outcome) = early_end {
@@ -233,12 +243,13 @@ async fn serve(
     }
     announce::log_serving(&config, &*started.member, logger);
     running.serve_clients(&handlers);
+    supervisor.inspect(|supervisor| supervisor.serves_clients());
     // If this fails, systemd notices it by its own timeout.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     let outcome = tokio::select! {
-        number = signals.next(logger) => {
+        cause = &mut stop => {
             started.hand_over.await;
-            Ok(Some(number))
+            Ok(Some(cause))
         }
         ended = started.ended => ended.map(|()| None).map_err(EndReason::Running),
     };

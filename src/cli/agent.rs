@@ -99,6 +99,7 @@ pub(crate) fn run(arguments: &AgentArguments, log: &LogArguments) -> anyhow::Res
     if arguments.once {
         return once(config, arguments.take_over).map(|()| ExitCode::SUCCESS);
     }
+    holdfast_appliance::end_with_parent();
     let file = ConfigFile { path: arguments.config.clone(), log: log.clone() };
     let parts = Parts { reload: Some(Arc::new(file)), ..Parts::new(super::access::connect()) };
     holdfast_agent::run(config, Mode::Daemon, parts)?;

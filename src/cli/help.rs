@@ -12,7 +12,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Read a backup", &["get", "ls", "diff", "log", "deleted", "kube", "files"]),
     ("Restore", &["revert", "recover", "salvage", "restore", "grow", "join", "undo"]),
     ("Maintain", &["vault", "store", "generate"]),
-    ("Run etcd and its tools", &["server", "ctl", "utl"]),
+    ("Run etcd and its tools", &["run", "member", "server", "ctl", "utl"]),
 ];
 /// One command line on each line.
 const EXAMPLES: &str = include_str!("help/examples.txt");

@@ -31,6 +31,7 @@ mod kube;
 mod log;
 pub(crate) mod logging;
 mod ls;
+mod member;
 mod newer;
 mod point;
 mod progress;
@@ -39,6 +40,7 @@ mod reference;
 mod replicas;
 mod restore;
 mod revert;
+mod run;
 mod salvage;
 pub(crate) mod server;
 mod setup;
@@ -53,6 +55,7 @@ mod vault;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
+pub(crate) use holdfast_appliance::describe;
 use holdfast_vault::format::hex;
 use std::process::ExitCode;
 
@@ -122,6 +125,11 @@ pub(crate) enum Command {
     Store(store::StoreCommand),
     /// Write man pages, shell completions and the reference
     Generate(generate::GenerateArguments),
+    /// Run an etcd member that backs itself up and heals itself
+    Run(run::RunArguments),
+    /// Look at a member of `holdfast run`, and answer its questions
+    #[command(subcommand)]
+    Member(member::MemberCommand),
     /// Run the bundled etcd server: see `holdfast server --help`
     #[command(disable_help_flag = true)]
     Server(tools::ToolArguments),
@@ -137,7 +145,7 @@ pub(crate) enum Command {
 pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { log, command } = arguments;
     // The agent starts logging itself, because its configuration says how.
-    if !matches!(command, Command::Agent(_) | Command::Backup(_)) {
+    if !matches!(command, Command::Agent(_) | Command::Backup(_) | Command::Run(_)) {
         logging::start(&log, None);
     }
     match command {
@@ -161,6 +169,8 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Grow(arguments) => grow::run(&arguments),
         Command::Join(arguments) => join::run(&arguments),
         Command::Drill(arguments) => drill::run(&arguments),
+        Command::Run(arguments) => run::run(&arguments, &log),
+        Command::Member(command) => member::run(&command),
         Command::Vault(command) => vault::run(command),
         Command::Config(command) => config::run(command),
         Command::Store(command) => store::run(command),
@@ -206,22 +216,6 @@ pub(crate) fn random_token() -> anyhow::Result<String> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).context("cannot read random bytes from the system")?;
     Ok(hex(&bytes))
-}
-
-/// An error and its causes in one line. A cause whose text is already in the line is left out.
-pub(crate) fn describe(error: &anyhow::Error) -> String {
-    let mut line = String::new();
-    for cause in error.chain() {
-        let text = cause.to_string();
-        if line.contains(&text) {
-            continue;
-        }
-        if !line.is_empty() {
-            line.push_str(": ");
-        }
-        line.push_str(&text);
-    }
-    line
 }
 
 #[cfg(test)]

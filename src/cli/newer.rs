@@ -7,12 +7,10 @@ use super::replicas;
 use futures::future::join_all;
 use holdfast_agent::vaults;
 use holdfast_restore::note::Note;
-use holdfast_restore::recover::elsewhere::NewerState;
+use holdfast_restore::recover::elsewhere::{NewerState, newer_in, newest_state};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use holdfast_vault::log::Log;
-use holdfast_vault::restorable::{RecoveryPoint, Restorable};
-use holdfast_vault::snapshot::SnapshotError;
+use holdfast_vault::restorable::RecoveryPoint;
 use std::path::PathBuf;
 
 /// The other places that may hold revisions of the same cluster.
@@ -65,16 +63,8 @@ impl Elsewhere {
         else {
             return Newer::default();
         };
-        let is_newer = |copy: &Vault, theirs: Restorable| -> Option<RecoveryPoint> {
-            let span = theirs.newest?;
-            let is_newer = match span.base.lineage_id == newest.base.lineage_id {
-                true => span.end().revision > newest.end().revision,
-                false => copy.head().number > vault.head().number,
-            };
-            is_newer.then(|| span.end())
-        };
         let look = async |store: &vaults::VaultPlace| {
-            let find = async |copy: &Vault| Ok(is_newer(copy, newest_state(copy).await?));
+            let find = async |copy: &Vault| Ok(newer_in(copy, vault, newest).await?);
             let (address, role) =
                 (&store.address, if store.store_number == 0 { "vault" } else { "replica" });
             match replicas::read(vault, store, find).await {
@@ -106,8 +96,4 @@ impl Elsewhere {
         warnings.iter().for_each(|warning| errln!("{warning}"));
         Newer { warnings, certain }
     }
-}
-
-async fn newest_state(vault: &Vault) -> Result<Restorable, SnapshotError> {
-    Restorable::newest_only(vault.chain(), Log::list_ends_for_newest(vault.chain()), &[]).await
 }

@@ -30,15 +30,16 @@ const POLICIES: &str = "holdfast-policies";
 const RESTORE: &str = "holdfast-restore";
 const VAULT: &str = "holdfast-vault";
 const AGENT: &str = "holdfast-agent";
+const APPLIANCE: &str = "holdfast-appliance";
 const SERVER: &str = "holdfast-server";
 const PEERS: &str = "holdfast-peers";
 
 /// The same table as in docs/internals/architecture.md.
-pub(crate) const CRATES: [Row; 14] = [
+pub(crate) const CRATES: [Row; 15] = [
     row(
         "",
         "holdfast",
-        &[AGENT, API, BOLT, CORE, CTL, KMS, KUBE, POLICIES, RESTORE, SERVER, VAULT],
+        &[AGENT, API, APPLIANCE, BOLT, CORE, CTL, KMS, KUBE, POLICIES, RESTORE, SERVER, VAULT],
     ),
     row("policies", POLICIES, &[]),
     row("vault", VAULT, &[POLICIES]),
@@ -51,6 +52,7 @@ pub(crate) const CRATES: [Row; 14] = [
     row("kube", KUBE, &[API, CORE, POLICIES]),
     row("restore", RESTORE, &[API, BOLT, CORE, KUBE, POLICIES, VAULT]),
     row("agent", AGENT, &[API, BOLT, CORE, KUBE, POLICIES, RESTORE, VAULT]),
+    row("appliance", APPLIANCE, &[AGENT, API, CORE, RESTORE, SERVER, VAULT]),
     row(
         "tests",
         "holdfast-tests",

@@ -38,6 +38,7 @@ impl Config {
             );
         }
         self.check_addresses()?;
+        self.run.check()?;
         self.vault.check_object_lock()?;
         self.revision_log.map_or(Ok(()), |log| log.check())?;
         self.control_plane.as_ref().map_or(Ok(()), |it| it.check(self.vault.sealing))?;
@@ -133,6 +134,7 @@ impl Config {
             &mut etcd.password_file,
             &mut self.vault.encryption_config,
             &mut self.spool.directory,
+            &mut self.run.root_password_file,
         ];
         let mut paths: Vec<&mut PathBuf> = optional.into_iter().flatten().collect();
         paths.push(&mut self.state_directory);
@@ -143,6 +145,9 @@ impl Config {
             // A name without a slash is looked up in PATH, as for `--server`.
             let named = drill.server_binary.iter_mut().chain(&mut drill.api_server_binary);
             paths.extend(named.filter(|file| file.components().count() > 1));
+        }
+        if let Some(from) = &mut self.run.restore_from {
+            paths.extend(from.file.iter_mut().chain(&mut from.encryption_config));
         }
         if let Some(hooks) = &mut self.hooks {
             hooks.resolve(directory);

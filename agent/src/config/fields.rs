@@ -94,6 +94,7 @@ pub(super) const FILE: &[Field] = &[
     section("drill", DRILL, "").about("Without this section, the agent runs no drills."),
     section("hooks", HOOKS, "")
         .about("Notifications when the cluster is no longer protected, and when it is again."),
+    section("run", RUN, "").about("How `holdfast run` begins and recovers the cluster."),
     section("spool", SPOOL, "")
         .about("Where a snapshot is buffered during a backup, encrypted with a key in memory."),
     value("stateDirectory", text, "/var/lib/holdfast").by_default().about(
@@ -323,6 +324,32 @@ const SPOOL: &[Field] = &[
     value("sizeLimit", size, "16GiB").by_default().about("A larger snapshot is refused."),
 ];
 
+const RUN: &[Field] = &[
+    value("installation", text, "shop/etcd").about(
+        "A name that no other cluster has. Volumes and the vault record it. The default is the \
+         peer URL of the lowest name in `--initial-cluster`.",
+    ),
+    value("recovery", recovery, "automatic")
+        .by_default()
+        .about("With `ask`, a lost quorum waits for `holdfast member recover`."),
+    value("maxAge", time, "1d").about("An older state of the vault is not restored unasked."),
+    value("rootPasswordFile", text, "root-password").about(
+        "If authentication is off, a starting member gives the user `root` this password and \
+         switches it on.",
+    ),
+    section("restoreFrom", RESTORE_FROM, "")
+        .about("The data of a new installation. It counts only if the vault has never had data."),
+];
+
+const RESTORE_FROM: &[Field] = &[
+    value("file", text, "snapshot.db").about("A snapshot file on the member with the lowest name."),
+    value("url", text, "s3://backups/production")
+        .about("Or another vault. It is only read, with the credentials of `vault.url`."),
+    value("encryptionConfig", text, "production.yaml")
+        .about("Its key file. The default is `vault.encryptionConfig`."),
+    value("clusterId", text, "production").about("The cluster, if that vault holds several."),
+];
+
 const LOG: &[Field] = &[
     value("format", log_format, "text").by_default().about("`text` or `json`."),
     value("level", text, "info").by_default().about(
@@ -369,6 +396,10 @@ fn recipient(value: &str) -> Result<(), String> {
 
 fn sealing(value: &str) -> Result<(), String> {
     one_of(value, &["sealed", "none"])
+}
+
+fn recovery(value: &str) -> Result<(), String> {
+    one_of(value, &["automatic", "ask"])
 }
 
 fn lock_mode(value: &str) -> Result<(), String> {

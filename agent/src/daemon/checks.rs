@@ -105,7 +105,9 @@ impl Check {
             }
             Ok(Answer::Refused(reason)) if reason != ENDING => reason,
             Ok(Answer::Refused(reason) | Answer::Failed(reason)) => return Err(failed(&reason)),
-            Ok(Answer::Round(_) | Answer::Noted) => return Err(failed("it gave another answer")),
+            Ok(Answer::Round(_) | Answer::Noted | Answer::Member(_)) => {
+                return Err(failed("it gave another answer"));
+            }
             Err(AskError::Lost(error)) => return Err(failed(&format!("{error}; see its log"))),
             Err(AskError::NoAgent(error)) => match error.kind() {
                 ErrorKind::NotFound | ErrorKind::ConnectionRefused => {

@@ -268,7 +268,9 @@ fn outcome_of(answer: Result<Answer, AskError>, locked: StateError) -> Result<Ou
         Ok(Answer::Round(summary)) => Ok(Outcome::Round(Box::new((*summary).into()))),
         Ok(Answer::Failed(reason)) => Err(AgentError::Job { job: Job::Round, reason }),
         Ok(Answer::Refused(reason)) => Err(AgentError::Refused(reason)),
-        Err(AskError::NoAgent(_)) | Ok(Answer::Noted | Answer::Checked(_)) => Err(locked.into()),
+        Err(AskError::NoAgent(_)) | Ok(Answer::Noted | Answer::Checked(_) | Answer::Member(_)) => {
+            Err(locked.into())
+        }
         Err(error) => Err(AgentError::Lost(error)),
     }
 }

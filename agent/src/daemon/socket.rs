@@ -16,7 +16,7 @@
 mod client;
 mod server;
 
-pub use client::{AskError, ask, notify_of_findings};
+pub use client::{AskError, ask, ask_at, notify_of_findings};
 pub use server::{Listener, PendingRequest, SocketError, serve};
 
 use crate::daemon::checks::{CheckRequest, Report};
@@ -78,6 +78,8 @@ pub enum Answer {
     Refused(String),
     /// The request was received.
     Noted,
+    /// What `holdfast run` answers on its own socket.
+    Member(serde_json::Value),
 }
 
 /// A path of the socket that fits into its address. It is valid while `directory` is open.

@@ -46,10 +46,17 @@ pub fn connect(config: &EtcdConfig) -> Result<Client, ConnectError> {
 /// # Errors
 /// As [`connect`].
 pub fn connect_with_limit(config: &EtcdConfig, limit: usize) -> Result<Client, ConnectError> {
+    Ok(Client::lazy(ClientConfig { max_message_bytes: limit, ..client_config(config)? })?)
+}
+
+/// The settings of such a client.
+///
+/// # Errors
+/// The password cannot be read.
+pub fn client_config(config: &EtcdConfig) -> Result<ClientConfig, ConnectError> {
     let mut client = ClientConfig::new(config.endpoints.iter().cloned());
     client.request_timeout = config.request_timeout;
     client.walk_timeout = config.hash_timeout;
-    client.max_message_bytes = limit;
     client.connect_timeout = config.dial_timeout;
     client.credentials.clone_from(&config.login);
     let verified = config.ca_file.clone().map(|ca| Tls::new(Pem::File(ca)));
@@ -66,7 +73,7 @@ pub fn connect_with_limit(config: &EtcdConfig, limit: usize) -> Result<Client, C
         let text = Zeroizing::new(text);
         client = client.with_credentials(user, text.trim_end_matches(['\r', '\n']));
     }
-    Ok(Client::lazy(client)?)
+    Ok(client)
 }
 
 /// Asks all members.

@@ -17,9 +17,10 @@ mod webhook;
 
 pub use message::{Event, HookStatus, Message};
 
+use super::health::{Kind, Problem};
 use super::shared::Shared;
 use crate::config::{Config, Format, HooksConfig, Receiver, sandbox};
-use crate::report::state::AgentState;
+use crate::report::state::{AgentState, Lock, StateError};
 use command::CommandHook;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
@@ -192,13 +193,39 @@ async fn report_deletions(
         texts.extend((more > 0).then(|| format!("and {more} more")));
         let status =
             updates.borrow().as_ref().map(|(status, _)| status.clone()).unwrap_or_default();
-        let message = Message::of_deletions(&texts.join("; "), &status, jiff::Timestamp::now());
-        for failed in 1..=MOST_ATTEMPTS {
-            let Err(error) = hook.send(&message, &[]).await else { break };
-            tracing::warn!(hook = hook.name(), event = ?message.event, error, "Calling the hook failed.");
-            tokio::time::sleep(pause(failed)).await;
-        }
+        let (text, now) = (texts.join("; "), jiff::Timestamp::now());
+        deliver(&hook, &Message::of_event(Event::Deletion, &text, &status, now)).await;
     }
+}
+
+/// Sends a message that is no state, until the hook takes it or has failed too often.
+async fn deliver(hook: &Hook, message: &Message) {
+    for failed in 1..=MOST_ATTEMPTS {
+        let Err(error) = hook.send(message, &[]).await else { break };
+        tracing::warn!(hook = hook.name(), event = ?message.event, error, "Calling the hook failed.");
+        tokio::time::sleep(pause(failed)).await;
+    }
+}
+
+/// Tells all hooks how the cluster was replaced.
+pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) {
+    let state = AgentState::load(&config.state_directory).unwrap_or_default();
+    let status = HookStatus::of(&state, Vec::new(), config);
+    let message = Message::of_event(Event::Restore, text, &status, time);
+    let hooks = config.hooks.as_ref().map(Hook::all).unwrap_or_default();
+    futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message))).await;
+}
+
+/// Reports an alarm while no agent runs. The next agent tells the hooks that it has ended.
+///
+/// # Errors
+/// The state directory cannot be used, for example because an agent does run.
+pub async fn report_alarm(config: &Config, text: String) -> Result<(), StateError> {
+    let _lock = Lock::take(&config.state_directory)?;
+    let state = AgentState::load(&config.state_directory)?;
+    let status = HookStatus::of(&state, vec![Problem { kind: Kind::Alarm, text }], config);
+    notify_once(config, &Shared::new(state, jiff::Timestamp::now()), &status).await;
+    Ok(())
 }
 
 /// Reports the state to one hook after each interval, and when its kind changes.

@@ -24,6 +24,11 @@ impl Round<'_> {
         status: &MemberStatus,
         reason: &str,
     ) -> Result<bool, RoundError> {
+        if let Some(claim) = vault.head().claim.as_ref().filter(|_| !self.takes_over)
+            && claim.etcd_cluster_id != status.cluster_id
+        {
+            return Err(RoundError::Claimed(claim.installation.clone()));
+        }
         let (head, refused) =
             (vault.head().lineage.clone().unwrap_or_default(), mark(vault, status));
         let has_log = self.config.revision_log.is_some();

@@ -95,6 +95,12 @@ pub enum RoundError {
         /// The cluster that was refused, and the vault's lineage.
         refused: ClusterMark,
     },
+    /// A cluster of `holdfast run` has claimed the vault, under this installation's name.
+    #[error(
+        "the vault belongs to another cluster, of the installation {0:?}; nothing was stored. Give \
+         this cluster another vault. To back it up here instead, run `holdfast backup --take-over`"
+    )]
+    Claimed(String),
     /// The member's records differ from the vault's and from those of the other members.
     #[error(
         "{endpoint} has other records than the vault, and another HashKV than most members: \
@@ -168,6 +174,7 @@ impl RoundError {
             RoundError::Late { .. } => "late",
             RoundError::Unrelated { .. }
             | RoundError::Empty { .. }
+            | RoundError::Claimed(_)
             | RoundError::StillWritten { .. } => "unrelated",
             RoundError::Outvoted { .. } => "member",
             RoundError::Verify(VerifyError::Store { .. }) => "store",

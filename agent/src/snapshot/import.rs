@@ -23,6 +23,7 @@ pub use unpack::Packing;
 
 use super::facts::{self, DatabaseCounts, StreamFacts};
 use super::whole::{Scan, SpoolReader, Spooled};
+use crate::config::VaultConfig;
 use crate::stop::{Stop, StopOnDrop};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use content::Content;
@@ -31,7 +32,8 @@ use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::format::{SegmentSettings, SystemEntropy};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{Providers, RecoveryKey};
-use holdfast_vault::snapshot::SnapshotOptions;
+use holdfast_vault::proto::Facts;
+use holdfast_vault::snapshot::{SnapshotOptions, Source};
 use holdfast_vault::{Store, Vault};
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
@@ -63,13 +65,33 @@ pub async fn import(path: &Path, directory: &Path) -> Result<Import, ImportError
     imported.map_err(|problem| ImportError { path: path.to_owned(), problem })
 }
 
+/// The database of a member that the caller has stopped, as the source of a snapshot. `complete`
+/// adds the facts that the file does not record.
+///
+/// # Errors
+/// See [`Problem`].
+pub async fn source_of_member(
+    path: &Path,
+    config: &VaultConfig,
+    complete: impl FnOnce(&mut Facts),
+) -> Result<Box<dyn Source>, ImportError> {
+    let failed = |problem| ImportError { path: path.to_owned(), problem };
+    let file = (File::open(path).map_err(Problem::Read).map_err(failed)?, SystemClock.now_ms());
+    let reading =
+        tokio::task::spawn_blocking(|| read(file, &std::env::temp_dir(), Stop::default()));
+    let (mut spooled, ..) = reading.await.map_err(Problem::of_vault).flatten().map_err(failed)?;
+    spooled.sensitive_prefixes = config.sensitive_prefixes();
+    complete(&mut spooled.facts);
+    Ok(Box::new(SpoolReader::new(Arc::new(spooled))))
+}
+
 async fn fill_vault(path: &Path, directory: &Path) -> Result<Import, Problem> {
     let store = holdfast_vault::ownership::create_private_folders(directory)
         .and_then(|()| Store::temporary(directory, &path.display().to_string()))
         .map_err(|source| Problem::Directory { directory: directory.to_owned(), source })?;
     let (stop, paths) = (Stop::default(), (path.to_owned(), directory.to_owned()));
     let _guard = StopOnDrop(stop.clone());
-    let reading = tokio::task::spawn_blocking(move || read(&paths.0, &paths.1, stop));
+    let reading = tokio::task::spawn_blocking(move || read(open(&paths.0)?, &paths.1, stop));
     let (spooled, packing, has_checksum) = reading.await.map_err(Problem::of_vault)??;
 
     let keys = Providers::from_recovery_key(RecoveryKey::random(&mut SystemEntropy));
@@ -84,11 +106,10 @@ async fn fill_vault(path: &Path, directory: &Path) -> Result<Import, Problem> {
 
 /// Finds and checks the database, and makes the first pass. The last value: it has a checksum.
 fn read(
-    path: &Path,
+    (file, modified_ms): (File, i64),
     directory: &Path,
     stop: Stop,
 ) -> Result<(Spooled<Content>, Packing, bool), Problem> {
-    let (file, modified_ms) = open(path)?;
     let (content, packing) = unpack::find_database(file, directory, &stop)?;
     let db = Db::open(content)?;
     let (has_checksum, scan) = std::thread::scope(|threads| {

@@ -32,9 +32,11 @@ pub struct Join {
     request: GrowRequest,
     member: NewMember,
     client: Client,
+    cluster_id: u64,
     /// The member's id and start, if it continues with its own data.
     resumed: Option<(u64, MemberStart)>,
     directories: Directories,
+    absent: Vec<u64>,
     /// Whether this run has added the learner.
     has_added: AtomicBool,
     /// Whether this run has moved the old data aside.
@@ -73,7 +75,7 @@ impl Join {
             let listed =
                 client.check("MemberList", client.cluster().member_list(request_list).await)?;
             let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
-            let steps = Steps { request: &request, client: client.clone(), narrator };
+            let steps = Steps::new(&request, client.clone(), narrator);
             let statuses = steps.statuses(&listed.members).await;
             if let Some(old) = statuses.iter().find(|status| is_before(&status.version, V3_5)) {
                 return Err(refuse(format!(
@@ -90,7 +92,7 @@ impl Join {
                     return Err(refuse(format!("{data} belongs to member {id} at {urls}")));
                 }
                 let start = MemberStart::of(&member, found.id, &listed.members);
-                return Ok((client, quota, Some((found.id, start))));
+                return Ok((client, cluster_id, quota, Some((found.id, start))));
             }
             let all = steps.members().await?;
             check_wanted(&member, &[], &all)?;
@@ -108,9 +110,9 @@ impl Join {
                         .to_owned(),
                 ));
             }
-            Ok((client, quota, None))
+            Ok((client, cluster_id, quota, None))
         };
-        let (client, quota, resumed) = narrate(report, look).await?;
+        let (client, cluster_id, quota, resumed) = narrate(report, look).await?;
         let mut directories = Directories::in_use(dirs, own);
         if resumed.is_none() {
             directories = directories.for_newcomer(quota.database_bytes, now_ms)?;
@@ -120,8 +122,10 @@ impl Join {
             request,
             member,
             client,
+            cluster_id,
             resumed,
             directories,
+            absent: Vec::new(),
             has_added,
             has_made_room,
             has_vote,
@@ -131,7 +135,23 @@ impl Join {
     }
 
     fn steps(&self, narrator: Narrator) -> Steps<'_> {
-        Steps { request: &self.request, client: self.client.clone(), narrator }
+        Steps { absent: &self.absent, ..Steps::new(&self.request, self.client.clone(), narrator) }
+    }
+
+    /// The same join, which does not wait for the voters with these ids.
+    #[must_use]
+    pub fn without(self, absent: Vec<u64>) -> Join {
+        Join { absent, ..self }
+    }
+
+    /// The id of the cluster that has answered.
+    pub fn cluster_id(&self) -> u64 {
+        self.cluster_id
+    }
+
+    /// Whether the member is in the cluster already, and continues with its data.
+    pub fn keeps_data(&self) -> bool {
+        self.resumed.is_some()
     }
 
     /// Waits for its turn, adds the learner and moves other data aside. Returns the learner's id

@@ -34,6 +34,8 @@ pub(super) struct Steps<'a> {
     pub(super) request: &'a GrowRequest,
     pub(super) client: Client,
     pub(super) narrator: Narrator,
+    /// The ids of voters that are down, and that no step waits for.
+    pub(super) absent: &'a [u64],
 }
 
 /// A wait with its time limit.
@@ -79,7 +81,11 @@ pub(super) async fn connect(
     Ok(Client::connect(request.client.clone()).await?)
 }
 
-impl Steps<'_> {
+impl<'a> Steps<'a> {
+    pub(super) fn new(request: &'a GrowRequest, client: Client, narrator: Narrator) -> Steps<'a> {
+        Steps { request, client, narrator, absent: &[] }
+    }
+
     fn wait(&self, limit: Duration) -> Wait<'_> {
         Wait { narrator: &self.narrator, seconds: limit.as_secs(), end: Instant::now() + limit }
     }
@@ -202,7 +208,9 @@ impl Steps<'_> {
             let reason = "it was removed from the cluster meanwhile".to_owned();
             return Err(GrowError::Wanted { name: wanted.name.clone(), reason });
         };
-        others.retain(|member| member.id != id && !member.is_learner);
+        others.retain(|member| {
+            member.id != id && !member.is_learner && !self.absent.contains(&member.id)
+        });
         Ok((found, others))
     }
 
@@ -327,7 +335,8 @@ impl Steps<'_> {
     pub(super) async fn wait_healthy(&self) -> Result<Vec<ReachableMember>, GrowError> {
         let wait = self.wait(self.request.deadlines.healthy);
         loop {
-            let all = self.members().await?;
+            let mut all = self.members().await?;
+            all.retain(|member| !self.absent.contains(&member.id));
             match health::check_members(self.request, &all, &self.narrator).await {
                 Ok(reachable) => return Ok(reachable),
                 Err(Problem::Passing(reason)) => wait.for_health(reason).await?,

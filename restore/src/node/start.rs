@@ -140,7 +140,7 @@ pub(crate) fn is_https(urls: &[String]) -> bool {
 
 /// The listen URLs for these advertised URLs. `local` adds the loopback address, which the tools
 /// and the API server of a kubeadm node use.
-fn listen_urls(urls: &[String], local: bool) -> String {
+pub fn listen_urls(urls: &[String], local: bool) -> String {
     let mut found: Vec<String> = Vec::new();
     let mut add = |url: String| {
         if !found.contains(&url) {

@@ -1,6 +1,11 @@
 //! Refuses a new cluster for what the members cannot tell: another store has a newer state, or a
 //! cluster that is cut off from this machine still writes to the vault.
 
+use holdfast_vault::Vault;
+use holdfast_vault::log::Log;
+use holdfast_vault::restorable::{RecoveryPoint, Restorable, Span};
+use holdfast_vault::snapshot::SnapshotError;
+
 use super::decide::{Situation, Way};
 use super::survey::Request;
 use super::{RecoverError, failed};
@@ -65,4 +70,28 @@ pub async fn check_silence<E: std::error::Error + Send + Sync + 'static>(
         ))),
         None => Ok(()),
     }
+}
+
+/// What a store can restore at its end.
+///
+/// # Errors
+/// It cannot be read.
+pub async fn newest_state(vault: &Vault) -> Result<Restorable, SnapshotError> {
+    Restorable::newest_only(vault.chain(), Log::list_ends_for_newest(vault.chain()), &[]).await
+}
+
+/// The end of `copy`, if it lies beyond the `newest` span of `vault`.
+///
+/// # Errors
+/// The copy cannot be read.
+pub async fn newer_in(
+    copy: &Vault,
+    vault: &Vault,
+    newest: &Span,
+) -> Result<Option<RecoveryPoint>, SnapshotError> {
+    let is_newer = |span: &Span| match span.base.lineage_id == newest.base.lineage_id {
+        true => span.end().revision > newest.end().revision,
+        false => copy.head().number > vault.head().number,
+    };
+    Ok(newest_state(copy).await?.newest.filter(is_newer).map(|span| span.end()))
 }

@@ -5,6 +5,7 @@
 //! that the database lacks, and finds what would keep etcd from starting.
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_api::etcdserverpb::Member;
@@ -84,6 +85,30 @@ pub(super) async fn salvage(
     blocking(work).await.map(Arc::new).map_err(failed)
 }
 
+/// Builds a new member in an empty directory.
+pub(super) fn build(source: &Salvaged, spec: RebuildSpec, dir: &Path) -> Result<(), RecoverError> {
+    let founding = spec.founding.clone();
+    datadir::create_dirs(&FileSystem, dir).map_err(failed)?;
+    let path = datadir::db_path(dir);
+    let disk = FileDisk::create_new(&path).map_err(failed)?;
+    let mut rebuild = Rebuild::new(disk, source.small.clone(), spec).map_err(failed)?;
+    salvage::copy_records(source, &mut rebuild).map_err(failed)?;
+    let (disk, built) = rebuild.finish().map_err(failed)?;
+    drop(disk);
+    let scope = HashScope { revision: built.revision, compact_revision: built.compact_revision };
+    let found = open_database(&path).and_then(|db| hashkv_of(&db, scope)).map_err(failed)?;
+    if found != hashkv(source, scope).map_err(failed)? {
+        return Err(RecoverError::Unfit("the new database differs from the old".to_owned()));
+    }
+    datadir::write_member(&FileSystem, dir, &founding).map_err(failed)?;
+    Ok(())
+}
+
+/// Whether a member has used the directories.
+pub(super) fn has_files(dirs: &MemberDirs) -> bool {
+    dirs.db().exists() || holdfast_core::wal::exists(&FileSystem, dirs.wal())
+}
+
 /// Builds a new member, and puts it in the place of the old one.
 pub(super) async fn restore(
     source: Arc<Salvaged>,
@@ -94,21 +119,7 @@ pub(super) async fn restore(
     blocking(move || {
         swap::recover(&place, &mut DurableOps).map_err(failed)?;
         let workspace = Workspace::prepare(&place, &mut DurableOps).map_err(failed)?;
-        let (dir, founding) = (workspace.build_dir(), spec.founding.clone());
-        datadir::create_dirs(&FileSystem, dir).map_err(failed)?;
-        let path = datadir::db_path(dir);
-        let disk = FileDisk::create_new(&path).map_err(failed)?;
-        let mut rebuild = Rebuild::new(disk, source.small.clone(), spec).map_err(failed)?;
-        salvage::copy_records(&source, &mut rebuild).map_err(failed)?;
-        let (disk, built) = rebuild.finish().map_err(failed)?;
-        drop(disk);
-        let scope =
-            HashScope { revision: built.revision, compact_revision: built.compact_revision };
-        let found = open_database(&path).and_then(|db| hashkv_of(&db, scope)).map_err(failed)?;
-        if found != hashkv(&*source, scope).map_err(failed)? {
-            return Err(RecoverError::Unfit("the new database differs from the old".to_owned()));
-        }
-        datadir::write_member(&FileSystem, dir, &founding).map_err(failed)?;
+        build(&source, spec, workspace.build_dir())?;
         workspace.swap_in(&mut DurableOps, now_ms).map(drop).map_err(failed)
     })
     .await
@@ -148,7 +159,7 @@ impl Survey {
         dirs: &MemberDirs,
         contents: &Contents,
     ) -> Result<(Seen, Option<Damage>), RecoverError> {
-        if !dirs.db().exists() && !holdfast_core::wal::exists(&FileSystem, dirs.wal()) {
+        if !has_files(dirs) {
             return Ok((Seen::Absent("has no data".to_owned()), None));
         }
         let copy = match Copy::if_in_use(dirs).await {

@@ -38,6 +38,10 @@ impl Member for Handle {
         }
     }
 
+    fn applied_index(&self) -> u64 {
+        self.inner.applied.index()
+    }
+
     fn leader(&self) -> watch::Receiver<u64> {
         self.inner.view.watch_leader()
     }

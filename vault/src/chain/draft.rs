@@ -9,8 +9,8 @@ use super::rules;
 use super::state::State;
 use crate::format::{ObjectId, WriterId};
 use crate::proto::{
-    Action, AgentPolicy, CatalogueEntry, Commit, HighWater, Hold, LedgerRef, Lineage, NodeIndex,
-    ObjectRef, Pin, RevisionLog, Seed,
+    Action, AgentPolicy, CatalogueEntry, Claim, Commit, HighWater, Hold, LedgerRef, Lineage,
+    NodeIndex, ObjectRef, Pin, RevisionLog, Seed,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +53,8 @@ pub struct Draft {
     pub node_files: Option<NodeIndex>,
     /// Whether the log is packed from this commit on. Nothing ends that.
     pub begins_packs: bool,
+    /// The claim after this commit, if any; `None`: as in the head.
+    pub claim: Option<Option<Claim>>,
     /// The new floor; 0: as in the head.
     pub floor: u64,
     /// The epoch with which this writer takes over.
@@ -131,6 +133,7 @@ impl Draft {
                 .cloned(),
             node_files: self.node_files.clone().or_else(|| head.node_files.clone()),
             packs_log: head.packs_log || self.begins_packs,
+            claim: self.claim.clone().unwrap_or_else(|| head.claim.clone()),
             ..head.clone()
         }
     }

@@ -6,7 +6,7 @@ use crate::chain::{Chain, ChainError, CommitOutcome, Round, Witness};
 use crate::format::{HoldId, ObjectId};
 use crate::proto::action::Kind;
 use crate::proto::{
-    CatalogueEntry, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, Seed, VaultIdentity,
+    CatalogueEntry, Claim, Commit, Hold, ObjectKind, ObjectRef, Pin, Report, Seed, VaultIdentity,
 };
 
 use crate::chain::writer::WriterKeys;
@@ -218,6 +218,25 @@ impl Vault {
             }
         })
         .await
+    }
+
+    /// Writes or updates the claim of the cluster that the newest snapshot is of. `false`: the
+    /// vault is not that cluster's, and stays as it is.
+    pub async fn update_claim(&mut self, claim: &Claim) -> Result<bool, SnapshotError> {
+        let is_free = match &self.head().claim {
+            Some(present) => {
+                present.installation == claim.installation
+                    && present.etcd_cluster_id == claim.etcd_cluster_id
+            }
+            None => self.newest_facts().await?.etcd_cluster_id == claim.etcd_cluster_id,
+        };
+        if is_free && self.head().claim.as_ref() != Some(claim) {
+            let lineage = self.head().lineage.clone();
+            let draft = Draft { claim: Some(Some(claim.clone())), ..Draft::of(Kind::Claim, 0, "") };
+            self.small_commit(|chain| Ok((chain.head().lineage == lineage).then(|| draft.clone())))
+                .await?;
+        }
+        Ok(self.head().claim.as_ref() == Some(claim))
     }
 
     /// Makes a commit that concerns one snapshot, which must exist.

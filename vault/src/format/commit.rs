@@ -5,7 +5,7 @@
 //! attempt id is the id of its object. The same rules are checked before a commit is sealed.
 
 use super::body::{check_reference, is_id};
-use super::header::{HAS_FILES, HAS_LOG, HAS_PACKS};
+use super::header::{HAS_CLAIM, HAS_FILES, HAS_LOG, HAS_PACKS};
 use super::{
     ClusterId, Expected, FinishedObject, FormatError, NewObject, ObjectContext, ObjectName,
     OpenedObject, VaultId, open_message, seal_message,
@@ -37,7 +37,8 @@ pub fn seal_commit(
     let new = new.with_features(
         commit.node_files.as_ref().map_or(0, |_| HAS_FILES)
             | if commit.packs_log { HAS_PACKS } else { 0 },
-        commit.revision_log.as_ref().map_or(0, |_| HAS_LOG),
+        commit.revision_log.as_ref().map_or(0, |_| HAS_LOG)
+            | commit.claim.as_ref().map_or(0, |_| HAS_CLAIM),
     );
     let sealed = seal_message(ObjectKind::Commit, context, new, &signed)?;
     if sealed.0.reference.size_bytes > MAX_COMMIT_BYTES {

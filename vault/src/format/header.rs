@@ -60,10 +60,12 @@ pub(super) const HAS_FILES: u64 = 1;
 pub(super) const HAS_PACKS: u64 = 1 << 1;
 /// Optional feature bits that prevent older versions from writing. Those would drop unknown fields
 /// from what each commit repeats.
-const WRITE_GUARDS: u64 = (0xffff_ffff << 32) & !HAS_LOG;
+const WRITE_GUARDS: u64 = (0xffff_ffff << 32) & !(HAS_LOG | HAS_CLAIM);
 /// Set in commits that list a revision log. An older writer would drop the list and the log's
 /// seeds.
 pub(super) const HAS_LOG: u64 = 1 << 32;
+/// Set in commits with a claim, which an older writer would drop.
+pub(super) const HAS_CLAIM: u64 = 1 << 33;
 
 /// The fields of a header.
 #[derive(Debug, Clone, PartialEq, Eq)]

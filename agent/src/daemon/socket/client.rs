@@ -24,7 +24,19 @@ pub enum AskError {
 /// # Errors
 /// See [`AskError`].
 pub async fn ask(directory: &Path, request: &Request) -> Result<Answer, AskError> {
-    let mut stream = connect(directory).await.map_err(AskError::NoAgent)?;
+    ask_at(directory, SOCKET, request).await
+}
+
+/// The same at the socket with this name.
+///
+/// # Errors
+/// See [`AskError`].
+pub async fn ask_at(
+    directory: &Path,
+    name: &str,
+    request: &impl serde::Serialize,
+) -> Result<Answer, AskError> {
+    let mut stream = connect(directory, name).await.map_err(AskError::NoAgent)?;
     let answered = async {
         stream.write_all(&line(request)?).await?;
         let mut received = Vec::new();
@@ -38,9 +50,9 @@ pub async fn ask(directory: &Path, request: &Request) -> Result<Answer, AskError
     answered.await.map_err(AskError::Lost)
 }
 
-async fn connect(directory: &Path) -> io::Result<UnixStream> {
+async fn connect(directory: &Path, name: &str) -> io::Result<UnixStream> {
     let open = File::open(directory)?;
-    UnixStream::connect(address(&directory.join(SOCKET), &open)).await
+    UnixStream::connect(address(&directory.join(name), &open)).await
 }
 
 /// Notifies the agent of this state directory, if one runs, that a drill or a check has run.

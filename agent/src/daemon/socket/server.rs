@@ -4,6 +4,7 @@ use super::{
     Answer, ENDING, MOST_REQUESTS, REQUEST_LIMIT_BYTES, REQUEST_TIMEOUT, Request, SOCKET,
     UNREADABLE, address, line,
 };
+use serde::de::DeserializeOwned;
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
@@ -33,9 +34,9 @@ pub struct Listener {
 
 /// A request that waits for its answer.
 #[derive(Debug)]
-pub struct PendingRequest {
+pub struct PendingRequest<R = Request> {
     /// The request.
-    pub request: Request,
+    pub request: R,
     /// Where the answer goes; closed when the client has disconnected.
     pub answer: oneshot::Sender<Answer>,
 }
@@ -47,7 +48,15 @@ impl Listener {
     /// # Errors
     /// Another file has the socket's name, or the directory's file system has no sockets.
     pub fn bind(directory: &Path) -> Result<Listener, SocketError> {
-        let path = directory.join(SOCKET);
+        Listener::bind_as(directory, SOCKET)
+    }
+
+    /// The same for a socket with another name.
+    ///
+    /// # Errors
+    /// As [`Listener::bind`].
+    pub fn bind_as(directory: &Path, name: &str) -> Result<Listener, SocketError> {
+        let path = directory.join(name);
         match bind(directory, &path) {
             Ok(listener) => Ok(Listener { listener, path }),
             Err(source) => Err(SocketError { path, source }),
@@ -62,7 +71,7 @@ fn bind(directory: &Path, path: &Path) -> io::Result<UnixListener> {
     }
     let open = File::open(directory)?;
     // The socket gets its final name only after its permissions are set.
-    let fresh = directory.join(format!("{SOCKET}.new"));
+    let fresh = path.with_extension("sock.new");
     match std::fs::remove_file(&fresh) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -82,7 +91,10 @@ impl Drop for Listener {
 }
 
 /// Hands requests to the main loop until it is dropped.
-pub async fn serve(listener: Listener, requests: mpsc::Sender<PendingRequest>) {
+pub async fn serve<R: DeserializeOwned + Send + 'static>(
+    listener: Listener,
+    requests: mpsc::Sender<PendingRequest<R>>,
+) {
     let room = Arc::new(Semaphore::new(MOST_REQUESTS));
     loop {
         let Ok(permit) = room.clone().acquire_owned().await else { return };
@@ -104,7 +116,10 @@ pub async fn serve(listener: Listener, requests: mpsc::Sender<PendingRequest>) {
     }
 }
 
-async fn connection(stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -> io::Result<()> {
+async fn connection<R: DeserializeOwned>(
+    stream: UnixStream,
+    requests: mpsc::Sender<PendingRequest<R>>,
+) -> io::Result<()> {
     let (reading, mut writing) = stream.into_split();
     let mut reading = BufReader::new(reading);
     let mut received = Vec::new();

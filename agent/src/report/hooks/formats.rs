@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 /// How long Alertmanager keeps an alert that is not repeated. An agent that dies must not end it.
 const ALERT_LASTS: SignedDuration = SignedDuration::from_hours(7 * 24);
 const TEST_LASTS: SignedDuration = SignedDuration::from_mins(5);
-const DELETION_LASTS: SignedDuration = SignedDuration::from_hours(1);
+const EVENT_LASTS: SignedDuration = SignedDuration::from_hours(1);
 /// The end of an alert is dated back by this. If it lay in Alertmanager's future, because the
 /// clocks differ, Alertmanager would keep the later end that it has.
 const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_mins(5);
@@ -72,7 +72,7 @@ impl Format {
                 let part = match message.event {
                     Event::Failure => Some("fail"),
                     Event::Recovery => None,
-                    Event::Test | Event::Deletion => Some("log"),
+                    Event::Test | Event::Deletion | Event::Restore => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
@@ -106,6 +106,7 @@ fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Ite
     let single = match message.event {
         Event::Test => Some("test"),
         Event::Deletion => Some("deletion"),
+        Event::Restore => Some("restore"),
         Event::Failure | Event::Recovery => None,
     };
     let single = single.map(|kind| Alert { kind, text: Some(message.text.clone()) });
@@ -118,7 +119,7 @@ fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Ite
 fn severity(message: &Message) -> &'static str {
     match message.event {
         Event::Test => "info",
-        Event::Deletion => "warning",
+        Event::Deletion | Event::Restore => "warning",
         Event::Failure | Event::Recovery => "critical",
     }
 }
@@ -127,7 +128,8 @@ fn severity(message: &Message) -> &'static str {
 fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
     let (name, lasts) = match (message.event, &alert.text) {
         (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
-        (Event::Deletion, _) => ("HoldfastObjectsDeleted", DELETION_LASTS),
+        (Event::Deletion, _) => ("HoldfastObjectsDeleted", EVENT_LASTS),
+        (Event::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
         (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
@@ -145,8 +147,8 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
         "startsAt": format!("{:.3}", now.min(ends)),
         "endsAt": format!("{ends:.3}"),
     });
-    if message.event == Event::Deletion {
-        // Otherwise a second deletion would count as the first one again.
+    if matches!(message.event, Event::Deletion | Event::Restore) {
+        // Otherwise a second event would count as the first one again.
         body["labels"]["time"] = message.time.clone().into();
     }
     body
@@ -155,7 +157,8 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
 /// Without the routing key.
 fn for_pagerduty(message: &Message, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
-    let time = if message.event == Event::Deletion { &message.time } else { "" };
+    let time =
+        if matches!(message.event, Event::Deletion | Event::Restore) { &message.time } else { "" };
     let key = format!("holdfast-{}-{}{time}", hex(&agent[..8]), alert.kind);
     let Some(text) = &alert.text else {
         return json!({"event_action": "resolve", "dedup_key": key});

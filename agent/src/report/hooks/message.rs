@@ -36,6 +36,8 @@ pub enum Event {
     Test,
     /// A namespace, a definition or many objects were deleted.
     Deletion,
+    /// `holdfast run` has replaced the cluster, which may have lost writes.
+    Restore,
 }
 
 /// The body of a webhook, and a command's standard input.
@@ -150,6 +152,7 @@ impl Message {
             Event::Recovery => "all is well again".to_owned(),
             Event::Test => "this is a test".to_owned(),
             Event::Deletion => "objects were deleted".to_owned(),
+            Event::Restore => "the cluster was restored".to_owned(),
         };
         let message = Message {
             event,
@@ -168,9 +171,14 @@ impl Message {
         Message { text: message.about(&text), ..message }
     }
 
-    /// A message about deletions. The status has no part in its text.
-    pub(super) fn of_deletions(text: &str, status: &HookStatus, now: Timestamp) -> Message {
-        let message = Message::new(Event::Deletion, status, now);
+    /// A message about an event that is no state. The status has no part in its text.
+    pub(super) fn of_event(
+        event: Event,
+        text: &str,
+        status: &HookStatus,
+        now: Timestamp,
+    ) -> Message {
+        let message = Message::new(event, status, now);
         Message { text: message.about(text), by_kind: BTreeMap::new(), ..message }
     }
 

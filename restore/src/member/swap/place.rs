@@ -48,6 +48,15 @@ impl Place {
         Place::with_layout(data_dir, stays)
     }
 
+    /// The same for a data directory that keeps its name and its other files. The new files belong
+    /// to this process's user.
+    ///
+    /// # Errors
+    /// As [`Place::inspect`].
+    pub fn within(data_dir: &Path) -> Result<Place, SwapError> {
+        Ok(Place { owner: None, ..Place::with_layout(resolved(data_dir)?, true)? })
+    }
+
     /// The same for a given layout. `stays`: only `member` in the data directory is renamed.
     pub(crate) fn with_layout(data_dir: PathBuf, stays: bool) -> Result<Place, SwapError> {
         let target = if stays { data_dir.join("member") } else { data_dir.clone() };

@@ -54,7 +54,7 @@ pub async fn take(
     let round = Round::begin(access.clock().boot_ms());
     chain.refresh().await?;
     let started = chain.state().number();
-    let lineage_before = lineage_id(chain);
+    let lineage_before = options.if_lineage.clone().unwrap_or_else(|| lineage_id(chain));
     for _ in 0..=options.repeats {
         if let Some(outcome) = covered(chain, started, &source.facts(), options) {
             return Ok(outcome);
@@ -84,7 +84,10 @@ pub async fn take(
             }
             recheck(&access, &prepared.uploaded).await?;
             keys.recheck(chain).await?;
-            if let Some(summary) = commit(chain, keys, &mut prepared, &lineage, round).await? {
+            let claim = options.claim.as_ref();
+            if let Some(summary) =
+                commit(chain, keys, &mut prepared, &lineage, claim, round).await?
+            {
                 return Ok(Outcome::Committed(Box::new(summary)));
             }
         }

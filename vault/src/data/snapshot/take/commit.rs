@@ -13,7 +13,7 @@ use crate::data::snapshot::{SnapshotError, base, body, rev};
 use crate::proto::action::Kind;
 use crate::proto::segment_ref::Class;
 use crate::proto::{
-    Action, CatalogueEntry, Facts, HighWater, Lineage, ObjectKind, ObjectRef, SegmentRef,
+    Action, CatalogueEntry, Claim, Facts, HighWater, Lineage, ObjectKind, ObjectRef, SegmentRef,
 };
 use holdfast_policies::clocks::Clocks;
 
@@ -83,6 +83,7 @@ pub(super) async fn commit(
     keys: &WriterKeys,
     prepared: &mut Prepared,
     lineage: &Option<Lineage>,
+    claim: Option<&Claim>,
     round: Round,
 ) -> Result<Option<Summary>, SnapshotError> {
     let access = chain.access().clone();
@@ -132,6 +133,10 @@ pub(super) async fn commit(
         let fork = prepared.walk.counts.fork();
         draft.lineage = Some(Lineage { fork_revision: fork, ..lineage });
     }
+    // A claim ends with the first snapshot of another cluster.
+    let claim = claim.or(chain.head().claim.as_ref());
+    draft.claim =
+        Some(claim.filter(|claim| claim.etcd_cluster_id == facts.etcd_cluster_id).cloned());
     match chain.commit(&draft, round, store_ms).await? {
         CommitOutcome::Won(number) => {
             keys.mark_committed();

@@ -4,7 +4,7 @@ use crate::data::snapshot::history::SourceFacts;
 use crate::data::snapshot::uploads::Uploaded;
 use crate::data::snapshot::walk::Finding;
 use crate::format::{ObjectId, SegmentSettings};
-use crate::proto::CatalogueEntry;
+use crate::proto::{CatalogueEntry, Claim};
 use holdfast_policies::clocks::Clocks;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,10 @@ pub struct SnapshotOptions {
     pub new_lineage: Option<String>,
     /// Whether that lineage is recorded as confirmed.
     pub is_confirmed: bool,
+    /// If the vault's lineage is not this one, nothing is committed.
+    pub if_lineage: Option<bytes::Bytes>,
+    /// The claim that is committed with the snapshot.
+    pub claim: Option<Claim>,
     /// Set if the source's history is known to differ from the log's after the newest snapshot.
     pub left_log: Option<String>,
     /// What happens to a source that may have lost its data.
@@ -60,6 +64,8 @@ impl Default for SnapshotOptions {
             damaged: BTreeSet::new(),
             new_lineage: None,
             is_confirmed: false,
+            if_lineage: None,
+            claim: None,
             left_log: None,
             if_suspect: IfSuspect::Commit,
             verdicts: BTreeMap::new(),

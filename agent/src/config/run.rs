@@ -1,0 +1,60 @@
+//! The section `run:`.
+
+use serde::Deserialize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// How `holdfast run` begins and recovers the cluster.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct RunConfig {
+    /// The name that volumes and the vault record.
+    pub installation: Option<String>,
+    /// Whether a lost quorum is recovered without a person.
+    pub recovery: Recovery,
+    /// An older state of the vault is not restored unasked.
+    #[serde(with = "holdfast_policies::duration::option")]
+    pub max_age: Option<Duration>,
+    /// The password with which authentication is switched on.
+    pub root_password_file: Option<PathBuf>,
+    /// The data of a new installation.
+    pub restore_from: Option<RestoreFrom>,
+}
+
+/// Whether a lost quorum is recovered without a person.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Recovery {
+    /// It is.
+    #[default]
+    Automatic,
+    /// The members wait for `holdfast member recover`.
+    Ask,
+}
+
+/// A snapshot file, or another vault.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct RestoreFrom {
+    /// The file.
+    pub file: Option<PathBuf>,
+    /// The vault's address.
+    pub url: Option<String>,
+    /// Its key file, if that is not the own vault's.
+    pub encryption_config: Option<PathBuf>,
+    /// The cluster in it.
+    pub cluster_id: Option<String>,
+}
+
+impl RunConfig {
+    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
+        if self.installation.as_ref().is_some_and(|name| !(1..=255).contains(&name.len())) {
+            return Err(("run.installation", "1 to 255 bytes".to_owned()));
+        }
+        if self.restore_from.as_ref().is_some_and(|from| from.file.is_some() == from.url.is_some())
+        {
+            return Err(("run.restoreFrom", "give either file or url".to_owned()));
+        }
+        Ok(())
+    }
+}

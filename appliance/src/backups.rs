@@ -1,0 +1,195 @@
+//! What a member reads from the vault, and the snapshots that it stores without its agent.
+
+use crate::context::now_ms;
+use crate::decide::VaultState;
+use crate::settings::Settings;
+use crate::state::{Data, MemberState, Source};
+use anyhow::{anyhow, bail};
+use holdfast_agent::report::state::AgentState;
+use holdfast_agent::snapshot::import::source_of_member;
+use holdfast_agent::stop::Stop;
+use holdfast_agent::vaults::{self, verify::verify};
+use holdfast_restore::recover::elsewhere::{newer_in, newest_state};
+use holdfast_restore::select::{Selected, Selector};
+use holdfast_restore::state::StateReader;
+use holdfast_restore::{point, text};
+use holdfast_vault::Vault;
+use holdfast_vault::format::hex;
+use holdfast_vault::proto::{Claim, Facts, Member};
+use holdfast_vault::snapshot::{Outcome, SnapshotOptions};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// A replica that is away must not hold up a recovery.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An open vault.
+pub(crate) struct Backups {
+    pub(crate) vault: Vault,
+    /// Its newest state, or why there is none.
+    newest: Result<Selected, String>,
+}
+
+/// Opens the vault as the agent does, so a store that was rolled back is refused.
+pub(crate) async fn open_vault(settings: &Settings) -> anyhow::Result<Vault> {
+    let witness = AgentState::load(&settings.agent.state_directory).unwrap_or_default().witness;
+    Ok(vaults::open(&settings.agent, &settings.connect_kms, witness.as_ref()).await?)
+}
+
+/// The claim of the cluster that a member belongs to.
+pub(crate) fn claim(member: &MemberState, cluster_id: u64, replaced_ids: &[u64]) -> Claim {
+    let listed = member.usable().into_iter().flat_map(Data::roster);
+    let roster = BTreeMap::from_iter(listed.chain(&member.configured));
+    Claim {
+        installation: member.installation.clone(),
+        etcd_cluster_id: cluster_id,
+        replaced_cluster_ids: replaced_ids.to_vec(),
+        members: Vec::from_iter(roster.into_iter().map(|(name, url)| Member {
+            name: name.clone(),
+            peer_urls: vec![url.clone()],
+            ..Member::default()
+        })),
+    }
+}
+
+impl Backups {
+    pub(crate) async fn open(settings: &Settings) -> anyhow::Result<Backups> {
+        Ok(Backups::of(open_vault(settings).await?).await)
+    }
+
+    pub(crate) async fn of(vault: Vault) -> Backups {
+        let newest = point::select(vault.chain(), None).await.map_err(|error| error.to_string());
+        Backups { vault, newest }
+    }
+
+    pub(crate) fn has_data(&self) -> bool {
+        !self.vault.chain().catalogue().is_empty()
+            || self.vault.head().high_water.is_some_and(|mark| mark.revision > 0)
+    }
+
+    /// The revision of a state, and the time up to which it is complete.
+    pub(crate) fn point(&self, selected: &Selected) -> (i64, i64) {
+        let entry =
+            self.vault.chain().catalogue().get(selected.number).cloned().unwrap_or_default();
+        let logged_ms = selected.log.as_ref().map_or(0, |log| log.time_ms.max(log.complete_ms));
+        (selected.revision(entry.revision), logged_ms.max(entry.taken_ms))
+    }
+
+    /// Its lineage and its newest revision.
+    pub(crate) fn position(&self) -> (String, i64) {
+        let lineage = self.vault.head().lineage.clone().unwrap_or_default().lineage_id;
+        (hex(&lineage), self.newest.as_ref().map_or(0, |newest| self.point(newest).0))
+    }
+
+    /// Fails if no claim could be committed, or if the newest commits are lost.
+    pub(crate) async fn state(&self) -> anyhow::Result<VaultState> {
+        self.vault.chain().check_writable()?;
+        self.vault.chain().check_head().await?;
+        let ((lineage, revision), claim) = (self.position(), self.vault.head().claim.as_ref());
+        let members = claim.into_iter().flat_map(|claim| &claim.members);
+        let members = members
+            .filter_map(|member| Some((member.name.clone(), member.peer_urls.first()?.clone())));
+        Ok(VaultState {
+            lineage,
+            revision,
+            has_data: self.has_data(),
+            cluster_id: match claim {
+                Some(claim) => claim.etcd_cluster_id,
+                None => self.vault.newest_facts().await?.etcd_cluster_id,
+            },
+            damage: self.newest.as_ref().err().filter(|_| self.has_data()).cloned(),
+            doubt: None,
+            installation: claim.map(|claim| claim.installation.clone()),
+            replaced_ids: claim.map(|claim| claim.replaced_cluster_ids.clone()).unwrap_or_default(),
+            members: members.collect(),
+        })
+    }
+
+    /// See [`VaultState::doubt`].
+    pub(crate) async fn doubt(&self, settings: &Settings) -> anyhow::Result<Option<(i64, String)>> {
+        let Ok(newest) = &self.newest else { return Ok(None) };
+        let ((revision, time_ms), config) = (self.point(newest), &settings.agent);
+        let (mut doubts, age_ms) = (Vec::new(), now_ms().saturating_sub(time_ms).max(0));
+        if let Some(warning) = newest.warnings().next() {
+            let served = point::high_water(self.vault.chain(), newest).await.revision;
+            doubts.push((served, warning.to_owned()));
+        }
+        if config
+            .run
+            .max_age
+            .is_some_and(|limit| Duration::from_millis(age_ms.unsigned_abs()) > limit)
+        {
+            doubts.push((
+                revision,
+                format!("that is of {}, older than run.maxAge", text::time(time_ms)),
+            ));
+        }
+        let witness = self.vault.witness();
+        if !vaults::reliefs_since(config, &settings.connect_kms, Some(&witness), time_ms)
+            .await?
+            .is_empty()
+        {
+            doubts.push((revision, "a fallback chain has later snapshots".to_owned()));
+        }
+        for (number, address) in (1..).zip(config.vault.replica_addresses()?) {
+            let Some(span) = newest_state(&self.vault).await?.newest else { break };
+            let newer = tokio::time::timeout(REPLICA_TIMEOUT, async {
+                let which = (number, self.vault.access().cluster());
+                let copy = vaults::open_cluster(config, &settings.connect_kms, which).await?;
+                anyhow::Ok(newer_in(&copy, &self.vault, &span).await?)
+            });
+            match newer.await.unwrap_or_else(|late| Err(late.into())) {
+                Ok(end) => doubts.extend(end.map(|end| {
+                    (end.revision, format!("the replica {address} has revision {}", end.revision))
+                })),
+                Err(error) => {
+                    tracing::warn!(%address, %error, "Cannot read a replica, which may be newer.")
+                }
+            }
+        }
+        Ok(doubts.into_iter().max())
+    }
+
+    /// Opens the state at a moment, or else the newest.
+    pub(crate) async fn read(&mut self, source: Source) -> anyhow::Result<(Selected, StateReader)> {
+        let select = |selector| point::select(self.vault.chain(), Some(selector));
+        let selected = match source {
+            Source::Revision(revision) => select(Selector::Revision(revision)).await?,
+            Source::Time(time_ms) => select(Selector::Time(time_ms)).await?,
+            _ => self.newest.clone().map_err(|reason| anyhow!(reason))?,
+        };
+        let state = StateReader::open(&mut self.vault, &selected).await?;
+        Ok((selected, state))
+    }
+
+    /// Stores the database of a stopped member with these cluster and member ids, and reads it
+    /// back. Nothing is committed if the vault has got another lineage since it was opened.
+    pub(crate) async fn store(
+        &mut self,
+        settings: &Settings,
+        database: &Path,
+        ids: (u64, u64),
+        mut options: SnapshotOptions,
+    ) -> anyhow::Result<()> {
+        let complete = |facts: &mut Facts| {
+            (facts.etcd_cluster_id, facts.etcd_member_id) = ids;
+            facts.server_version = holdfast_server::version::VERSION.to_owned();
+            facts.quota_bytes = settings.server.quota_backend_bytes.max(0);
+        };
+        let source = source_of_member(database, &settings.agent.vault, complete).await?;
+        options.segment.zstd_level = settings.agent.vault.compression_level;
+        options.if_lineage = self.vault.head().lineage.clone().map(|lineage| lineage.lineage_id);
+        match self.vault.snapshot(source, &options).await? {
+            Outcome::Committed(summary) => {
+                verify(&mut self.vault, summary.number, &Stop::default()).await?;
+                Ok(())
+            }
+            Outcome::Covered { .. } => Ok(()),
+            Outcome::Suspect { .. } => bail!("the member lacks most of the vault's keys"),
+            Outcome::Late { reason }
+            | Outcome::Diverged { reason, .. }
+            | Outcome::Unrelated { reason } => bail!(reason),
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! What a person asks of a running member, through a socket in its state directory.
+//!
+//! A command checks that it can work, and writes the record. The member's steps do the rest.
+
+mod report;
+
+pub use report::Report;
+
+use crate::backups::Backups;
+use crate::context::{Context, describe};
+use crate::decide::{Step, View, decide};
+use crate::state::{Disk, Order, Promise, Record, Server, Source};
+use crate::{join, seed, survey, volume};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use holdfast_agent::daemon::socket::{self, Answer, AskError, Listener, PendingRequest};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::rc::Rc;
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+
+const SOCKET: &str = "member.sock";
+
+/// A command. The answer is a text, except for `Status`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "camelCase")]
+pub enum Request {
+    /// Gives a [`Report`].
+    Status,
+    /// Begins a new cluster.
+    Recover {
+        /// Its data.
+        source: Source,
+        /// The members that need not answer.
+        lost: Vec<String>,
+    },
+    /// Moves this member's data aside, and joins the cluster that serves.
+    Join,
+    /// Takes this member out of the cluster.
+    Leave,
+    /// Deletes the data that was moved aside.
+    Clean,
+}
+
+/// Sends a command to the member with this state directory.
+///
+/// # Errors
+/// No member runs there, or it has refused.
+pub async fn ask<T: DeserializeOwned>(directory: &Path, request: &Request) -> anyhow::Result<T> {
+    match socket::ask_at(directory, SOCKET, request).await {
+        Ok(Answer::Member(answer)) => Ok(serde_json::from_value(answer)?),
+        Ok(Answer::Refused(reason)) => bail!(reason),
+        Err(AskError::NoAgent(error)) => {
+            bail!("no `holdfast run` answers at {}: {error}", directory.join(SOCKET).display())
+        }
+        _ => bail!("the member has restarted before it answered; see `holdfast member status`"),
+    }
+}
+
+/// Answers commands until the process ends.
+pub(crate) fn listen(context: &Rc<Context>) {
+    let (requests, mut pending) = mpsc::channel::<PendingRequest<Request>>(1);
+    match Listener::bind_as(&context.settings.agent.state_directory, SOCKET) {
+        Ok(listener) => drop(tokio::spawn(socket::serve(listener, requests))),
+        Err(error) => tracing::warn!(%error, "`holdfast member` will not work here."),
+    }
+    let context = context.clone();
+    spawn_local(async move {
+        while let Some(PendingRequest { request, mut answer }) = pending.recv().await {
+            let context = context.clone();
+            spawn_local(async move {
+                let outcome = tokio::select! {
+                    outcome = carry_out(&context, request) => outcome,
+                    () = answer.closed() => return,
+                };
+                let refusal = |error| Answer::Refused(describe(&error));
+                drop(answer.send(outcome.map_or_else(refusal, Answer::Member)));
+            });
+        }
+    });
+}
+
+async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value> {
+    let _turn = match request {
+        Request::Status => None,
+        _ => Some(context.turn.lock().await),
+    };
+    let view = survey::members(context).await;
+    let text = match request {
+        Request::Status => return Ok(json!(Report::of(context, &view))),
+        Request::Recover { source, lost } => recover(context, view, source, lost).await?,
+        Request::Join => rejoin(context, &view)?,
+        Request::Leave => leave(context, &view).await?,
+        Request::Clean => clean(context)?,
+    };
+    tracing::warn!(answer = text, "Accepted a person's command.");
+    Ok(json!(text))
+}
+
+async fn recover(
+    context: &Context,
+    mut view: View,
+    source: Source,
+    mut lost: Vec<String>,
+) -> anyhow::Result<String> {
+    if let Some((member, _)) = view.serving().next().filter(|_| !source.is_moment()) {
+        bail!(
+            "{} has a quorum. To go back in time, give --time or --revision; to replace only this \
+             member's data, run `holdfast member join`",
+            member.name
+        );
+    }
+    survey::add_vault(context, &mut view).await;
+    let vault = view.vault.clone().transpose().map_err(|reason| anyhow!("the vault: {reason}"))?;
+    for name in &lost {
+        ensure!(view.members().all(|member| member.name != *name), "--lost {name}: it answers");
+        ensure!(view.others.contains_key(name), "--lost {name}: there is no such member");
+    }
+    let mut backups = Backups::open(&context.settings).await?;
+    let origin = match source {
+        Source::Newest => "the newest data".to_owned(),
+        Source::Survivor => {
+            let data = view.own.data().filter(|data| data.revision > 0);
+            format!("this member's revision {}", data.context("this member has no data")?.revision)
+        }
+        Source::Vault if !backups.has_data() => "run.restoreFrom, or else without data".to_owned(),
+        _ => {
+            let (selected, state) = backups.read(source).await?;
+            let origin = format!("revision {} of the vault", state.revision());
+            selected.warnings().fold(origin, |text, warning| format!("{text}. Warning: {warning}"))
+        }
+    };
+    if view.serving().next().is_none() {
+        seed::check_no_rival(&context.settings, &mut backups).await?;
+    }
+    let earlier = view.order().map(|(_, order)| order);
+    lost.extend(earlier.iter().flat_map(|order| order.lost.clone()));
+    lost.sort();
+    lost.dedup();
+    let mut silent =
+        view.others.iter().filter(|(name, answer)| answer.is_err() && !lost.contains(name));
+    if let Some((name, _)) = silent.next() {
+        bail!(
+            "{name} gives no answer. If it will never start with its data again, name it in --lost"
+        );
+    }
+    let order = Some(Order { number: earlier.map_or(0, |order| order.number + 1), source, lost });
+    let promise =
+        Promise { lineage: vault.unwrap_or_default().lineage, nonce: getrandom::u64()?, order };
+    let record = view.own.retired(Some(promise));
+    (view.own.record.promise, view.own.server) = (record.promise.clone(), Server::Stopped);
+    if let Step::Ask(question) = decide(&view) {
+        bail!(question);
+    }
+    context.save(record)?;
+    Ok(format!("The members begin a new cluster from {origin}."))
+}
+
+/// Fails unless the others have a quorum without this member.
+fn check_dispensable(view: &View) -> anyhow::Result<()> {
+    let others = || view.serving().filter(|(member, _)| member.name != view.own.name);
+    let has_quorum = others().any(|(_, cluster)| {
+        let serving = others().filter(|(_, data)| data.cluster_id == cluster.cluster_id);
+        serving.count() * 2 > cluster.voters().count()
+    });
+    ensure!(
+        has_quorum,
+        "the others have no quorum without this member; see `holdfast member status`"
+    );
+    Ok(())
+}
+
+fn rejoin(context: &Context, view: &View) -> anyhow::Result<String> {
+    check_dispensable(view)?;
+    let own = &view.own;
+    ensure!(
+        own.disk != Disk::Unknown || own.server != Server::Stopped,
+        "this member {}",
+        own.activity
+    );
+    context.save(Record { has_left: false, ..own.retired(None) })?;
+    Ok("This member moves its data aside, and joins the others.".to_owned())
+}
+
+/// The server runs until the entry is removed, because two voters need it for that.
+async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
+    let own = &view.own;
+    let others = || view.serving().filter(|(member, _)| member.name != own.name);
+    let (_, cluster) = others().next().context("no other member serves")?;
+    ensure!(
+        others().count() * 2 > cluster.voters().filter(|voter| !own.is_at(voter)).count(),
+        "the others would have no quorum; see `holdfast member status`"
+    );
+    context.save(Record { has_left: true, ..own.record.clone() })?;
+    if let Some(entry) = cluster.members.iter().find(|entry| own.is_at(entry)) {
+        let removed = join::remove(context, view, entry.id).await;
+        removed.or_else(|error| context.save(own.record.clone()).and(Err(error)))?;
+    }
+    Ok(format!("{} has left the cluster. Stop it, and take it out of --initial-cluster.", own.name))
+}
+
+fn clean(context: &Context) -> anyhow::Result<String> {
+    let mut lines = Vec::new();
+    for path in volume::moved_aside(&context.settings) {
+        std::fs::remove_dir_all(&path)
+            .with_context(|| format!("cannot delete {}", path.display()))?;
+        lines.push(format!("Deleted {}", path.display()));
+    }
+    context.wake.notify_one();
+    Ok(if lines.is_empty() { "No data was moved aside.".to_owned() } else { lines.join("\n") })
+}

@@ -1,0 +1,40 @@
+//! What all steps and tasks of a member need.
+
+use crate::settings::Settings;
+use crate::state::Record;
+use crate::status::Status;
+use crate::volume;
+use holdfast_server::run::supervised::Peers;
+use std::sync::Arc;
+use tokio::sync::{Mutex, Notify};
+
+pub(crate) struct Context {
+    pub(crate) settings: Settings,
+    pub(crate) status: Arc<Status>,
+    pub(crate) peers: Peers,
+    /// Held from a survey to the end of its step, so that no command comes between them.
+    pub(crate) turn: Mutex<()>,
+    /// Ends the pause before the next survey.
+    pub(crate) wake: Notify,
+}
+
+impl Context {
+    /// Other members see the record only when it is on the disk.
+    pub(crate) fn save(&self, record: Record) -> anyhow::Result<()> {
+        volume::write_record(&self.settings, &record)?;
+        self.status.update(|current| current.state.record = record);
+        self.wake.notify_one();
+        Ok(())
+    }
+}
+
+pub(crate) fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+/// An error and its causes in one line. A cause whose text is already in the line is left out.
+pub fn describe(error: &anyhow::Error) -> String {
+    error.chain().skip(1).map(ToString::to_string).fold(error.to_string(), |line, cause| {
+        if line.contains(&cause) { line } else { format!("{line}: {cause}") }
+    })
+}

@@ -1,0 +1,111 @@
+//! Runs the decision in a seeded model of members, raft and the vault. Anything can happen between
+//! two answers of a survey, and between two writes of a step.
+//!
+//! `SCHEDULES` sets the number of schedules, and `PROPTEST_RNG_SEED` the first seed.
+
+mod steps;
+mod world;
+
+use crate::state::{Disk, Server, Source};
+use std::collections::BTreeMap;
+use world::{Flaw, World};
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).unwrap()
+    }
+}
+
+fn fault(world: &mut World, random: &mut Random) {
+    let index = random.below(world.size);
+    match random.below(14) {
+        0..=2 => world.crash(index),
+        3 => world.wipe(index),
+        4 | 5 => {
+            (0..world.size).filter(|_| random.below(3) > 0).for_each(|index| world.wipe(index))
+        }
+        6 => world.damage(index, random.below(3) == 0),
+        7 => world.nodes.iter_mut().for_each(|node| node.partition = random.below(2)),
+        8 => world.nodes.iter_mut().for_each(|node| node.reaches_store = random.below(3) == 0),
+        9 => world.order(index, Source::Revision(1)),
+        10 => world.order(index, Source::Newest),
+        _ => world.reconnect(),
+    }
+}
+
+/// One schedule. Returns what has happened in it, or the promise that it has broken.
+fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>, String> {
+    let mut random = Random(seed);
+    let size = [1, 3, 5][usize::try_from(seed % 3).unwrap()];
+    let mut world = World::new(size, random.below(8) == 0, flaw);
+    let count = world.nodes.len();
+    for _ in 0..12 {
+        // One member may be much slower than the others.
+        let (slow, length) = (random.below(count * 2), [2, 15, 60][random.below(3)] * count);
+        for _ in 0..random.below(length) {
+            let index = random.below(count);
+            match random.below(10) {
+                0 | 1 => world.write(index),
+                2 => world.back_up(index),
+                _ if index == slow && random.below(10) > 0 => {}
+                _ => (0..=random.below(2 * size + 2)).try_for_each(|_| world.advance(index))?,
+            }
+        }
+        fault(&mut world, &mut random);
+    }
+    world.reconnect();
+    for _ in 0..1_000 {
+        (0..count).try_for_each(|index| world.advance(index))?;
+        if world.is_healed() {
+            return Ok(world.events);
+        }
+        // The only question that these faults justify.
+        let is_partial = |disk: &Disk| matches!(disk, Disk::Holds(data) if data.is_partial);
+        let asking = world.nodes.iter().position(|node| {
+            node.is_asking && node.state.server == Server::Stopped && is_partial(&node.state.disk)
+        });
+        asking.into_iter().for_each(|index| world.order(index, Source::Vault));
+    }
+    Err(format!(
+        "it does not heal: {:#?}",
+        Vec::from_iter(world.nodes.iter().map(|node| &node.state))
+    ))
+}
+
+#[test]
+fn one_cluster_serves_no_stored_write_is_lost_and_it_heals() {
+    let variable = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let (first, count) =
+        (variable("PROPTEST_RNG_SEED").unwrap_or(0), variable("SCHEDULES").unwrap_or(300));
+    let mut totals = BTreeMap::new();
+    for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
+        let events =
+            simulate(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+        events.into_iter().for_each(|(event, times)| *totals.entry(event).or_insert(0) += times);
+    }
+    println!("{count} schedules from seed {first}: {totals:?}");
+    for event in ["founded", "restored", "continued a survivor", "joined", "went back"] {
+        assert!(totals.contains_key(event), "no schedule has {event}");
+    }
+}
+
+#[test]
+fn it_fails_without_the_promise_the_claim_or_the_wait() {
+    for (flaw, expected) in [
+        (Flaw::NoPromise, "two clusters"),
+        (Flaw::NoClaim, "two clusters"),
+        (Flaw::SilenceIsEmptiness, "two clusters"),
+        (Flaw::NoSurvivor, "a write is lost"),
+    ] {
+        let fails =
+            |seed: &u64| simulate(*seed, Some(flaw)).is_err_and(|text| text.starts_with(expected));
+        let seed = (0..2_000).find(fails).unwrap_or_else(|| panic!("{flaw:?} is not noticed"));
+        println!("{flaw:?}: {expected} at seed {seed}");
+    }
+}

@@ -1,0 +1,80 @@
+//! Changes this member's entry in the cluster that serves, with the steps of `holdfast join`.
+
+use crate::context::{Context, now_ms};
+use crate::decide::{Joining, View};
+use crate::state::{Disk, LastRecovery, Record};
+use anyhow::{Context as _, ensure};
+use holdfast_agent::config::EtcdConfig;
+use holdfast_agent::etcd::survey::client_config;
+use holdfast_api::client::ClientConfig;
+use holdfast_restore::grow::join::Join;
+use holdfast_restore::grow::{self, GrowDeadlines, GrowError, GrowEvent, GrowRequest};
+use std::time::Duration;
+
+/// After this time the member decides again, because the cluster may be gone.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A learner that the cluster has added.
+pub(crate) struct Learner {
+    join: Join,
+    id: u64,
+    /// The flag with the members that the cluster has now.
+    pub(crate) flag: String,
+}
+
+/// The agent's login, for the other members that serve.
+fn connection(context: &Context, view: &View) -> anyhow::Result<ClientConfig> {
+    let others = view.serving().filter(|(member, _)| member.name != view.own.name);
+    let endpoints = others.flat_map(|(member, _)| member.client_urls.clone()).collect();
+    Ok(client_config(&EtcdConfig { endpoints, ..context.settings.agent.etcd.clone() })?)
+}
+
+fn log() -> impl FnMut(GrowEvent) + Send {
+    |event| tracing::info!("Membership: {event}.")
+}
+
+async fn in_time<T>(change: impl Future<Output = Result<T, GrowError>>) -> anyhow::Result<T> {
+    let done = tokio::time::timeout(CHANGE_TIMEOUT, change).await.ok();
+    Ok(done.context("the cluster has not taken the change of its members yet; the log says why")??)
+}
+
+pub(crate) async fn remove(context: &Context, view: &View, id: u64) -> anyhow::Result<()> {
+    let client = connection(context, view)?;
+    let request = GrowRequest { client, members: Vec::new(), deadlines: GrowDeadlines::default() };
+    in_time(grow::remove(&request, id, &mut log())).await
+}
+
+/// The old data is moved aside only when the cluster has taken the learner.
+pub(crate) async fn add(
+    context: &Context,
+    view: &View,
+    joining: &Joining,
+) -> anyhow::Result<Learner> {
+    let (settings, client) = (&context.settings, connection(context, view)?);
+    let dirs = settings.dirs();
+    let join =
+        in_time(Join::plan(client, settings.member(), (&dirs, true), now_ms(), &mut log())).await?;
+    ensure!(
+        (join.cluster_id(), join.keeps_data()) == (joining.cluster_id, joining.keeps_data),
+        "the cluster at the members' client URLs is not as they have described it"
+    );
+    let join = join.without(joining.absent.clone());
+    let (id, start) = in_time(join.add(&mut log())).await?;
+    context.status.update(|current| current.state.disk = Disk::Unknown);
+    let Record { replaced_ids, last_recovery, .. } = joining.record.clone();
+    let last_recovery =
+        last_recovery.map(|recovery| LastRecovery { is_unreported: false, ..recovery });
+    context
+        .save(Record { last_recovery, ..view.own.entered(joining.cluster_id, &replaced_ids) })?;
+    Ok(Learner { join, id, flag: format!("--initial-cluster={}", start.initial_cluster) })
+}
+
+impl Learner {
+    /// Beside the running server: has it promoted, and compares its data.
+    pub(crate) async fn finish(self, context: &Context) -> Result<(), GrowError> {
+        context.status.wait_for(|current| current.server.is_some()).await;
+        let server = context.status.get().server;
+        let has_dialled = |id| server.as_ref().is_some_and(|server| server.is_dialled_by(id));
+        self.join.finish(self.id, has_dialled, &mut log()).await
+    }
+}

@@ -1,0 +1,38 @@
+//! `holdfast run`: a member that starts, joins, recovers or waits by itself.
+//!
+//! ```text
+//! init (process.rs)
+//!  └ member (member.rs): survey → decide → one step, again and again; the server runs in it
+//!     └ agent (sidecar.rs), once the member has its vote
+//! ```
+//!
+//! Members only read each other's `state`. A recovery goes like this:
+//! 1. All answer and the quorum is lost, so each promises never to start its data again.
+//! 2. Each compares its data with the vault. From the results all choose the same seed.
+//! 3. The seed builds a new cluster, and commits its first snapshot together with its claim. That
+//!    succeeds only if the vault still has the lineage that the promises name.
+//! 4. The seed starts, and the others join it.
+//!
+//! No step is resumed after a crash. Before the commit nothing has changed, and after it the vault
+//! has all that the next attempt needs.
+
+mod authentication;
+mod backups;
+pub mod commands;
+mod context;
+mod decide;
+mod join;
+mod member;
+mod process;
+mod seed;
+mod settings;
+mod sidecar;
+mod state;
+mod status;
+mod survey;
+mod volume;
+
+pub use context::describe;
+pub use process::{end_with_parent, run};
+pub use settings::Settings;
+pub use state::Source;

@@ -1,0 +1,342 @@
+//! The member's process: takes one step after another, until its server has stopped.
+
+use crate::backups::Backups;
+use crate::context::{Context, describe};
+use crate::decide::{Confirmation, Step, View};
+use crate::join::{self, Learner};
+use crate::process::{RESTART_PAUSE, termination};
+use crate::settings::Settings;
+use crate::sidecar::{Sidecar, report_alarm};
+use crate::state::{Disk, MemberState, Promise, Server, Source, VERSION};
+use crate::status::{Phase, Status};
+use crate::{authentication, commands, seed, survey, volume};
+use anyhow::{Context as _, anyhow, ensure};
+use holdfast_agent::log::upload_spool;
+use holdfast_restore::grow::GrowError;
+use holdfast_server::run::supervised::{self, Standby, Supervisor};
+use holdfast_vault::snapshot::SnapshotOptions;
+use std::cell::OnceCell;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+
+/// The pause between two surveys. It grows while they give the same step.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The longest pause after steps that have failed. Each may have read the whole vault.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// How long the agent may take to store the end of its log, beyond `shutdownGrace`.
+const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// See [`supervised::serve`].
+type ServerEnd = Result<bool, String>;
+
+struct Member {
+    context: Rc<Context>,
+    /// `None` once the server has the ports.
+    standby: Option<Standby>,
+    stop_server: Rc<Notify>,
+    server_end: mpsc::Sender<ServerEnd>,
+    confirmation: Confirmation,
+    /// Set if the join has found that the members have different data.
+    difference: Rc<OnceCell<String>>,
+    /// Whether `run.rootPasswordFile` has had its effect.
+    has_checked_auth: bool,
+}
+
+/// Why the process ends.
+enum End {
+    Signal,
+    /// The decision has stopped the server. `true`: in order to go back to a moment.
+    Stop(bool),
+    Server(ServerEnd),
+}
+
+pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
+    let termination = termination()?;
+    let mut state = MemberState {
+        version: VERSION,
+        name: settings.server.name.clone(),
+        installation: settings.installation.clone(),
+        configured: settings.configured.clone(),
+        client_urls: settings.member().client_urls,
+        ..MemberState::default()
+    };
+    state.record = state.entered(0, &[]);
+    let status = Arc::new(Status::new(state));
+    let supervisor: Arc<dyn Supervisor> = status.clone();
+    let standby = Standby::open(&settings.server, &supervisor).await?;
+    let (peers, (turn, wake)) = (standby.peers(), Default::default());
+    let context = Rc::new(Context { settings, status, peers, turn, wake });
+    commands::listen(&context);
+    let (sidecar, (server_end, mut ended)) = (Sidecar::start(context.clone()), mpsc::channel(1));
+    let mut member = Member {
+        context: context.clone(),
+        standby: Some(standby),
+        stop_server: Rc::default(),
+        server_end,
+        confirmation: Confirmation::default(),
+        difference: Rc::default(),
+        has_checked_auth: false,
+    };
+    let end = tokio::select! {
+        end = member.take_steps() => end,
+        () = termination => End::Signal,
+        Some(end) = ended.recv() => End::Server(end),
+    };
+
+    context.status.announce(Phase::Stopping, "stops");
+    let is_signal = matches!(end, End::Signal);
+    let grace = if is_signal { context.settings.agent.shutdown_grace } else { Duration::ZERO };
+    sidecar.stop(grace + AGENT_STOP_TIMEOUT).await;
+    match end {
+        End::Server(Ok(_)) => {
+            // `holdfast member leave` gets its answer first.
+            let _turn = context.turn.lock().await;
+            let state = context.status.get().state;
+            context.save(state.retired(state.record.promise.clone()))
+        }
+        End::Server(Err(cause)) => show_failure(&context, &supervisor, &cause).await,
+        _ if context.status.get().state.server == Server::Stopped => Ok(()),
+        End::Signal | End::Stop(_) => {
+            member.stop_server.notify_one();
+            ended.recv().await.transpose().map_err(|cause| anyhow!(cause))?;
+            if is_signal || matches!(end, End::Stop(true)) {
+                store_last_writes(&context)
+                    .await
+                    .context("the last writes are only on the disk")?;
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Keeps the pages and the socket open for a moment, so that a person can see it and answer.
+async fn show_failure(
+    context: &Context,
+    supervisor: &Arc<dyn Supervisor>,
+    cause: &str,
+) -> anyhow::Result<()> {
+    let text = format!(
+        "has a server that fails: {cause}. If its data is at fault, run `holdfast member join`"
+    );
+    context.status.update(|current| (current.server, current.state.disk) = (None, Disk::Unknown));
+    context.status.announce(Phase::Failing, &text);
+    let _standby = Standby::open(&context.settings.server, supervisor).await?;
+    tokio::join!(sleep(RESTART_PAUSE), report_alarm(context, format!("it {text}")));
+    drop(context.turn.lock().await);
+    Ok(())
+}
+
+/// The server takes writes after its agent has stopped. While a quorum remains, the others have
+/// those too.
+async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
+    context.status.update(|current| current.serves_clients = false);
+    let (view, settings) = (survey::members(context).await, &context.settings);
+    let Some(data) = view.own.data().filter(|_| view.serving().next().is_none()) else {
+        return Ok(());
+    };
+    let mut backups = Backups::open(settings).await?;
+    let stored = backups.state().await?;
+    ensure!(
+        !stored.has_data || stored.cluster_id == data.cluster_id,
+        "the vault has another cluster"
+    );
+    if data.revision > stored.revision {
+        let ids = (data.cluster_id, data.member_id);
+        let outcome =
+            backups.store(settings, &settings.dirs().db(), ids, SnapshotOptions::default()).await;
+        // Another member may have been faster.
+        if outcome.is_err() && Backups::of(backups.vault).await.position().1 < data.revision {
+            return outcome;
+        }
+    }
+    tracing::info!(revision = data.revision, "The vault has this member's last write.");
+    Ok(())
+}
+
+impl Member {
+    async fn take_steps(&mut self) -> End {
+        let context = self.context.clone();
+        let (mut last, mut pause, mut retry_pause) = (None, MIN_PAUSE, MIN_PAUSE * 5);
+        loop {
+            let outcome = {
+                let _turn = context.turn.lock().await;
+                Box::pin(self.turn()).await
+            };
+            pause = match outcome {
+                Ok(ControlFlow::Break(end)) => return end,
+                Ok(ControlFlow::Continue(step)) if last.as_ref() == Some(&step) => {
+                    MAX_PAUSE.min(pause * 3 / 2)
+                }
+                Ok(ControlFlow::Continue(step)) => {
+                    (last, retry_pause) = (Some(step), MIN_PAUSE * 5);
+                    MIN_PAUSE
+                }
+                Err(error) => {
+                    context.status.announce(
+                        Phase::Failing,
+                        format!("cannot go on, and will try again: {}", describe(&error)),
+                    );
+                    retry_pause = MAX_RETRY_PAUSE.min(retry_pause * 3 / 2);
+                    retry_pause
+                }
+            };
+            let _ = timeout(pause, context.wake.notified()).await;
+        }
+    }
+
+    /// One survey, and its step.
+    async fn turn(&mut self) -> anyhow::Result<ControlFlow<End, Step>> {
+        let context = self.context.clone();
+        let (status, own) = (&context.status, context.status.get().state);
+        if own.server == Server::Stopped && own.disk == Disk::Unknown {
+            self.open_volume(&own).await?;
+        }
+        let (view, step) = survey::next_step(&context).await;
+        if !self.confirmation.allows(&view, &step) {
+            return Ok(ControlFlow::Continue(step));
+        }
+        match &step {
+            Step::ReadVault => {}
+            Step::Serve => self.serve().await?,
+            Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
+            Step::Ask(question) => {
+                status.announce(Phase::Asking, format!("needs a person: {question}"))
+            }
+            Step::Idle => status.announce(
+                Phase::Left,
+                "has left the cluster; `holdfast member join` brings it back",
+            ),
+            Step::Start => {
+                status.announce(Phase::Starting, "starts on its data");
+                self.start(None).await;
+            }
+            Step::Stop => {
+                let goes_back = view.order().is_some_and(|(_, order)| order.source.is_moment());
+                return Ok(ControlFlow::Break(End::Stop(goes_back)));
+            }
+            Step::Retire(reason) => {
+                status.announce(Phase::Recovering, format!("will not use its data: {reason}"));
+                context.save(view.own.retired(None))?;
+            }
+            Step::Remove(id) => {
+                status.announce(Phase::Joining, format!("removes its former entry {id:x}"));
+                join::remove(&context, &view, *id).await?;
+            }
+            Step::Join(joining) => {
+                status.announce(Phase::Joining, "joins as a learner");
+                self.start(Some(join::add(&context, &view, joining).await?)).await;
+            }
+            Step::Promise(lineage) => {
+                let promise =
+                    Promise { lineage: lineage.clone(), nonce: getrandom::u64()?, order: None };
+                context.save(view.own.retired(Some(promise)))?;
+                status.announce(Phase::Recovering, "agrees to a new cluster");
+            }
+            Step::Compare => self.compare(&view).await?,
+            Step::Seed(seeding) => {
+                // A failure may have changed the files, or may come from a change in them.
+                let seeded = seed::seed(&context, &view.own, seeding).await;
+                status.update(|current| current.state.compared_with = None);
+                seeded.or_else(|error| volume::place(&context.settings).and(Err(error)))?;
+            }
+        }
+        Ok(ControlFlow::Continue(step))
+    }
+
+    async fn open_volume(&self, own: &MemberState) -> anyhow::Result<()> {
+        let Context { settings, status, .. } = &*self.context;
+        status.announce(Phase::Starting, "checks its files");
+        let blank = own.entered(0, &[]);
+        let record = volume::read_record(settings, &blank)?.unwrap_or(blank);
+        status.update(|current| current.state.record = record.clone());
+        let disk = volume::examine(settings, &record, None).await?;
+        if let Disk::Holds(data) = &disk {
+            data.damage.iter().for_each(|damage| tracing::error!(damage, "The data is damaged."));
+        }
+        status.update(|current| (current.state.disk, current.state.compared_with) = (disk, None));
+        Ok(())
+    }
+
+    /// The spool may have revisions that damaged files lack. If it adds some to the vault, all
+    /// members compare again.
+    async fn compare(&self, view: &View) -> anyhow::Result<()> {
+        let Context { settings, status, .. } = &*self.context;
+        status.announce(Phase::Recovering, "compares its data with the vault");
+        let mut backups = Backups::open(settings).await?;
+        let (position, stored) = (backups.position(), backups.state().await?);
+        upload_spool(&settings.agent.state_directory, &backups.vault).await?;
+        let state = match view.own.data() {
+            Some(data) if stored.has_data && data.cluster_id == stored.cluster_id => {
+                Some(backups.read(Source::Vault).await?.1)
+            }
+            _ => None,
+        };
+        let disk = volume::examine(settings, &view.own.record, state.as_ref()).await?;
+        status.update(|current| {
+            (current.state.disk, current.state.compared_with) = (disk, Some(position))
+        });
+        Ok(())
+    }
+
+    async fn serve(&mut self) -> anyhow::Result<()> {
+        let Context { settings, status, .. } = &*self.context;
+        if let Some(difference) = self.difference.get() {
+            status.announce(Phase::Asking, format!("needs a person: {difference}"));
+            return Ok(());
+        }
+        let current = status.get();
+        let Some(server) = current.server else { return Ok(()) };
+        if let Some(file) = &settings.agent.run.root_password_file
+            && !self.has_checked_auth
+            && !server.is_auth_enabled()
+        {
+            authentication::enable(&settings.agent.etcd, file)
+                .await
+                .context("run.rootPasswordFile")?;
+        }
+        self.has_checked_auth = true;
+        if current.state.record.cluster_id == 0 {
+            // The data is from a server that ran without `holdfast run`.
+            self.context.save(current.state.entered(server.position().cluster_id, &[]))?;
+        }
+        status.announce(Phase::Serving, "serves");
+        Ok(())
+    }
+
+    async fn start(&mut self, learner: Option<Learner>) {
+        let Some(standby) = self.standby.take() else { return };
+        standby.close().await;
+        let (context, is_joining) = (self.context.clone(), learner.is_some());
+        context.status.update(|current| {
+            let state = &mut current.state;
+            (state.server, state.disk, state.is_joining) =
+                (Server::Running, Disk::Unknown, is_joining);
+        });
+        let mut flags = context.settings.flags.clone();
+        flags.extend(learner.as_ref().map(|learner| learner.flag.clone()));
+        let (status, stop, end) =
+            (context.status.clone(), self.stop_server.clone(), self.server_end.clone());
+        spawn_local(async move {
+            end.send(supervised::serve(&flags, status, stop.notified()).await).await
+        });
+        let Some(learner) = learner else { return };
+        let difference = self.difference.clone();
+        spawn_local(async move {
+            match learner.finish(&context).await {
+                Ok(()) => {}
+                Err(error @ GrowError::HashDiffers { .. }) => {
+                    drop(difference.set(error.to_string()))
+                }
+                Err(error) => tracing::warn!(%error, "The join is not complete."),
+            }
+            context.status.update(|current| current.state.is_joining = false);
+            context.wake.notify_one();
+        });
+    }
+}

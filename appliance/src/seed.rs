@@ -1,0 +1,173 @@
+//! Begins a new cluster: builds its first member, commits that to the vault with the claim, and
+//! only then puts it in the place of the old data.
+
+use crate::backups::{Backups, claim};
+use crate::context::{Context, now_ms};
+use crate::decide::Seeding;
+use crate::settings::Settings;
+use crate::state::{Disk, LastRecovery, MemberState, Record, Source};
+use crate::status::Phase;
+use crate::volume;
+use anyhow::{Context as _, bail, ensure};
+use holdfast_agent::config::{RestoreFrom, VaultConfig};
+use holdfast_agent::log::rival::evidence_of_busy_cluster;
+use holdfast_agent::snapshot::import::import;
+use holdfast_agent::vaults::VaultPlace;
+use holdfast_core::datadir;
+use holdfast_core::membership::Founding;
+use holdfast_core::versions::NEWEST_TAKEN_OVER;
+use holdfast_restore::plan::{BumpChoice, BumpDecision, Host};
+use holdfast_restore::rebuild::RebuildSpec;
+use holdfast_restore::recover::stopped::{StoppedMember, build_empty};
+use holdfast_restore::restore::build_member;
+use holdfast_restore::salvage::Verdict;
+use holdfast_restore::swap::{DurableOps, Workspace};
+use holdfast_restore::{point, text};
+use holdfast_vault::proto::HighWater;
+use holdfast_vault::snapshot::{ReadOptions, SnapshotOptions};
+use std::path::Path;
+
+/// The member that is being built.
+struct Build<'a> {
+    settings: &'a Settings,
+    seeding: &'a Seeding,
+    founding: &'a Founding,
+    dir: &'a Path,
+}
+
+pub(crate) async fn seed(
+    context: &Context,
+    own: &MemberState,
+    seeding: &Seeding,
+) -> anyhow::Result<()> {
+    let announce = |activity| context.status.announce(Phase::Recovering, activity);
+    let settings = &context.settings;
+    announce("builds the new cluster");
+    let mut backups = Backups::open(settings).await?;
+    check_no_rival(settings, &mut backups).await?;
+    ensure!(backups.position() == seeding.vault, "the vault has changed since the decision");
+
+    let (place, member) = (volume::place(settings)?, settings.member());
+    let token = Host::inspect(place.clone(), now_ms())?.random_token;
+    let founding = Founding::single(&member.name, &member.peer_urls, &token)?;
+    let workspace = Workspace::prepare(&place, &mut DurableOps)?;
+    let build = Build { settings, seeding, founding: &founding, dir: workspace.build_dir() };
+    let is_recovery = backups.has_data() || seeding.source == Source::Survivor;
+    let origin = match (seeding.source, &settings.agent.run.restore_from) {
+        (Source::Survivor, _) => build.continue_survivor(&mut backups, own).await?,
+        _ if is_recovery => build.restore(&mut backups).await?,
+        (_, Some(from)) => build.copy(from).await.context("run.restoreFrom")?,
+        (_, None) => {
+            build_empty(RebuildSpec::new(founding.clone(), NEWEST_TAKEN_OVER), build.dir)?;
+            "no data".to_owned()
+        }
+    };
+
+    announce("stores the new cluster in the vault");
+    let text = format!("{} began a new cluster with {origin}", own.name);
+    let cluster_id = founding.cluster_id();
+    let options = SnapshotOptions {
+        new_lineage: Some(text.clone()),
+        is_confirmed: true,
+        claim: Some(claim(own, cluster_id, &seeding.replaced_ids)),
+        ..SnapshotOptions::default()
+    };
+    backups
+        .store(settings, &datadir::db_path(build.dir), (cluster_id, founding.local().id), options)
+        .await?;
+
+    announce("has claimed the vault, and puts the new data in place");
+    context.status.update(|current| current.state.disk = Disk::Unknown);
+    if let Some(aside) = workspace.swap_in(&mut DurableOps, now_ms())? {
+        tracing::info!(path = %aside.display(), "Moved the old data aside.");
+    }
+    tracing::warn!("{text}.");
+    let text = format!("{text}. Any later writes are lost, and the revision was raised");
+    let last_recovery =
+        is_recovery.then(|| LastRecovery { time_ms: now_ms(), text, is_unreported: true });
+    context.save(Record { last_recovery, ..own.entered(cluster_id, &seeding.replaced_ids) })
+}
+
+/// Members that were declared lost, or a twin of this installation, may still reach the store.
+pub(crate) async fn check_no_rival(
+    settings: &Settings,
+    backups: &mut Backups,
+) -> anyhow::Result<()> {
+    let log = settings.agent.revision_log.unwrap_or_default();
+    match evidence_of_busy_cluster(log, &mut backups.vault).await? {
+        Some(sign) => {
+            bail!("a cluster still writes to the vault: {sign}. Stop it, or use another vault")
+        }
+        None => Ok(()),
+    }
+}
+
+/// Each way returns where the data is from.
+impl Build<'_> {
+    /// The revision is raised whatever the data, so that every resumed watch fails.
+    fn spec(&self, revision: i64, mark: HighWater) -> anyhow::Result<RebuildSpec> {
+        let highest = revision.max(self.seeding.highest_revision).max(self.seeding.vault.1);
+        let bump = BumpDecision::decide(BumpChoice::Auto, highest, (&mark, now_ms()), true)?;
+        Ok(RebuildSpec {
+            bump_to: bump.to,
+            ..RebuildSpec::new(self.founding.clone(), NEWEST_TAKEN_OVER)
+        })
+    }
+
+    async fn continue_survivor(
+        &self,
+        backups: &mut Backups,
+        own: &MemberState,
+    ) -> anyhow::Result<String> {
+        let state = backups.read(Source::Vault).await.ok().map(|(_, state)| state);
+        let member = StoppedMember::read(&self.settings.dirs(), state.as_ref()).await?;
+        let member = member.context("its data is gone")?;
+        let (revision, is_exact) =
+            (member.report().revision, member.report().verdict() == Verdict::Exact);
+        let expected = own.data().map_or(0, |data| data.revision).max(1);
+        ensure!(
+            revision >= expected && (is_exact || self.seeding.is_chosen),
+            "its files no longer give revision {expected}"
+        );
+        let mark = backups.vault.head().high_water.unwrap_or_default();
+        member.build(self.spec(revision, mark)?, self.dir).await?;
+        let what = if is_exact { "its own data" } else { "a partial salvage of its own data" };
+        Ok(format!("{what}, revision {revision}"))
+    }
+
+    async fn restore(&self, backups: &mut Backups) -> anyhow::Result<String> {
+        let (selected, state) = backups.read(self.seeding.source).await?;
+        if let Some(warning) = selected.warnings().next().filter(|_| !self.seeding.is_chosen) {
+            bail!("{warning}. To restore it all the same, run `holdfast member recover --restore`");
+        }
+        let (revision, time_ms) = backups.point(&selected);
+        let spec =
+            self.spec(revision, point::high_water(backups.vault.chain(), &selected).await)?;
+        build_member(&state, self.dir, spec, ReadOptions::default()).await?.compare_hash().await?;
+        let time = selected.trim_to.is_none().then(|| format!(", as of {}", text::time(time_ms)));
+        Ok(format!(
+            "revision {revision} of {}{}",
+            backups.vault.store().address(),
+            time.unwrap_or_default()
+        ))
+    }
+
+    async fn copy(&self, from: &RestoreFrom) -> anyhow::Result<String> {
+        let own = self.settings.agent.vault.clone();
+        let vault = match &from.file {
+            Some(file) => import(file, &std::env::temp_dir()).await?.vault,
+            None => {
+                let config = VaultConfig {
+                    url: from.url.clone().unwrap_or_default(),
+                    encryption_config: from.encryption_config.clone().or(own.encryption_config),
+                    cluster_id: from.cluster_id.clone(),
+                    recovery_recipient: None,
+                    ..own
+                };
+                let place = VaultPlace::configured(&config, &self.settings.connect_kms)?;
+                place.open(place.options()).await?
+            }
+        };
+        self.restore(&mut Backups::of(vault).await).await
+    }
+}

@@ -1,0 +1,137 @@
+//! A member's settings: etcd's flags, completed so that all members can have the same, and the
+//! agent's configuration.
+
+use crate::state::Roster;
+use anyhow::{Context, anyhow, ensure};
+use holdfast_agent::config::machine;
+use holdfast_agent::vaults::ConnectKms;
+use holdfast_core::bootstrap::MemberDirs;
+use holdfast_restore::grow::NewMember;
+use holdfast_restore::start::{default_client_urls, listen_urls};
+use holdfast_server::config::variables::{Variables, as_variables, with_absolute_paths};
+use holdfast_server::config::{Config, MemberUrl, parse_cluster};
+
+/// The most members that are asked.
+pub(crate) const MAX_MEMBERS: usize = 32;
+
+/// All that a member is started with.
+pub struct Settings {
+    pub(crate) agent: holdfast_agent::Config,
+    pub(crate) connect_kms: ConnectKms,
+    pub(crate) server: Box<Config>,
+    /// The server's flags. With them it never founds a cluster.
+    pub(crate) flags: Vec<String>,
+    pub(crate) configured: Roster,
+    pub(crate) installation: String,
+}
+
+impl Settings {
+    /// Completes and checks etcd's flags and variables.
+    ///
+    /// # Errors
+    /// One is missing or wrong, or would take a decision away from the members.
+    pub fn new(
+        agent: holdfast_agent::Config,
+        connect_kms: ConnectKms,
+        flags: &[String],
+        variables: &Variables,
+    ) -> anyhow::Result<Settings> {
+        let (flags, configured) = complete(variables.completed(flags), &machine::host())?;
+        let server = Variables::default().config(&flags)?;
+        ensure!(
+            !server.force_new_cluster,
+            "--force-new-cluster would split the cluster; use `holdfast member recover --survivor`"
+        );
+        Config { is_new_cluster: true, ..*server.clone() }.check_initial_cluster()?;
+        let first = || configured.values().next().cloned();
+        let installation = agent.run.installation.clone().or_else(first).unwrap_or_default();
+        Ok(Settings { agent, connect_kms, server, flags, configured, installation })
+    }
+
+    pub(crate) fn dirs(&self) -> MemberDirs {
+        MemberDirs::new(&self.server.data_dir, None)
+    }
+
+    pub(crate) fn member(&self) -> NewMember {
+        NewMember {
+            name: self.server.name.clone(),
+            peer_urls: texts(&self.server.advertise_peer_urls),
+            client_urls: texts(&self.server.advertise_client_urls),
+        }
+    }
+}
+
+fn texts(urls: &[MemberUrl]) -> Vec<String> {
+    urls.iter().map(ToString::to_string).collect()
+}
+
+/// Of a repeated flag the server takes the last, so the defaults come first.
+fn complete(flags: Vec<String>, host: &str) -> anyhow::Result<(Vec<String>, Roster)> {
+    let given = as_variables(&flags);
+    ensure!(
+        given.get("ETCD_CONFIG_FILE").is_none(),
+        "give the settings of --config-file as flags or variables"
+    );
+    ensure!(
+        given.get("ETCD_WAL_DIR").is_none(),
+        "--wal-dir is not supported: a member has one volume"
+    );
+    given.get("ETCD_DATA_DIR").context("give --data-dir, on a volume that outlasts the process")?;
+    let list = given.get("ETCD_INITIAL_CLUSTER").context(
+        "give --initial-cluster with all members, such as a=http://a:2380,b=http://b:2380,c=http://c:2380",
+    )?;
+    let members = parse_cluster(list).map_err(|why| anyhow!("--initial-cluster: {why}"))?;
+    ensure!(members.len() <= MAX_MEMBERS, "--initial-cluster has more than {MAX_MEMBERS} members");
+    let names = given
+        .get("ETCD_NAME")
+        .map_or_else(|| [host, host.split('.').next().unwrap_or(host)], |name| [name; 2]);
+    let own = names.iter().find_map(|name| members.iter().find(|(listed, _)| listed == name));
+    let (name, urls) = own.with_context(|| {
+        format!(
+            "--initial-cluster has no member {:?}; the name is --name, or the host name",
+            names[0]
+        )
+    })?;
+    let peer_urls = texts(urls);
+    let client_urls = match given.get("ETCD_ADVERTISE_CLIENT_URLS") {
+        Some(urls) => urls.split(',').map(str::to_owned).collect(),
+        None => default_client_urls(&peer_urls),
+    };
+    let mut all = vec![
+        format!("--name={name}"),
+        format!("--initial-advertise-peer-urls={}", peer_urls.join(",")),
+        format!("--advertise-client-urls={}", client_urls.join(",")),
+        format!("--listen-peer-urls={}", listen_urls(&peer_urls, false)),
+        format!("--listen-client-urls={}", listen_urls(&client_urls, true)),
+    ];
+    all.extend(flags);
+    all.push("--initial-cluster-state=existing".to_owned());
+    let roster =
+        members.iter().filter_map(|(name, urls)| Some((name.clone(), urls.first()?.to_string())));
+    Ok((with_absolute_paths(all), roster.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(more: &str, host: &str) -> anyhow::Result<Box<Config>> {
+        let flags =
+            format!("--data-dir /d --initial-cluster a=http://a.x:2380,b=http://b.x:2380 {more}");
+        let (flags, _) = complete(flags.split_whitespace().map(str::to_owned).collect(), host)?;
+        Ok(Variables::default().config(&flags)?)
+    }
+
+    #[test]
+    fn the_host_name_chooses_the_urls_and_no_flag_founds_a_cluster() {
+        let config = server("--initial-cluster-state new", "b.example.com").unwrap();
+        assert_eq!((&*config.name, config.is_new_cluster), ("b", false));
+        assert_eq!(texts(&config.advertise_client_urls), ["http://b.x:2379"]);
+        assert_eq!(texts(&config.listen_peer_urls), ["http://0.0.0.0:2380"]);
+
+        let config = server("--name a --listen-peer-urls http://[::]:2380", "b").unwrap();
+        assert_eq!(texts(&config.advertise_peer_urls), ["http://a.x:2380"]);
+        assert_eq!(texts(&config.listen_peer_urls), ["http://[::]:2380"]);
+        assert!(server("", "c").unwrap_err().to_string().contains("no member \"c\""));
+    }
+}

@@ -1,0 +1,144 @@
+//! What runs beside the server: the agent's process, the upkeep of the claim, and the hooks that
+//! the agent cannot call.
+//!
+//! The agent starts only when the member serves. Before that the vault may be somebody else's.
+
+use crate::backups::{claim, open_vault};
+use crate::context::{Context, describe};
+use crate::process::{RESTART_PAUSE, child};
+use crate::state::{LastRecovery, Record, Server};
+use crate::status::Phase;
+use holdfast_agent::report::hooks;
+use rustix::process::{Pid, Signal, kill_process};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::process::{Child, Command};
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+
+/// How often the leader reads a claim that it knows to be right. `backup --take-over` removes it.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(600);
+
+pub(crate) struct Sidecar {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<Option<Child>>,
+}
+
+impl Sidecar {
+    pub(crate) fn start(context: Rc<Context>) -> Sidecar {
+        let (stop, stopped) = oneshot::channel();
+        let task = spawn_local(async move {
+            let mut agent = None;
+            let work = async {
+                tokio::select! {
+                    () = context.status.wait_for(|current| current.phase == Phase::Serving) => {}
+                    () = report_waiting(&context) => {}
+                }
+                tokio::join!(
+                    keep_agent(&context, &mut agent),
+                    keep_claim(&context),
+                    report_recovery(&context)
+                )
+            };
+            tokio::select! {
+                _ = work => {}
+                _ = stopped => {}
+            }
+            agent
+        });
+        Sidecar { stop, task }
+    }
+
+    /// Gives the agent this long to store what it has.
+    pub(crate) async fn stop(self, grace: Duration) {
+        drop(self.stop);
+        let Ok(Some(mut agent)) = self.task.await else { return };
+        let Some(pid) = agent.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) else {
+            return;
+        };
+        if kill_process(pid, Signal::TERM).is_err() || timeout(grace, agent.wait()).await.is_err() {
+            // It may have ended just now.
+            let _ = agent.kill().await;
+        }
+    }
+}
+
+async fn keep_agent(context: &Context, running: &mut Option<Child>) {
+    loop {
+        let run = async {
+            let mut command = Command::from(child()?);
+            command.arg("agent").arg("--config").arg(&context.settings.agent.path);
+            let agent = running.insert(command.env_remove("NOTIFY_SOCKET").spawn()?);
+            if let Some(id) = agent.id() {
+                // If memory runs out, the kernel should choose the agent. A sandbox may refuse.
+                let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), "1000");
+            }
+            agent.wait().await
+        };
+        let cause = run.await.map_or_else(|error| error.to_string(), |status| status.to_string());
+        tracing::error!(cause, "The agent has ended; starting it again.");
+        report_alarm(context, format!("its agent has ended: {cause}")).await;
+        sleep(RESTART_PAUSE).await;
+    }
+}
+
+/// The leader keeps the members in the claim current, and claims a vault that has none.
+async fn keep_claim(context: &Context) {
+    let mut stored = None;
+    loop {
+        let (state, server) = (context.status.state().await, context.status.get().server);
+        let leader = server.map(|server| *server.leader().borrow());
+        let led = state
+            .usable()
+            .filter(|data| state.server == Server::Serving && Some(data.member_id) == leader);
+        let wanted = led.map(|data| claim(&state, data.cluster_id, &state.record.replaced_ids));
+        stored.take_if(|(known, time): &mut (_, Instant)| {
+            Some(&*known) != wanted.as_ref() || time.elapsed() > CLAIM_INTERVAL
+        });
+        if let Some(wanted) = wanted.filter(|_| stored.is_none()) {
+            let update = async {
+                anyhow::Ok(open_vault(&context.settings).await?.update_claim(&wanted).await?)
+            };
+            match update.await {
+                Ok(is_stored) => stored = is_stored.then(|| (wanted, Instant::now())),
+                // The agent reports a store that is away.
+                Err(error) => tracing::debug!(error = describe(&error), "Cannot update the claim."),
+            }
+        }
+        sleep(context.settings.agent.timings.chain_poll).await;
+    }
+}
+
+async fn report_recovery(context: &Context) {
+    let record = || context.status.get().state.record;
+    let Some(recovery) = record().last_recovery.filter(|recovery| recovery.is_unreported) else {
+        return;
+    };
+    let time = jiff::Timestamp::from_millisecond(recovery.time_ms).unwrap_or_default();
+    hooks::report_restore(&context.settings.agent, &recovery.text, time).await;
+    let last_recovery = Some(LastRecovery { is_unreported: false, ..recovery });
+    if let Err(error) = context.save(Record { last_recovery, ..record() }) {
+        tracing::warn!(error = describe(&error), "The hooks may be told of the recovery again.");
+    }
+}
+
+/// Never ends.
+async fn report_waiting(context: &Context) {
+    loop {
+        sleep(context.settings.agent.timings.outage_after * 2).await;
+        let current = context.status.get();
+        if current.phase != Phase::Left {
+            report_alarm(context, format!("it does not serve, and {}", current.state.activity))
+                .await;
+        }
+    }
+}
+
+/// Calls the hooks while no agent runs.
+pub(crate) async fn report_alarm(context: &Context, text: String) {
+    let text = format!("member {}: {text}", context.settings.server.name);
+    if let Err(error) = hooks::report_alarm(&context.settings.agent, text).await {
+        tracing::warn!(%error, "Cannot call the hooks.");
+    }
+}

@@ -1,0 +1,222 @@
+//! What a member remembers on its volume, and what it tells the others. Both are JSON that members
+//! of different releases read, so fields may only be added, with a default.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The version of both formats.
+pub(crate) const VERSION: u32 = 1;
+
+/// Peer URLs by the names of their members.
+pub(crate) type Roster = BTreeMap<String, String>;
+
+/// The file beside a member's data.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Record {
+    pub(crate) version: u32,
+    pub(crate) name: String,
+    pub(crate) installation: String,
+    /// The cluster that this volume has last begun or joined; 0: none.
+    pub(crate) cluster_id: u64,
+    /// The clusters that this one has replaced.
+    pub(crate) replaced_ids: Vec<u64>,
+    /// Whether the data must never start again. A recovery may still continue from it.
+    pub(crate) is_retired: bool,
+    pub(crate) promise: Option<Promise>,
+    /// Whether a person has taken the member out, so that it does not join by itself.
+    pub(crate) has_left: bool,
+    pub(crate) last_recovery: Option<LastRecovery>,
+}
+
+/// A member's consent to one attempt at a new cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Promise {
+    /// The vault's lineage that the attempt replaces.
+    pub(crate) lineage: String,
+    /// Random. If two surveys show the same one, the promise has held between them.
+    pub(crate) nonce: u64,
+    /// What a person has said on this member. It ends with the attempt.
+    pub(crate) order: Option<Order>,
+}
+
+/// A person's answer.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    /// The highest one counts.
+    pub(crate) number: u64,
+    pub(crate) source: Source,
+    /// The members that need not answer.
+    pub(crate) lost: Vec<String>,
+}
+
+/// The data of a new cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Source {
+    /// The newer of the best survivor and the vault.
+    Newest,
+    /// This member's data.
+    Survivor,
+    /// The vault's newest state. If it has never had data, the cluster is founded.
+    Vault,
+    /// A revision in the vault.
+    Revision(i64),
+    /// The vault's state at a time, in milliseconds since 1970.
+    Time(i64),
+}
+
+/// What the recovery did that began this cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LastRecovery {
+    pub(crate) time_ms: i64,
+    pub(crate) text: String,
+    /// Whether this member has yet to tell the hooks.
+    pub(crate) is_unreported: bool,
+}
+
+/// The page `/holdfast/state`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberState {
+    pub(crate) version: u32,
+    pub(crate) name: String,
+    pub(crate) installation: String,
+    /// Its `--initial-cluster`.
+    pub(crate) configured: Roster,
+    pub(crate) client_urls: Vec<String>,
+    pub(crate) record: Record,
+    pub(crate) server: Server,
+    /// Whether it is having its learner promoted.
+    pub(crate) is_joining: bool,
+    pub(crate) disk: Disk,
+    /// The vault's lineage and revision with which `disk` was compared.
+    pub(crate) compared_with: Option<(String, i64)>,
+    /// Whether it has served at its last survey.
+    pub(crate) is_ready: bool,
+    /// What it does or waits for, for people.
+    pub(crate) activity: String,
+}
+
+/// The state of a member's server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Server {
+    #[default]
+    Stopped,
+    Running,
+    /// It is a voter, and a quorum has confirmed a read since the question was asked.
+    Serving,
+}
+
+/// What a member's volume holds.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Disk {
+    /// It is being read, or cannot be read.
+    #[default]
+    Unknown,
+    Empty,
+    Holds(Data),
+}
+
+/// A member's data, with all entries that it knows to be committed.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Data {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: u64,
+    pub(crate) revision: i64,
+    /// Only known while the server runs.
+    pub(crate) applied_index: u64,
+    pub(crate) members: Vec<Peer>,
+    /// Why no server may start on it.
+    pub(crate) damage: Option<String>,
+    /// Whether a salvage lacks some of it.
+    pub(crate) is_partial: bool,
+    /// Whether the comparison with the vault has found other records.
+    pub(crate) differs: bool,
+}
+
+/// An entry of etcd's member list.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Peer {
+    pub(crate) id: u64,
+    /// Empty until it has started.
+    pub(crate) name: String,
+    pub(crate) peer_urls: Vec<String>,
+    pub(crate) is_learner: bool,
+}
+
+impl Source {
+    /// Whether it also replaces a cluster that serves.
+    pub(crate) fn is_moment(self) -> bool {
+        matches!(self, Source::Revision(_) | Source::Time(_))
+    }
+}
+
+impl Data {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Peer> {
+        self.members.iter().filter(|member| !member.is_learner)
+    }
+
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.voters().map(|voter| voter.id).eq([self.member_id])
+    }
+
+    /// The members that have started.
+    pub(crate) fn roster(&self) -> impl Iterator<Item = (&String, &String)> {
+        let started = self.members.iter().filter(|member| !member.name.is_empty());
+        started.filter_map(|member| Some((&member.name, member.peer_urls.first()?)))
+    }
+}
+
+impl MemberState {
+    pub(crate) fn data(&self) -> Option<&Data> {
+        match &self.disk {
+            Disk::Holds(data) => Some(data),
+            Disk::Unknown | Disk::Empty => None,
+        }
+    }
+
+    /// Its data, if a server may run on it.
+    pub(crate) fn usable(&self) -> Option<&Data> {
+        self.data().filter(|data| data.damage.is_none() && !self.record.is_retired)
+    }
+
+    /// Whether that entry has this member's peer URL.
+    pub(crate) fn is_at(&self, entry: &Peer) -> bool {
+        self.configured.get(&self.name).is_some_and(|url| entry.peer_urls.contains(url))
+    }
+
+    /// Whose volume it has, if not its own.
+    pub(crate) fn other_owner(&self) -> Option<String> {
+        let Record { name, installation, .. } = &self.record;
+        if (name, installation) != (&self.name, &self.installation) {
+            return Some(format!("{name} of the installation {installation}"));
+        }
+        let data = self.usable()?;
+        let entry = data.members.iter().find(|member| member.id == data.member_id)?;
+        (!self.is_at(entry)).then(|| format!("the member at {}", entry.peer_urls.join(", ")))
+    }
+
+    /// Its record once its data is retired. The volume is its own from then on.
+    pub(crate) fn retired(&self, promise: Option<Promise>) -> Record {
+        let (name, installation) = (self.name.clone(), self.installation.clone());
+        Record { name, installation, is_retired: true, promise, ..self.record.clone() }
+    }
+
+    /// Its record once its old data is moved aside, and it belongs to this cluster.
+    pub(crate) fn entered(&self, cluster_id: u64, replaced_ids: &[u64]) -> Record {
+        Record {
+            version: VERSION,
+            name: self.name.clone(),
+            installation: self.installation.clone(),
+            cluster_id,
+            replaced_ids: replaced_ids.to_vec(),
+            ..Record::default()
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The member's present state, and the pages that show it to other members, probes and Prometheus.
+
+use crate::state::{Data, Disk, MemberState, Peer, Server};
+use holdfast_server::member::Member;
+use holdfast_server::run::supervised::{Port, Supervisor};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+pub(crate) const STATE_PATH: &str = "/holdfast/state";
+/// How long a quorum may take to confirm a read.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a member is busy with.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    Starting,
+    Joining,
+    Recovering,
+    Serving,
+    Waiting,
+    Asking,
+    Failing,
+    Left,
+    Stopping,
+}
+
+impl Phase {
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Current {
+    /// Without what only the running server knows.
+    pub(crate) state: MemberState,
+    pub(crate) phase: Phase,
+    pub(crate) server: Option<Arc<dyn Member>>,
+    pub(crate) serves_clients: bool,
+}
+
+pub(crate) struct Status(watch::Sender<Current>);
+
+impl Status {
+    pub(crate) fn new(state: MemberState) -> Status {
+        Status(watch::Sender::new(Current { state, ..Current::default() }))
+    }
+
+    pub(crate) fn get(&self) -> Current {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Current)) {
+        self.0.send_modify(change);
+    }
+
+    pub(crate) async fn wait_for(&self, condition: impl FnMut(&Current) -> bool) {
+        // The sender is this one, so the channel stays open.
+        drop(self.0.subscribe().wait_for(condition).await);
+    }
+
+    /// Sets what the member does, and logs it if that is news.
+    pub(crate) fn announce(&self, phase: Phase, activity: impl Into<String>) {
+        // Parts of it come from other members and from the vault.
+        let activity = activity.into().replace(char::is_control, " ");
+        if self.0.borrow().state.activity != activity {
+            match phase {
+                Phase::Asking | Phase::Failing => tracing::error!("This member {activity}."),
+                _ => tracing::info!("This member {activity}."),
+            }
+        }
+        self.update(|current| (current.phase, current.state.activity) = (phase, activity));
+    }
+
+    /// The state, with a quorum and a member list that are no older than this call.
+    pub(crate) async fn state(&self) -> MemberState {
+        let Current { mut state, server, serves_clients, phase } = self.get();
+        state.is_ready = phase == Phase::Serving;
+        let Some(server) = server else { return state };
+        let has_leader = *server.leader().borrow() != 0;
+        if serves_clients
+            && has_leader
+            && matches!(tokio::time::timeout(READ_TIMEOUT, server.read(false)).await, Ok(Ok(())))
+            && !server.is_learner()
+        {
+            state.server = Server::Serving;
+        }
+        let position = server.position();
+        state.disk = Disk::Holds(Data {
+            cluster_id: position.cluster_id,
+            member_id: position.member_id,
+            revision: position.revision,
+            applied_index: server.applied_index(),
+            members: Vec::from_iter(server.members().into_iter().map(|member| Peer {
+                id: member.id,
+                name: member.name,
+                peer_urls: member.peer_urls,
+                is_learner: member.is_learner,
+            })),
+            ..Data::default()
+        });
+        state
+    }
+
+    fn metrics(&self) -> String {
+        let Current { state, phase, .. } = self.get();
+        format!(
+            "# HELP holdfast_member_phase What the member is busy with.\n\
+             # TYPE holdfast_member_phase gauge\n\
+             holdfast_member_phase{{phase=\"{}\"}} 1\n\
+             # HELP holdfast_member_recovery_timestamp_seconds When the cluster was replaced.\n\
+             # TYPE holdfast_member_recovery_timestamp_seconds gauge\n\
+             holdfast_member_recovery_timestamp_seconds {}",
+            phase.name(),
+            state.record.last_recovery.map_or(0, |recovery| recovery.time_ms / 1000)
+        )
+    }
+}
+
+#[async_trait::async_trait]
+impl Supervisor for Status {
+    async fn page(&self, port: Port, path: &str) -> Option<Result<String, String>> {
+        match (port, path) {
+            (Port::Peer, STATE_PATH) => {
+                Some(serde_json::to_string(&self.state().await).map_err(|error| error.to_string()))
+            }
+            (Port::Metrics, "/holdfast/metrics") => Some(Ok(self.metrics())),
+            (Port::Metrics, "/livez") if self.get().server.is_none() => Some(Ok("ok".to_owned())),
+            // This port has no authentication, so it does not tell the details.
+            (Port::Metrics, "/readyz") => match self.get().phase {
+                Phase::Serving => None,
+                phase => Some(Err(format!("{}; see `holdfast member status`", phase.name()))),
+            },
+            _ => None,
+        }
+    }
+
+    fn started(&self, member: Arc<dyn Member>) {
+        self.update(|current| current.server = Some(member));
+    }
+
+    fn serves_clients(&self) {
+        self.update(|current| current.serves_clients = true);
+    }
+}

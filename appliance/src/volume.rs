@@ -1,0 +1,107 @@
+//! The data directory: its lock, the record, and what the member's files hold.
+
+use crate::settings::Settings;
+use crate::state::{Data, Disk, Peer, Record, VERSION};
+use anyhow::{Context, bail, ensure};
+use holdfast_restore::recover::stopped::StoppedMember;
+use holdfast_restore::salvage::Verdict;
+use holdfast_restore::state::StateReader;
+use holdfast_restore::swap::{self, DurableOps, Place};
+use holdfast_vault::ownership::{create_private_folders, replace_file};
+use std::fs::{self, File, TryLockError};
+use std::io::{ErrorKind, Read};
+use std::path::PathBuf;
+
+const RECORD_FILE: &str = "holdfast-run.json";
+const LOCK_FILE: &str = "holdfast-run.lock";
+const MAX_RECORD_BYTES: u64 = 1 << 20;
+
+/// Keeps a second `holdfast run` out of the data directory for as long as the file is open.
+pub(crate) fn lock(settings: &Settings) -> anyhow::Result<File> {
+    let dir = &settings.server.data_dir;
+    let file = create_private_folders(dir).and_then(|()| File::create(dir.join(LOCK_FILE)));
+    let file = file.with_context(|| format!("cannot write in {}", dir.display()))?;
+    if let Err(TryLockError::WouldBlock) = file.try_lock() {
+        bail!("another `holdfast run` uses {}", dir.display());
+    }
+    Ok(file)
+}
+
+/// The record, if there is one. A damaged one may have had a promise, so it retires the data.
+pub(crate) fn read_record(settings: &Settings, blank: &Record) -> anyhow::Result<Option<Record>> {
+    let (path, mut bytes) = (settings.server.data_dir.join(RECORD_FILE), Vec::new());
+    match File::open(&path).and_then(|file| file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let json: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    ensure!(
+        json["version"].as_u64() <= Some(VERSION.into()),
+        "a newer version of holdfast has written {}",
+        path.display()
+    );
+    Ok(Some(serde_json::from_value(json).unwrap_or_else(|_| {
+        tracing::error!(path = %path.display(), "The file is damaged, so the data does not start.");
+        Record { is_retired: true, ..blank.clone() }
+    })))
+}
+
+pub(crate) fn write_record(settings: &Settings, record: &Record) -> anyhow::Result<()> {
+    let path = settings.server.data_dir.join(RECORD_FILE);
+    replace_file(&path, &serde_json::to_vec_pretty(record)?)
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// The place of a new member, after an interrupted swap was finished or taken back.
+pub(crate) fn place(settings: &Settings) -> anyhow::Result<Place> {
+    swap::recover(&Place::within(&settings.server.data_dir)?, &mut DurableOps)?;
+    Ok(Place::within(&settings.server.data_dir)?)
+}
+
+/// Reads all of the member's files, and compares them with the vault's state if that is given.
+pub(crate) async fn examine(
+    settings: &Settings,
+    record: &Record,
+    vault: Option<&StateReader>,
+) -> anyhow::Result<Disk> {
+    let place = place(settings)?;
+    let Some(member) = StoppedMember::read(&settings.dirs(), vault).await? else {
+        // With a --data-dir that is one level off, the data only seems to be lost.
+        place.check_level()?;
+        return Ok(Disk::Empty);
+    };
+    let (report, members) = (member.report(), member.members().into_iter());
+    let is_partial = report.verdict() != Verdict::Exact;
+    let without_log = || report.ids.is_none().then(|| "there is no WAL".to_owned());
+    Ok(Disk::Holds(Data {
+        cluster_id: report.ids.map_or(record.cluster_id, |ids| ids.cluster_id),
+        member_id: report.ids.unwrap_or_default().node_id,
+        revision: report.revision,
+        applied_index: 0,
+        members: Vec::from_iter(members.map(|member| Peer {
+            id: member.id,
+            name: member.name,
+            peer_urls: member.peer_urls,
+            is_learner: member.is_learner,
+        })),
+        damage: report.damage.first().cloned().or_else(without_log),
+        is_partial,
+        differs: match vault {
+            Some(state) if !is_partial => !member.agrees_with(state).await?,
+            _ => false,
+        },
+    }))
+}
+
+/// The data that was moved aside. Only a person deletes it.
+pub(crate) fn moved_aside(settings: &Settings) -> Vec<PathBuf> {
+    let is_aside = |entry: &fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        ["member.holdfast-", "member.before-join-"].iter().any(|start| name.starts_with(start))
+    };
+    let entries = fs::read_dir(&settings.server.data_dir).into_iter().flatten().flatten();
+    let mut paths = Vec::from_iter(entries.filter(is_aside).map(|entry| entry.path()));
+    paths.retain(|path| path.is_dir());
+    paths.sort();
+    paths
+}

@@ -1,0 +1,155 @@
+//! `holdfast member`: looks at a member of `holdfast run`, and answers its questions.
+
+use super::point::parse_past_time;
+use super::store::Output;
+use anyhow::{bail, ensure};
+use clap::{Args, Subcommand};
+use holdfast_agent::Config;
+use holdfast_appliance::Source;
+use holdfast_appliance::commands::{Report, Request, ask};
+use holdfast_policies::moment::Moment;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a member may be away, fail or ask, before a command stops following it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// `--config`.
+#[derive(Args)]
+pub(crate) struct ConfigArgument {
+    /// The agent's configuration
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG", default_value = super::access::DEFAULT_CONFIG)]
+    config: PathBuf,
+}
+
+impl ConfigArgument {
+    pub(super) fn load(&self) -> anyhow::Result<Config> {
+        Ok(Config::load(&self.config)?)
+    }
+}
+
+/// The commands for the member on this machine.
+#[derive(Subcommand)]
+pub(crate) enum MemberCommand {
+    /// Show what the members do or wait for; exit with 0 if this one serves
+    Status {
+        #[command(flatten)]
+        config: ConfigArgument,
+        /// How to print it
+        #[arg(short, long, value_enum, default_value = "table")]
+        output: Output,
+    },
+    /// Make all members begin a new cluster, by default from the newest data
+    Recover(RecoverArguments),
+    /// Move this member's data aside, and join the others
+    Join(ConfigArgument),
+    /// Take this member out of the cluster, before you lower the number of members
+    Leave(ConfigArgument),
+    /// Delete the old data that this member has moved aside
+    Clean(ConfigArgument),
+}
+
+/// Arguments of `holdfast member recover`.
+#[derive(Args)]
+pub(crate) struct RecoverArguments {
+    #[command(flatten)]
+    config: ConfigArgument,
+    /// Members that will never start with their data again. If they are only cut off, you will have
+    /// two clusters
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Continue from this member's data, whatever the vault has
+    #[arg(long, group = "source")]
+    survivor: bool,
+    /// Restore the vault's newest state, whatever the members have and whoever wrote it
+    #[arg(long, group = "source")]
+    restore: bool,
+    /// Go back to this revision, also while the cluster serves
+    #[arg(long, group = "source")]
+    revision: Option<i64>,
+    /// Go back to this time, such as "2027-01-31 14:00" or "2 hours ago", also while it serves
+    #[arg(long, group = "source", value_parser = parse_past_time)]
+    time: Option<Moment>,
+}
+
+impl RecoverArguments {
+    fn request(&self) -> Request {
+        let source = match (self.revision, &self.time) {
+            (Some(revision), _) => Source::Revision(revision),
+            (_, Some(time)) => {
+                errln!("--time is {time}");
+                Source::Time(time.timestamp().as_millisecond())
+            }
+            _ if self.survivor => Source::Survivor,
+            _ if self.restore => Source::Vault,
+            _ => Source::Newest,
+        };
+        Request::Recover { source, lost: self.lost.clone() }
+    }
+}
+
+pub(crate) fn run(command: &MemberCommand) -> anyhow::Result<ExitCode> {
+    let (config, request) = match command {
+        MemberCommand::Status { config, .. } => (config, Request::Status),
+        MemberCommand::Recover(arguments) => (&arguments.config, arguments.request()),
+        MemberCommand::Join(config) => (config, Request::Join),
+        MemberCommand::Leave(config) => (config, Request::Leave),
+        MemberCommand::Clean(config) => (config, Request::Clean),
+    };
+    let directory = config.load()?.state_directory;
+    super::runtime()?.block_on(async {
+        let before: Report = ask(&directory, &Request::Status).await?;
+        if let MemberCommand::Status { output, .. } = command {
+            match output {
+                Output::Table => outln!("{before}"),
+                Output::Json => println!("{}", serde_json::to_string_pretty(&before)?),
+            }
+            return Ok(if before.serves { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        outln!("{}", ask::<String>(&directory, &request).await?);
+        match request {
+            Request::Recover { .. } => {
+                let after = follow(&directory).await?;
+                ensure!(
+                    after.cluster_id != before.cluster_id,
+                    "the old cluster serves, and was not replaced"
+                );
+                after.last_recovery.iter().for_each(|text| outln!("{text}."));
+            }
+            Request::Join => _ = follow(&directory).await?,
+            _ => {}
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Prints the member's steps until it serves. Its process restarts on the way.
+async fn follow(directory: &Path) -> anyhow::Result<Report> {
+    let (mut shown, mut stalled) = (String::new(), Duration::ZERO);
+    loop {
+        let began = Instant::now();
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let problem = match ask::<Report>(directory, &Request::Status).await {
+            Ok(report) => {
+                if report.activity != shown {
+                    outln!("  this member {}", report.activity);
+                    shown.clone_from(&report.activity);
+                }
+                match report.phase.as_str() {
+                    _ if report.serves => return Ok(report),
+                    "asking" | "failing" | "left" | "serving" => {
+                        "see `holdfast member status`".to_owned()
+                    }
+                    _ => continue,
+                }
+            }
+            Err(error) => error.to_string(),
+        };
+        stalled += began.elapsed();
+        if stalled > STALL_TIMEOUT {
+            bail!("the command stays in force, but this member is not ready yet: {problem}");
+        }
+    }
+}

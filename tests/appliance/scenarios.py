@@ -1,0 +1,295 @@
+"""Each function is a scenario. Those in ROWS are the rows of the manual's table."""
+
+import json
+import os
+import shutil
+import signal
+from pathlib import Path
+
+from members import Cluster, Member, children, holdfast, start, stop, wait_for, wipe
+
+
+def damage(member: Member) -> None:
+    """Overwrites both meta pages. The rest, with the WAL, still gives the exact state."""
+    with (member.files / "snap/db").open("r+b") as file:
+        file.write(bytes(8192))
+
+
+def founding() -> None:
+    cluster = Cluster(3)
+    cluster.kill_at_each_step()
+    first = cluster.begin()[0]
+    assert len(first.call("cluster/member/list")["members"]) == 3
+    assert Cluster.kills or '"restore"' not in cluster.hooks.read_text()
+
+
+def sound_data() -> None:
+    cluster = Cluster(3)
+    members, before = cluster.begin(), cluster.id()
+    stop(*members)
+    cluster.kill_at_each_step()
+    with cluster.store_away():
+        start(*members)
+        cluster.heals(set())
+    assert cluster.id() == before
+    assert not list(Path().glob("*/etcd/member.before-join-*"))
+
+
+def one_lost() -> None:
+    cluster = Cluster(3)
+    (first, second, _), before = cluster.begin(), cluster.id()
+    cluster.kill_at_each_step()
+    wipe(first)
+    first.start()
+    cluster.heals(set())
+    stop(second)
+    damage(second)
+    damaged = (second.files / "snap/db").read_bytes()
+    with cluster.store_away():
+        second.start()
+        cluster.heals(set())
+    assert cluster.id() == before
+    aside = json.loads(second.command("member", "status", "-o", "json").stdout)["moved_aside"]
+    assert Path(aside[0], "snap/db").read_bytes() == damaged
+    second.must("member", "clean")
+    assert not Path(aside[0]).exists() and second.files.exists()
+
+
+def all_lost() -> None:
+    """Also the row in which a member or the store is silent."""
+    cluster = Cluster(3)
+    first, second, third = cluster.begin()
+    keys = cluster.stored()
+    wipe(first, second, third)
+    cluster.kill_at_each_step()
+    start(first, second)
+    first.says("an answer from m2")
+    cluster.tells_hooks("an answer from m2")
+    assert first.page(2381, "/livez")[0] == 200
+    assert first.command("member", "status").returncode == 1
+    with cluster.store_away():
+        third.start()
+        first.says("waits for the vault")
+    cluster.heals(keys)
+    cluster.tells_hooks('"event":"restore"')
+    watch = holdfast("ctl", "--endpoints", f"{first.host}:2379", "watch", "x", "--rev", 5)
+    assert "compacted" in watch.stderr, watch
+    cluster.stored()
+    first.must("drill")
+
+
+def newer_survivor() -> None:
+    cluster = Cluster(3)
+    first, second, third = cluster.begin()
+    with cluster.store_away():
+        cluster.takes_writes()
+        keys = third.keys()
+        wipe(first, second)
+    cluster.kill_at_each_step()
+    start(first, second)
+    cluster.heals(keys)
+    assert Cluster.kills or "m2 began a new cluster with its own data" in third.log.read_text()
+
+
+def older_survivor() -> None:
+    cluster = Cluster(3)
+    first, second, third = cluster.begin()
+    stop(first)
+    cluster.takes_writes()
+    keys = cluster.stored()
+    wipe(second, third)
+    cluster.kill_at_each_step()
+    start(first, second, third)
+    cluster.heals(keys)
+    assert list(first.files.parent.glob("member.holdfast-*/snap/db"))
+
+
+def damaged_alone() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+
+    def get_ahead_of_the_vault() -> set[str]:
+        with cluster.store_away():
+            cluster.takes_writes()
+            stop(only, how=signal.SIGTERM)
+        shutil.rmtree(only.volume / "agent/log")
+        return cluster.acknowledged()
+
+    cluster.stored()
+    keys = get_ahead_of_the_vault()
+    damage(only)
+    cluster.kill_at_each_step()
+    only.start()
+    cluster.heals(keys)
+    cluster.stored()
+    keys = get_ahead_of_the_vault()
+    damage(only)
+    shutil.rmtree(only.files / "wal")
+    only.start()
+    only.says("only in part")
+    only.must("member", "recover", "--survivor")
+    cluster.heals(keys)
+
+
+def foreign_vault() -> None:
+    production = Cluster(1)
+    (original,) = production.begin()
+    staging = Cluster(1, production.vault)
+    (copy,) = staging.members
+    staging.kill_at_each_step()
+    copy.start()
+    copy.says("the vault belongs to the installation")
+    keys = production.stored()
+    stop(original, how=signal.SIGTERM)
+    copy.must("member", "recover", "--restore")
+    assert keys <= copy.keys()
+    original.start()
+    original.says("the vault belongs to the installation")
+
+
+def other_history() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+    cluster.stored()
+    stop(only, how=signal.SIGTERM)
+    keys, database = cluster.acknowledged(), only.files / "snap/db"
+    stranger = Cluster(1, installation=f"http://{only.host}:2380")
+    (other,) = stranger.begin()
+    stop(other, how=signal.SIGTERM)
+    shutil.rmtree(only.files)
+    shutil.copytree(other.files, only.files)
+    only.start()
+    only.says("has the volume of the member at")
+    stop(only)
+    assert database.read_bytes() == (other.files / "snap/db").read_bytes()
+    (only.files.parent / "holdfast-run.json").write_text("{ damaged")
+    cluster.kill_at_each_step()
+    only.start()
+    only.says("another history")
+    only.must("member", "recover", "--restore")
+    cluster.heals(keys)
+
+
+def declared_lost() -> None:
+    cluster = Cluster(3, recovery="ask")
+    first, second, third = cluster.begin()
+    first.refuses("has a quorum", "member", "recover", "--survivor")
+    keys = first.keys()
+    stop(second, third)
+    first.says("--lost m1,m2")
+    first.refuses("m2 gives no answer", "member", "recover", "--lost", "m1")
+    first.must("member", "recover", "--lost", "m1,m2")
+    cluster.heals(keys)
+    # The two would have a quorum, and only the vault can tell them.
+    stop(first)
+    start(second, third)
+    second.says("an answer from m0")
+    first.start()
+    cluster.heals(keys)
+    keys = cluster.stored()
+    wipe(first, second, third)
+    start(first, second, third)
+    third.says("run.recovery is `ask`")
+    third.must("member", "recover")
+    cluster.heals(keys)
+
+
+def last_writes_and_going_back() -> None:
+    cluster = Cluster(3)
+    cluster.recovery_point = "10m"
+    members = cluster.begin()
+    early, revision, _ = cluster.writes[3]
+    assert stop(*members, how=signal.SIGTERM) == [0, 0, 0]
+    keys = cluster.acknowledged()
+    wipe(*members)
+    cluster.recovery_point = "1s"
+    start(*members)
+    cluster.heals(keys)
+    members[1].refuses("revision", "member", "recover", "--revision", 10**15)
+    members[1].must("member", "recover", "--revision", revision)
+    cluster.heals({early})
+    assert max(keys & members[0].keys()) == early
+
+
+def rolled_back_alone() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+    stop(only)
+    shutil.copytree(only.files, "earlier")
+    only.start()
+    cluster.heals(set())
+    # The agent's end does not reach the server.
+    assert only.process
+    (server,) = children(only.process.pid)
+    cluster.stored()
+    os.kill(children(server)[0], signal.SIGKILL)
+    cluster.tells_hooks("its agent has ended")
+    keys = cluster.stored()
+    assert children(only.process.pid) == [server]
+    stop(only)
+    shutil.rmtree(only.files)
+    shutil.move("earlier", only.files)
+    only.start()
+    cluster.heals(keys)
+
+
+def growing_and_shrinking() -> None:
+    cluster = Cluster(1)
+    (first,), before = cluster.begin(), cluster.id()
+    first.refuses("no other member", "member", "leave")
+    added = [Member(cluster, index) for index in range(1, 5)]
+    cluster.members = [first, *added]
+    start(*added)
+    cluster.heals(set())
+    # A join does not wait for a voter that is down.
+    stop(added[0])
+    wipe(added[1])
+    added[1].start()
+    cluster.heals(set())
+    added[0].start()
+    cluster.heals(set())
+    for member in reversed(added):
+        member.must("member", "leave")
+        member.says("has left")
+        wait_for("a leader", first.is_ready)
+    assert len(first.call("cluster/member/list")["members"]) == 1
+    added[0].must("member", "join")
+    stop(*added[1:])
+    cluster.heals(set())
+    assert cluster.id() == before
+
+
+def moving_in() -> None:
+    source = Cluster(1)
+    (original,) = source.begin()
+    keys = source.stored()
+    saved = holdfast("ctl", "--endpoints", f"{original.host}:2379", "snapshot", "save", "old.db")
+    saved.check_returncode()
+    copy = Cluster(1, restoreFrom={"url": str(source.vault)})
+    (only,) = copy.begin()
+    later = copy.stored()
+    wipe(only)
+    only.start()
+    copy.heals(keys | later)
+    # The copy has the source's records, and still must not take its vault.
+    stop(original, only, how=signal.SIGTERM)
+    shutil.rmtree(only.volume / "agent")
+    copy.vault = source.vault
+    only.start()
+    copy.tells_hooks("the vault belongs to another cluster")
+
+    Path("password").write_text("secret\r\n")
+    guarded = Cluster(2, restoreFrom={"file": "old.db"}, rootPasswordFile="password")
+    guarded.login = {"user": "root", "passwordFile": "password"}
+    start(*guarded.members)
+    last = guarded.members[-1]
+    wait_for("the second member", last.is_ready)
+    get = ["ctl", "--endpoints", f"{last.host}:2379", "get", max(keys)]
+    assert "user name is empty" in holdfast(*get).stderr
+    assert max(keys) in holdfast(*get, "--user", "root:secret").stdout
+
+
+ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding, damaged_alone,
+        foreign_vault, other_history]
+OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
+          rolled_back_alone]
