@@ -9,6 +9,7 @@ use clap::Args;
 use holdfast_agent::Config;
 use holdfast_agent::config::LogConfig;
 use holdfast_agent::vaults::{self, OpenError, VaultPlace};
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::ownership::create_private_folders;
 use holdfast_vault::{Vault, VaultError};
 use std::path::PathBuf;
@@ -120,9 +121,9 @@ impl BackupArguments {
         }
         let vault = match vaults::open(config, &connect(), None).await {
             // An interrupted --init leaves a vault without a cluster, which a second one completes.
-            Err(OpenError::Vault(error @ VaultError::Cluster { .. }))
-                if self.init && !config.state_directory.exists() =>
-            {
+            Err(OpenError::Vault(
+                error @ (VaultError::Cluster { .. } | VaultError::Chain(ChainError::Empty { .. })),
+            )) if self.init && !config.state_directory.exists() => {
                 return self.create(config).await.map_err(|_| error.into());
             }
             opened => opened?,

@@ -67,6 +67,8 @@ pub(super) async fn create(place: &VaultPlace, options: VaultOptions) -> anyhow:
     let store = place.store(true)?;
     if !store.exists(ROOT_NAME).await?
         && let Some(hidden) = place.hidden(&store).await
+        // Another run may have created the vault during the search.
+        && !store.exists(ROOT_NAME).await?
     {
         // What is left of it would be taken for a vault that lacks only its root.
         let is_empty = store.folders("c").await?.is_empty();

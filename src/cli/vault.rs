@@ -11,9 +11,11 @@ mod stats;
 use super::access::{KeyArguments, VaultArguments, VaultPlace};
 use super::creation::{PacksArgument, create};
 use super::runtime;
+use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use holdfast_policies::moment::{Direction, Moment, MomentError};
+use holdfast_vault::VaultError;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::keys::RecoveryKey;
 use holdfast_vault::vault::Vault;
@@ -97,6 +99,9 @@ pub(crate) struct InitArguments {
     /// Add a cluster to an existing vault, with its own data keys and its own chain of commits
     #[arg(long, conflicts_with = "rebuild_root")]
     add_cluster: bool,
+    /// Succeed also if the vault exists already, provided that the keys open it
+    #[arg(long, conflicts_with_all = ["rebuild_root", "add_cluster"])]
+    if_missing: bool,
     /// A name for the cluster, to be used with --cluster
     #[arg(long)]
     name: Option<String>,
@@ -120,8 +125,52 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     if arguments.rebuild_root {
         return rebuild_root(arguments).await;
     }
-    let mut place =
-        arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()))?.place;
+    let mut resolved =
+        arguments.keys.resolve(arguments.url.as_deref().or(arguments.to.as_deref()))?;
+    if !arguments.if_missing {
+        return create_cluster(arguments, &resolved, arguments.name.clone()).await;
+    }
+    // The next run must select the cluster that this one creates.
+    if let (Some(name), Some(selected)) = (&arguments.name, &resolved.place.cluster) {
+        anyhow::ensure!(
+            name == selected,
+            "--name is {name}, but --cluster or vault.clusterId selects {selected}"
+        );
+    }
+    resolved.place.cluster = arguments.name.clone().or(resolved.place.cluster);
+    let vault = match resolved.open().await {
+        Ok(vault) => vault,
+        // No cluster is ever created with a given id.
+        Err(error) if resolved.place.options().cluster.is_some() => return Err(error),
+        Err(_) => {
+            match create_cluster(arguments, &resolved, resolved.place.cluster.clone()).await {
+                Err(error) if matches!(error.downcast_ref(), Some(VaultError::Exists { .. })) => {
+                    resolved.open().await.context("a vault exists already, but does not open")?
+                }
+                created => return created,
+            }
+        }
+    };
+    outln!("A vault exists already at {}, and the keys open it", vault.store().address());
+    print_identity(&vault);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_identity(vault: &Vault) {
+    outln!("  cluster      {}", vault.access().cluster());
+    if !vault.cluster_name().is_empty() {
+        outln!("  name         {}", vault.cluster_name());
+    }
+    outln!("  fingerprint  {}", vault.fingerprint());
+}
+
+/// Creates a vault with its first cluster, or adds a cluster.
+async fn create_cluster(
+    arguments: &InitArguments,
+    resolved: &VaultPlace,
+    name: Option<String>,
+) -> anyhow::Result<ExitCode> {
+    let mut place = resolved.place.clone();
     let recovery = arguments.recovery.then(keys::new_recovery);
     let recipient = recovery.as_ref().map(RecoveryKey::recipient);
     let configured = place.providers.recipient();
@@ -130,7 +179,7 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     // behind.
     let unsealed = place.providers.unsealed();
     place.providers.check_wraps(unsealed)?;
-    let options = arguments.packs.options(&place, arguments.name.clone());
+    let options = arguments.packs.options(&place, name);
     let vault = if arguments.add_cluster {
         let vault = Vault::add_cluster(place.store(false)?, options).await?;
         outln!("Added a cluster to the vault at {}", vault.store().address());
@@ -140,9 +189,7 @@ async fn init(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         outln!("Created a vault at {}", vault.store().address());
         vault
     };
-    outln!("  cluster      {}", vault.access().cluster());
-    arguments.name.iter().for_each(|name| outln!("  name         {name}"));
-    outln!("  fingerprint  {}", vault.fingerprint());
+    print_identity(&vault);
     outln!(
         "Keep the fingerprint and a copy of the keys away from this machine and from the store. Without \
          the keys no restore is possible; `holdfast restore --fingerprint` checks that the vault is yours."

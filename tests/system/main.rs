@@ -17,6 +17,7 @@ mod etcd_3_4;
 mod first_backup;
 mod growth;
 mod harness;
+mod inits;
 mod keys;
 mod kube;
 mod lifetimes;

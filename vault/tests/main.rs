@@ -15,6 +15,7 @@ mod forgery;
 mod gaps;
 mod golden_vaults;
 mod independent_reader;
+mod inits;
 mod leftovers;
 mod log;
 mod long_reads;

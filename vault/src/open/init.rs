@@ -5,6 +5,7 @@
 //! to create an existing name. A chain that is behind the witness, or whose fingerprint is not the
 //! expected one, is not opened.
 
+mod claim;
 mod error;
 mod first_commit;
 
@@ -21,6 +22,8 @@ use crate::proto::VaultIdentity;
 use crate::store::Store;
 use crate::store::clock::{Clock, SystemClock};
 use crate::store::doctor::probe_collision;
+use claim::Claim;
+pub(crate) use claim::create_or_read;
 pub use error::VaultError;
 pub(crate) use first_commit::begin_chain;
 use futures::future::OptionFuture;
@@ -81,7 +84,7 @@ impl VaultOptions {
 
 impl Vault {
     /// Creates a vault with one cluster: root, index seed, first commit. A run that was interrupted
-    /// before its first commit is continued.
+    /// before its first commit is continued. Of several runs at once, all but one get `Exists`.
     #[crate::boxed]
     pub async fn init(store: Store, mut options: VaultOptions) -> Result<Vault, VaultError> {
         let address = store.address().to_owned();
@@ -113,13 +116,18 @@ impl Vault {
                 .to_owned();
             return Err(VaultError::Sealing { detail });
         }
-        if !clusters::with_commits(&store).await?.is_empty() {
-            return Err(VaultError::Exists { address });
+        let claim = Claim::agree(&store, &root, ClusterId::random(&mut *options.entropy)).await?;
+        let created = if claim.is_too_late(&store).await? {
+            Err(VaultError::Exists { address })
+        } else {
+            let packs_log = options.packs_log;
+            let access = make_access(store.clone(), &root, claim.cluster, options)?;
+            begin_chain(access, root, None, (&name, packs_log)).await
+        };
+        if matches!(created, Ok(_) | Err(VaultError::Exists { .. })) {
+            claim.release(&store).await;
         }
-        let cluster = ClusterId::random(&mut *options.entropy);
-        let packs_log = options.packs_log;
-        begin_chain(make_access(store, &root, cluster, options)?, root, None, (&name, packs_log))
-            .await
+        created
     }
 
     /// Opens a vault: root, cluster, and the chain up to its head. This opens only the index seed;

@@ -12,7 +12,7 @@ use crate::format::{
     encode_root, hex,
 };
 use crate::open::clusters;
-use crate::open::init::{VaultError, VaultOptions, make_access};
+use crate::open::init::{VaultError, VaultOptions, create_or_read, make_access};
 use crate::proto::{Commit, ObjectKind, VaultIdentity};
 use crate::store::{Store, StoreError};
 use std::sync::Arc;
@@ -114,11 +114,7 @@ pub(crate) async fn create_root(
     store: &Store,
     identity: VaultIdentity,
 ) -> Result<VaultIdentity, VaultError> {
-    match store.put_if_absent(ROOT_NAME, encode_root(&identity).into()).await {
-        Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
-        Err(error) if error.is_temporary() => {}
-        Err(error) => return Err(error.into()),
-    }
+    create_or_read(store, ROOT_NAME, encode_root(&identity).into()).await?;
     read_root(store).await
 }
 
@@ -126,7 +122,14 @@ pub(crate) async fn read_root(store: &Store) -> Result<VaultIdentity, VaultError
     let address = store.address().to_owned();
     let bytes = match store.get(ROOT_NAME, ROOT_LIMIT).await {
         Ok(bytes) => bytes,
-        Err(StoreError::NotFound { .. }) => return Err(missing_root_error(store, address).await?),
+        Err(StoreError::NotFound { .. }) => match missing_root_error(store, address.clone()).await?
+        {
+            // An `init` may have written both the root and the chain between the two requests.
+            missing @ VaultError::RootMissing { .. } => {
+                store.get(ROOT_NAME, ROOT_LIMIT).await.map_err(|_| missing)?
+            }
+            error => return Err(error),
+        },
         Err(error) => return Err(error.into()),
     };
     let root = decode_root(&bytes).map_err(|source| VaultError::Root { address, source })?;

@@ -1,14 +1,13 @@
 //! The first commit of a cluster's chain: its index seed, tag key and lineage.
 
-use super::VaultError;
+use super::{VaultError, create_or_read};
 use crate::chain::Chain;
 use crate::chain::access::Access;
 use crate::data::vault::Vault;
 use crate::format::keys::IndexSeed;
-use crate::format::{ClusterId, LineageId, MAX_COMMIT_BYTES, StoreId, TagKey};
+use crate::format::{ClusterId, LineageId, StoreId, TagKey};
 use crate::proto::action::Kind;
 use crate::proto::{Action, Commit, Lineage, StoreRef, VaultIdentity};
-use crate::store::StoreError;
 use std::sync::Arc;
 
 /// Creates the chain of a cluster and opens it. `relief_of`: the cluster that a relief chain stands
@@ -70,24 +69,11 @@ async fn first_commit(
     };
     let bytes = access.seal_commit(&commit)?;
     let name = access.names().commit(0, 1);
-    // The cluster's id is new and random, so no other process writes below it.
-    let mut tries = 1;
-    loop {
-        let answer = access.store().put_if_absent(&name, bytes.clone()).await;
-        match answer {
-            Ok(()) => return Ok(()),
-            Err(error) if tries < 8 && (error.is_already_exists() || error.is_temporary()) => {
-                match access.store().get(&name, MAX_COMMIT_BYTES).await {
-                    Ok(found) if found == bytes => return Ok(()),
-                    Ok(_) | Err(StoreError::NotFound { .. }) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            Err(error) => return Err(error.into()),
-        }
-        access.store().pause(tries).await;
-        tries += 1;
+    if create_or_read(access.store(), &name, bytes.clone()).await? != bytes {
+        // Another run of `init` has won. No commit names this run's seed, so it does not count.
+        return Err(VaultError::Exists { address: access.store().address().to_owned() });
     }
+    Ok(())
 }
 
 fn recovery_public(access: &Access) -> bytes::Bytes {
