@@ -3,7 +3,7 @@
 //! Invariants:
 //! - `ready to serve client requests` is logged only when clients are served.
 //! - After SIGTERM or SIGINT the process ends by that signal, as upstream does, so that its parent
-//!   sees the reason.
+//!   sees the reason. Process 1 cannot, and exits with 128 plus the number.
 //! - There are no child processes.
 
 mod advice;
@@ -119,16 +119,22 @@ pub fn run(
     runtime.shutdown_timeout(STOP_TIMEOUT);
     match outcome {
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(number)) => {
-            // This ends the process. The exit code is for systems where it doesn't.
-            let _ = signal_hook::low_level::emulate_default_handler(number);
-            ExitCode::from(128_u8.saturating_add(u8::try_from(number).unwrap_or(0)))
-        }
+        Ok(Some(number)) => end_by_signal(number),
         Err(end) => {
             end.log(&logger);
             ExitCode::FAILURE
         }
     }
+}
+
+/// Ends the process by the signal that it has handled. Where that is impossible, returns the exit
+/// code that a shell would report for the signal.
+pub fn end_by_signal(number: i32) -> ExitCode {
+    // The kernel drops the signals that process 1 sends to itself; the emulation would then crash.
+    if std::process::id() != 1 {
+        let _ = signal_hook::low_level::emulate_default_handler(number);
+    }
+    ExitCode::from(128_u8.saturating_add(u8::try_from(number).unwrap_or(0)))
 }
 
 /// Opens the configured log. If that fails, logs the error and everything else to standard error.

@@ -20,6 +20,7 @@ use holdfast_restore::point::{self, Points};
 use holdfast_restore::server::ServerProgram;
 use holdfast_vault::Vault;
 use holdfast_vault::hidden::LogSearch;
+use holdfast_vault::ownership::create_private_folders;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -48,8 +49,8 @@ pub(crate) struct DrillArguments {
     /// Also write the report as one HTML page, with the restorable times and the past drills
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Directory for the sandbox [default: the system's temporary directory]; it holds the whole
-    /// database unencrypted while the drill runs
+    /// Directory for the sandbox [default: the system's temporary directory if it is writable, else
+    /// the agent's drill.directory]; it holds the whole database unencrypted while the drill runs
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
     /// Number of records to read from the server and compare one by one
@@ -109,6 +110,20 @@ pub(super) fn configured(config: Option<&Config>) -> KubernetesOptions {
     }
 }
 
+/// Where sandboxes are created without `--directory`. The temporary directory comes first, since
+/// the caller may lack access to the agent's.
+pub(super) fn default_directory(config: Option<&Config>) -> PathBuf {
+    let temporary = std::env::temp_dir();
+    let directory = match config.filter(|_| tempfile::tempfile_in(&temporary).is_err()) {
+        Some(Config { drill: Some(drill), .. }) => drill.directory.clone(),
+        Some(config) => config.state_directory.join("drills"),
+        None => return temporary,
+    };
+    // If this fails, so does the first use, with a message that names the directory.
+    let _ = create_private_folders(&directory);
+    directory
+}
+
 pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     // If this process is killed, the page of an earlier drill must not stand for this one.
     arguments.write_page(&page_of_error("It has begun and has not ended.", super::now_ms()))?;
@@ -116,12 +131,13 @@ pub(crate) fn run(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
     let result = runtime.block_on(prove_unless_stopped(arguments));
     // Nothing that a stopped drill still computes is of use.
     runtime.shutdown_background();
-    result.inspect_err(|error| {
+    result.or_else(|error| {
         // The drill's error is the one to tell.
-        let _ = arguments.write_page(&page_of_error(&super::describe(error), super::now_ms()));
-        if let Some(Stopped(signal)) = error.downcast_ref() {
-            // This ends the process. Exit code 1 would say that the backup has failed its drill.
-            let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw_value());
+        let _ = arguments.write_page(&page_of_error(&super::describe(&error), super::now_ms()));
+        match error.downcast_ref() {
+            // Exit code 1 would say that the backup has failed its drill.
+            Some(Stopped(signal)) => Ok(holdfast_server::run::end_by_signal(signal.as_raw_value())),
+            None => Err(error),
         }
     })
 }
@@ -148,10 +164,11 @@ async fn prove_unless_stopped(arguments: &DrillArguments) -> anyhow::Result<Exit
 }
 
 async fn prove(arguments: &DrillArguments) -> anyhow::Result<ExitCode> {
-    let parent = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
+    let imports = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
     let Backup { mut vault, place, has_checksum } =
-        arguments.backup.open_for_drill(&parent).await?;
+        arguments.backup.open_for_drill(&imports).await?;
     let config = place.as_ref().and_then(|place| place.config.as_ref());
+    let parent = arguments.directory.clone().unwrap_or_else(|| default_directory(config));
     let agent = config.map(|config| config.state_directory.clone());
     let is_replica = match &place {
         Some(place) => place.is_replica(&vault).await?,

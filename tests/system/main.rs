@@ -10,6 +10,7 @@ mod changes;
 mod checks;
 mod client;
 mod cluster;
+mod containers;
 mod contested;
 mod daemon;
 mod endpoints;

@@ -1,6 +1,7 @@
 //! `holdfast vault check`: verifies the stored data, up to level L3.
 
 use crate::cli::access::{VaultArguments, VaultPlace};
+use crate::cli::drill::default_directory;
 use crate::cli::intervals;
 use crate::cli::progress::Progress;
 use anyhow::Context;
@@ -32,8 +33,8 @@ pub(crate) struct CheckArguments {
     /// Only check this snapshot and the objects it needs; can be repeated
     #[arg(long = "snapshot", value_name = "N")]
     snapshots: Vec<u64>,
-    /// Directory for the databases of level 3 [default: the system's temporary directory]; holds
-    /// one at a time, unencrypted
+    /// Directory for the databases of level 3 [default: the system's temporary directory if it is
+    /// writable, else the agent's drill.directory]; holds one at a time, unencrypted
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
 }
@@ -91,8 +92,9 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
         );
     }
     let mut sound = report.findings.is_empty() && !is_hiding;
-    let folder = arguments.directory.clone().unwrap_or_else(std::env::temp_dir);
     for number in report.sound.iter().filter(|_| arguments.level == 3) {
+        let folder =
+            arguments.directory.clone().unwrap_or_else(|| default_directory(place.config.as_ref()));
         let is_sound = check_structure(&mut vault, *number, &folder).await?;
         sound &= is_sound;
         if is_recorded && (!is_sound || known.broken.contains(number)) {
