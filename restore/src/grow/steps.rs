@@ -27,6 +27,8 @@ use super::{
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long the voters may take to connect to a running member. They try once a second.
 const REACH_WITHIN: Duration = Duration::from_secs(15);
+/// The same for a host name. Two DNS caches in a row may each keep an old answer for 30 seconds.
+const REACH_NAME_WITHIN: Duration = Duration::from_secs(75);
 /// How long a member may take to tell its quota.
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -238,7 +240,8 @@ impl<'a> Steps<'a> {
         id: u64,
         reach: impl AsyncFn(&Member, &[Member]) -> Reach,
     ) -> Result<(), GrowError> {
-        let (mut wait, name) = (self.wait(REACH_WITHIN), wanted.name.clone());
+        let limit = reach_within(&wanted.peer_urls);
+        let (mut wait, name) = (self.wait(limit), wanted.name.clone());
         let end = wait.end + self.request.deadlines.appear;
         loop {
             let (member, voters) = self.find(wanted, id).await?;
@@ -258,7 +261,7 @@ impl<'a> Steps<'a> {
                     }
                     // A voter that is down connects to nobody.
                     self.wait_healthy().await?;
-                    wait = self.wait(REACH_WITHIN);
+                    wait = self.wait(limit);
                 }
             }
         }
@@ -268,7 +271,11 @@ impl<'a> Steps<'a> {
 
     /// Waits until a learner answers at its client URL, where its data is compared after the vote.
     async fn wait_serving(&self, wanted: &NewMember, id: u64) -> Result<(), GrowError> {
-        let (short, long) = (self.wait(REACH_WITHIN), self.wait(self.request.deadlines.catch_up));
+        // Client URLs that are not given usually have the host of the peer URLs.
+        let given =
+            if wanted.client_urls.is_empty() { &wanted.peer_urls } else { &wanted.client_urls };
+        let (short, long) =
+            (self.wait(reach_within(given)), self.wait(self.request.deadlines.catch_up));
         let name = wanted.name.clone();
         while let (learner @ Member { is_learner: true, .. }, _) = self.find(wanted, id).await? {
             self.narrator.waiting_for(format!("an answer at the client URL of {name}"));
@@ -364,6 +371,13 @@ impl<'a> Steps<'a> {
     }
 }
 
+/// How long a running member may be unreachable at these URLs.
+fn reach_within(urls: &[String]) -> Duration {
+    let mut urls = urls.iter().filter_map(|url| url::Url::parse(url).ok());
+    let needs_dns = urls.any(|url| url.domain().is_some_and(|name| name != "localhost"));
+    if needs_dns { REACH_NAME_WITHIN } else { REACH_WITHIN }
+}
+
 /// The text of an error after which the call may succeed later, according to etcd's words.
 pub(super) fn passing(error: ClientError) -> Result<String, ClientError> {
     const PASSING: [&str; 11] = [
@@ -385,4 +399,19 @@ pub(super) fn passing(error: ClientError) -> Result<String, ClientError> {
     let text = error.to_string();
     let passes = error.is_temporary() && !error.needs_other_settings();
     if passes || PASSING.iter().any(|part| text.contains(part)) { Ok(text) } else { Err(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_host_names_get_time_for_dns_caches() {
+        let mut urls = ["http://10.0.0.2:2380", "https://[fd00::2]:2380", "http://localhost:2380"]
+            .map(String::from)
+            .to_vec();
+        assert_eq!(reach_within(&urls), REACH_WITHIN);
+        urls.push("https://m2.etcd.test:2380".to_owned());
+        assert_eq!(reach_within(&urls), REACH_NAME_WITHIN);
+    }
 }
