@@ -1,6 +1,7 @@
 //! Clusters of several members: the bundled server among its own kind and beside upstream's.
 
 mod failed_joins;
+mod founders;
 mod joining;
 mod logins;
 mod metrics;

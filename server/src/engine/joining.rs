@@ -2,18 +2,22 @@
 //!
 //! Invariants:
 //! - Nothing is written here, so a start that is refused can be repeated with other flags.
-//! - A member that has a WAL asks nobody.
+//! - A member that has a WAL asks nobody here; `rejoining.rs` checks its peers later.
+//! - No cluster is founded beside an initial member that was seen in another cluster.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_core::bootstrap::{self, Action, Flags, InitialState, MemberDirs, RestartPlan};
 use holdfast_core::disk::FileSystem;
+use holdfast_core::ids::hex;
 use holdfast_core::membership::{Founding, Member};
 use holdfast_core::versions::{NEWEST_TAKEN_OVER, V3_5};
 use holdfast_core::wal::WalMetadata;
-use tokio::time::{Instant, sleep, timeout};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::stored_state::{explain, to_text};
 use crate::config::Config;
@@ -25,6 +29,8 @@ use crate::{discovery, dns};
 const FOUNDER_PATIENCE: Duration = Duration::from_secs(1);
 /// How long a joining member repeats its question; its peers may not have applied its addition yet.
 const JOINER_PATIENCE: Duration = Duration::from_secs(3);
+/// Pause between the questions of a founder that waits.
+const FOUNDER_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How the member starts.
@@ -71,9 +77,7 @@ pub(crate) async fn start_mode(
     match plan.action {
         Action::Restart(plan) => Ok(StartMode::Restart(plan)),
         Action::Found(founding) => {
-            timeout(FOUNDER_PATIENCE, check_first_start(client, &founding))
-                .await
-                .unwrap_or(Ok(()))?;
+            wait_until_free_to_found(client, &founding, logger).await?;
             Ok(StartMode::Found(founding))
         }
         Action::Join { wanted, ask } => join(client, &wanted, &ask).await,
@@ -90,19 +94,54 @@ async fn spell_like(urls: &mut [String], known: &[String]) {
 }
 
 /// A founder that has lost its data must not start again: it has forgotten its votes and entries.
-async fn check_first_start(client: &PeerClient, founding: &Founding) -> Result<(), String> {
-    let others = founding.members().iter().filter(|member| *member != founding.local());
-    let mut answers = FuturesUnordered::new();
-    for url in others.flat_map(|member| &member.peer_urls) {
-        answers.push(queries::members(client, url));
-    }
-    while let Some(answer) = answers.next().await {
-        if let Ok((_, members)) = answer {
+///
+/// Beside a peer of another cluster it waits, since that peer may be the next to be replaced. The
+/// peer's silence does not end the wait: it may only be restarting.
+async fn wait_until_free_to_found(
+    client: &PeerClient,
+    founding: &Founding,
+    logger: &Logger,
+) -> Result<(), String> {
+    let mut foreign = BTreeSet::new();
+    loop {
+        let deadline = Instant::now() + FOUNDER_PATIENCE;
+        let mut answers = FuturesUnordered::new();
+        for peer in founding.members().iter().filter(|member| *member != founding.local()) {
+            for url in &peer.peer_urls {
+                answers.push(async move { (url, queries::members(client, url).await) });
+            }
+        }
+        while let Ok(Some((url, answer))) = timeout_at(deadline, answers.next()).await {
+            let Ok((cluster_id, members)) = answer else { continue };
             bootstrap::check_not_bootstrapped(founding, &members)
                 .map_err(|error| format!("{error}; remove it from the cluster and add it again"))?;
+            let is_same_id = cluster_id == founding.cluster_id();
+            // --force-new-cluster keeps the id. A peer that has just been founded may not list all
+            // members yet, but then none of them has client URLs.
+            let has_served = members.iter().any(|member| !member.client_urls.is_empty());
+            if is_same_id && members.iter().any(|member| member.id == founding.local().id) {
+                foreign.remove(url);
+            } else if (!is_same_id || has_served) && foreign.insert(url) {
+                log_foreign_peer(url, cluster_id, logger);
+            }
         }
+        if foreign.is_empty() {
+            return Ok(());
+        }
+        sleep(FOUNDER_PAUSE).await;
     }
-    Ok(())
+}
+
+fn log_foreign_peer(url: &str, cluster_id: u64, logger: &Logger) {
+    let advice = "to join that cluster, use `holdfast join`. To found a new one, give all members \
+        the same --initial-cluster and token and an empty data directory, or stop that peer and \
+        start this member again";
+    let fields = [
+        ("remote-peer-url", json!(url)),
+        ("remote-peer-cluster-id", json!(hex(cluster_id))),
+        ("advice", json!(advice)),
+    ];
+    logger.warn("waiting to found the cluster: a peer belongs to another cluster", &fields);
 }
 
 async fn join(
