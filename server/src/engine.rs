@@ -33,6 +33,7 @@ mod raft_thread;
 mod raft_view;
 mod read_batches;
 mod receiving;
+mod rejoining;
 mod request_ids;
 mod request_metrics;
 mod services;

@@ -18,6 +18,7 @@
 //!   delays no other. A message without room is dropped, and raft repeats what matters.
 //! - No message is sent twice, because a forwarded proposal would be applied twice.
 
+mod admission;
 mod client;
 mod link;
 mod local;
@@ -28,6 +29,7 @@ mod snapshot;
 mod streams;
 mod transport;
 
+pub(crate) use admission::Admitted;
 pub(crate) use client::{Call, PeerClient, read_body};
 pub(crate) use local::{Chunks, Local, Recipient};
 pub(crate) use transport::Transport;

@@ -9,6 +9,7 @@ mod migration;
 mod mixed;
 mod peer_port;
 mod quorum;
+mod survivors;
 
 use holdfast_api::etcdserverpb::{PutRequest, RangeRequest};
 use holdfast_peers::signal;

@@ -4,6 +4,7 @@
 //! - Nothing is served before all threads are connected.
 //! - A failure before that ends the start with its reason.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
@@ -36,6 +37,7 @@ use super::periodic;
 use super::raft_thread::{Input, RaftSettings, RaftThread};
 use super::raft_view::RaftView;
 use super::receiving::PeerInbox;
+use super::rejoining;
 use super::request_ids::RequestIds;
 use super::request_metrics::RequestMetrics;
 use super::services::services;
@@ -51,7 +53,7 @@ use crate::locks::read;
 use crate::log::Logger;
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::peer::{Local, PeerClient, Transport};
+use crate::peer::{Admitted, Local, PeerClient, Transport};
 use crate::run::{Boot, Started};
 
 /// Upstream's default of `--quota-backend-bytes`.
@@ -180,6 +182,7 @@ impl ThreadLinks {
             metrics: metrics.clone(),
         };
         links.request_metrics.set_key_count(opened.keys);
+        links.peers.admission().set(Admitted::Checked(BTreeSet::new()));
         links.peers.connect(opened.named_members.iter());
         links.peers.follow(&read(&opened.cluster));
         Ok((links, LinkEnds { inbox, to_apply, threads: [background_thread, watch_thread] }))
@@ -367,6 +370,7 @@ fn started(
     monitor: &ThreadMonitor,
 ) -> Started {
     let mut tasks = vec![
+        tokio::spawn(rejoining::check_history(handle.clone(), logger.clone())),
         tokio::spawn(versions::sync_versions(handle.clone(), logger.clone())),
         tokio::spawn(leases::keep_expiring(handle.clone())),
         tokio::spawn(periodic::purge_old_files(handle.clone())),

@@ -112,6 +112,18 @@ pub(super) async fn hash(store: &mvcc::Handle, revision: i64) -> Result<KvHash, 
     hashed.map_err(|_| Refusal::Stopped)?.map_err(status)
 }
 
+/// Whether a peer has other records at the newest revision that both have; `None` if the hashes
+/// cannot be compared.
+pub(super) async fn differs_from(handle: &Handle, peer: &Member) -> Option<bool> {
+    let inner = &handle.inner;
+    let ask = |revision| {
+        queries::hashkv(inner.peers.client(), &peer.peer_urls, inner.cluster_id, revision)
+    };
+    let revision = ask(0).await.ok()?.header.revision.min(inner.store.revision()).max(1);
+    let (own, theirs) = (hash(&inner.store, revision).await.ok()?, ask(revision).await.ok()?);
+    (own.compact_revision == theirs.compact_revision).then_some(own.hash != theirs.hash)
+}
+
 /// The check of a member that restarts, with the feature gate `InitialCorruptCheck`.
 ///
 /// # Errors

@@ -12,11 +12,13 @@ use holdfast_core::auth::Identity;
 use holdfast_core::membership::Connections;
 use holdfast_core::mvcc::AutoCompaction;
 use serde_json::json;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use super::handle::Handle;
 use super::raft_thread::Input;
+use super::rejoining;
 use crate::config::Config;
+use crate::grpc::Refusal;
 use crate::locks::read;
 use crate::log::Logger;
 
@@ -47,8 +49,15 @@ pub(crate) async fn publish(handle: &Handle, config: &Config, logger: &Logger) {
             let first = leader.wait_for(|id| *id != 0).await.map_or(0, |id| *id);
             let _ = leader.wait_for(|id| *id != first).await;
         };
+        let proposing = async {
+            let checked = handle.inner.peers.admission().wait_until_open();
+            timeout(handle.inner.limits.request_timeout, checked)
+                .await
+                .map_err(|_| Refusal::Timeout)?;
+            handle.propose(&Identity::default(), request).await
+        };
         let outcome = tokio::select! {
-            outcome = handle.propose(&Identity::default(), request) => outcome,
+            outcome = proposing => outcome,
             () = replaced => continue,
             () = handle.inner.applied.skipped.notified() => continue,
         };
@@ -80,6 +89,9 @@ pub(crate) async fn publish(handle: &Handle, config: &Config, logger: &Logger) {
 
 /// What to tell the operator if too few voters can be reached to elect a leader.
 fn missing_quorum(handle: &Handle) -> Option<String> {
+    if handle.inner.peers.admission().is_isolated() {
+        return Some(rejoining::ADVICE.to_owned());
+    }
     let cluster = read(&handle.inner.cluster);
     let missing: Vec<String> = cluster
         .voters()

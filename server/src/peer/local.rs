@@ -19,6 +19,7 @@ use holdfast_core::wal::WalMetadata;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::admission::Admission;
 use super::client::{PeerClient, unexpected};
 use crate::config::Config;
 use crate::locks::lock;
@@ -61,6 +62,7 @@ pub(crate) struct Local {
     pub(super) cluster_id: u64,
     pub(super) client: PeerClient,
     pub(super) recipient: Box<dyn Recipient>,
+    pub(super) admission: Admission,
     headers: Mutex<HeaderMap>,
     pub(super) read_timeout: Duration,
     pub(super) max_message_bytes: usize,
@@ -91,6 +93,7 @@ impl Local {
             cluster_id: ids.cluster_id,
             client,
             recipient,
+            admission: Admission::default(),
             headers: Mutex::new(headers),
             read_timeout: config.raft_read_timeout,
             // Other members may accept larger requests than this one.
@@ -117,6 +120,9 @@ impl Local {
         self.check(sender, &message)?;
         if message.kind == MessageKind::Snapshot {
             return Err(Error::other("a snapshot came without its database"));
+        }
+        if !self.admission.admits(sender).await {
+            return Ok(());
         }
         let room = Arc::clone(&self.inbox).acquire_many_owned(weight(&message)).await;
         self.recipient.message(message, room.map_err(Error::other)?);

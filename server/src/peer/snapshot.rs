@@ -124,6 +124,9 @@ pub(super) async fn receive(link: &Link, mut body: Body) -> Result<()> {
     if message.kind != MessageKind::Snapshot {
         return Err(Error::other("the raft message is not a snapshot"));
     }
+    if !local.admission.admits(link.id).await {
+        return Err(Error::other("this member has a history that the sender lacks"));
+    }
     let received = link.metrics.received_bytes.clone();
     let storing = spawn_blocking(move || {
         let runtime = tokio::runtime::Handle::current();

@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::admission::Admission;
 use super::client::PeerClient;
 use super::link::Link;
 use super::local::Local;
@@ -77,6 +78,11 @@ impl Transport {
     /// For requests that are not raft messages.
     pub(crate) fn client(&self) -> &PeerClient {
         &self.local.client
+    }
+
+    /// Decides whose raft messages pass.
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.local.admission
     }
 
     /// Connects to the cluster's members and disconnects from removed ones.
@@ -150,6 +156,9 @@ impl Transport {
 
     /// Queues a message; false if it was dropped.
     pub(crate) fn send(&self, message: Message) -> bool {
+        if self.local.admission.is_isolated() {
+            return false;
+        }
         lock(&self.peers).links.get(&message.to).is_some_and(|it| it.link.send(message))
     }
 
