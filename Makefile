@@ -19,6 +19,7 @@
 #   make revert  `holdfast revert` of 100,000 keys, with time and memory, and 200 rounds against a model; SEED
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
 #   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`; CUTS, SEED
+#   make appliance   `holdfast run`: 100,000 simulated schedules, then real members with `kill -9` at each step; SCHEDULES
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
 #   make upgrade     members and agents beside those of the release FROM (d1d8821), which is built from git
@@ -37,7 +38,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert salvage
+	lifecycle upgrade recovery reference revert salvage appliance
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -155,6 +156,11 @@ salvage:
 	tests/peers/build.sh
 	$(CARGO) build --release --locked -p holdfast
 	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --peers --cuts $(or $(CUTS),500) --seed $(or $(SEED),1)
+
+appliance: development-binary
+	SCHEDULES=$(or $(SCHEDULES),100000) $(CARGO) test --release --locked -p holdfast-appliance --lib -- --nocapture simulation
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/appliance.py
+	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/compose.py
 
 soak:
 	tests/peers/build.sh etcd-3.6

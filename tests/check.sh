@@ -12,7 +12,7 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
-regular=(test lint upstream lifecycle salvage monitoring packages)
+regular=(test lint upstream lifecycle salvage appliance monitoring packages)
 # `install` replaces the binary, so it is the last.
 slow=(runbooks recovery kube common faults e2e install)
 # What each stage needs of tests/peers/build.sh. `upstream` also needs all that it builds by default.
@@ -49,6 +49,7 @@ stage_lint() {
 stage_upstream() { tests/run.sh upstream; }
 stage_lifecycle() { "$programs/lifecycle" --holdfast "$HOLDFAST_BIN" --seed 1 --seconds 120; }
 stage_salvage() { tests/salvage.py --versions 3.6 --periods 2 --cuts 6; }
+stage_appliance() { tests/appliance.py --turn "$seed"; }
 stage_monitoring() { tests/monitoring.sh; }
 stage_packages() { tests/installing.sh package image chart; }
 stage_runbooks() { tests/runbooks.py; }
@@ -115,7 +116,7 @@ side_by_side build tools
 if [[ $(result build) = *passed && $(result tools) = *passed ]]; then
   side_by_side test lint
   # Each of these keeps both processors busy, and has time limits.
-  for stage in upstream lifecycle salvage monitoring packages "${slow[@]}"; do run "$stage"; done
+  for stage in upstream lifecycle salvage appliance monitoring packages "${slow[@]}"; do run "$stage"; done
 fi
 
 printf '\ncheck: %d:%02d minutes, SEED=%s, server: %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$seed" "${HOLDFAST_ONE_SERVER:-both}"

@@ -121,6 +121,9 @@ QUIET = {
     "holdfast_jobs_failed_total",
     "holdfast_certificate_expiry_seconds",
     "holdfast_object_lock_overdue_timestamp_seconds",
+    # Of `holdfast run`; tests/appliance/scenarios.py reads them.
+    "holdfast_member_phase",
+    "holdfast_member_recovery_timestamp_seconds",
 }
 NAME = r"\b(?:up\b|(?:holdfast|etcd)_\w+)"
 

@@ -90,10 +90,14 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
     let view = survey::members(context).await;
     let text = match request {
         Request::Status => return Ok(json!(Report::of(context, &view))),
+        Request::Clean => clean(context)?,
+        // Its record may not have been read.
+        _ if view.own.disk == Disk::Unknown && view.own.server == Server::Stopped => {
+            bail!("this member {}", view.own.activity)
+        }
         Request::Recover { source, lost } => recover(context, view, source, lost).await?,
         Request::Join => rejoin(context, &view)?,
         Request::Leave => leave(context, &view).await?,
-        Request::Clean => clean(context)?,
     };
     tracing::warn!(answer = text, "Accepted a person's command.");
     Ok(json!(text))
@@ -174,13 +178,7 @@ fn check_dispensable(view: &View) -> anyhow::Result<()> {
 
 fn rejoin(context: &Context, view: &View) -> anyhow::Result<String> {
     check_dispensable(view)?;
-    let own = &view.own;
-    ensure!(
-        own.disk != Disk::Unknown || own.server != Server::Stopped,
-        "this member {}",
-        own.activity
-    );
-    context.save(Record { has_left: false, ..own.retired(None) })?;
+    context.save(Record { has_left: false, ..view.own.retired(None) })?;
     Ok("This member moves its data aside, and joins the others.".to_owned())
 }
 

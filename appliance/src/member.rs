@@ -31,6 +31,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How long the agent may take to store the end of its log, beyond `shutdownGrace`.
 const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a member that stops waits for the vault to open.
+const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// See [`supervised::serve`].
 type ServerEnd = Result<bool, String>;
@@ -93,14 +95,21 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let is_signal = matches!(end, End::Signal);
     let grace = if is_signal { context.settings.agent.shutdown_grace } else { Duration::ZERO };
     sidecar.stop(grace + AGENT_STOP_TIMEOUT).await;
+    let has_lost_entries =
+        context.status.get().server.is_some_and(|server| server.has_lost_entries());
     match end {
-        End::Server(Ok(_)) => {
+        End::Server(Err(cause)) if !has_lost_entries => {
+            show_failure(&context, &supervisor, &cause).await
+        }
+        End::Server(end) => {
+            let reason =
+                end.map_or("its WAL has lost entries", |_| "it was removed from the cluster");
+            context.status.announce(Phase::Recovering, format!("will not use its data: {reason}"));
             // `holdfast member leave` gets its answer first.
             let _turn = context.turn.lock().await;
             let state = context.status.get().state;
             context.save(state.retired(state.record.promise.clone()))
         }
-        End::Server(Err(cause)) => show_failure(&context, &supervisor, &cause).await,
         _ if context.status.get().state.server == Server::Stopped => Ok(()),
         End::Signal | End::Stop(_) => {
             member.stop_server.notify_one();
@@ -140,7 +149,8 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     let Some(data) = view.own.data().filter(|_| view.serving().next().is_none()) else {
         return Ok(());
     };
-    let mut backups = Backups::open(settings).await?;
+    let opened = timeout(LAST_WRITES_TIMEOUT, Backups::open(settings)).await;
+    let mut backups = opened.ok().context("the store gives no answer")??;
     let stored = backups.state().await?;
     ensure!(
         !stored.has_data || stored.cluster_id == data.cluster_id,

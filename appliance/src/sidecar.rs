@@ -8,6 +8,7 @@ use crate::context::{Context, describe};
 use crate::process::{RESTART_PAUSE, child};
 use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
+use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::report::hooks;
 use rustix::process::{Pid, Signal, kill_process};
 use std::rc::Rc;
@@ -38,6 +39,7 @@ impl Sidecar {
                 tokio::join!(
                     keep_agent(&context, &mut agent),
                     keep_claim(&context),
+                    back_up_users(&context),
                     report_recovery(&context)
                 )
             };
@@ -87,11 +89,8 @@ async fn keep_agent(context: &Context, running: &mut Option<Child>) {
 async fn keep_claim(context: &Context) {
     let mut stored = None;
     loop {
-        let (state, server) = (context.status.state().await, context.status.get().server);
-        let leader = server.map(|server| *server.leader().borrow());
-        let led = state
-            .usable()
-            .filter(|data| state.server == Server::Serving && Some(data.member_id) == leader);
+        let state = context.status.state().await;
+        let led = state.usable().filter(|_| state.server == Server::Serving && is_leader(context));
         let wanted = led.map(|data| claim(&state, data.cluster_id, &state.record.replaced_ids));
         stored.take_if(|(known, time): &mut (_, Instant)| {
             Some(&*known) != wanted.as_ref() || time.elapsed() > CLAIM_INTERVAL
@@ -108,6 +107,36 @@ async fn keep_claim(context: &Context) {
         }
         sleep(context.settings.agent.timings.chain_poll).await;
     }
+}
+
+/// The revision log has no users. Without a snapshot after each change, a recovery could bring a
+/// deleted user back, or switch authentication off.
+async fn back_up_users(context: &Context) {
+    let (config, Some(server)) = (&context.settings.agent, context.status.get().server) else {
+        return;
+    };
+    let users = || (server.is_auth_enabled(), server.auth_revision());
+    // What the vault has is not known, so a cluster with users gets a snapshot in any case.
+    let mut stored = Some(users()).filter(|(is_enabled, _)| !is_enabled);
+    loop {
+        sleep(config.revision_log.unwrap_or_default().recovery_point).await;
+        let present = Some(users());
+        if present != stored && is_leader(context) {
+            let request = Request::Round { vault: config.vault.url.clone(), take_over: false };
+            if let Ok(Answer::Round(_)) = ask(&config.state_directory, &request).await {
+                stored = present;
+            }
+            sleep(config.schedule.retry_after).await;
+        }
+    }
+}
+
+fn is_leader(context: &Context) -> bool {
+    context
+        .status
+        .get()
+        .server
+        .is_some_and(|server| *server.leader().borrow() == server.position().member_id)
 }
 
 async fn report_recovery(context: &Context) {

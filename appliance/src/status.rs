@@ -65,7 +65,9 @@ impl Status {
     pub(crate) fn announce(&self, phase: Phase, activity: impl Into<String>) {
         // Parts of it come from other members and from the vault.
         let activity = activity.into().replace(char::is_control, " ");
-        if self.0.borrow().state.activity != activity {
+        // The cause in brackets often changes while the same member is silent.
+        let gist = |text: &str| text.split(" (").next().map(str::to_owned);
+        if gist(&self.0.borrow().state.activity) != gist(&activity) {
             match phase {
                 Phase::Asking | Phase::Failing => tracing::error!("This member {activity}."),
                 _ => tracing::info!("This member {activity}."),

@@ -422,3 +422,18 @@ tests:
           - {labels: '{alertname="EtcdQuotaNearlyUsed", severity="warning", instance="used"}', value: 1}
           - {labels: '{alertname="EtcdQuotaNearlyUsed", severity="critical", instance="used"}', value: 1}
           - {labels: '{alertname="EtcdFragmented", severity="warning", instance="free"}', value: 1}
+
+  - name: a member that goes from one phase to another without serving, and a recovery
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_member_phase{instance="stuck", phase="waiting"}', values: 1x5 stale}
+      - {series: 'holdfast_member_phase{instance="stuck", phase="asking"}', values: _x6 1x20}
+      - {series: 'holdfast_member_phase{instance="well", phase="serving"}', values: 1x26}
+      - {series: 'holdfast_member_recovery_timestamp_seconds{instance="well"}', values: 0x26}
+      - {series: 'holdfast_member_recovery_timestamp_seconds{instance="restored"}', values: 60x26}
+    promql_expr_test:
+      - expr: sum by (alertname, instance) (ALERTS{alertstate="firing", alertname=~"Holdfast(Member|Cluster).*"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="HoldfastMemberNotServing", instance="stuck"}', value: 1}
+          - {labels: '{alertname="HoldfastClusterRestored", instance="restored"}', value: 1}

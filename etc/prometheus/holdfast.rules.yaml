@@ -334,6 +334,25 @@ groups:
         labels: {severity: critical}
         annotations: *certificate_expires
 
+      - alert: HoldfastMemberNotServing
+        expr: max without (phase) (holdfast_member_phase{phase!~"serving|left"})
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: A member of `holdfast run` does not serve ({{ $labels.instance }})
+          description: >-
+            Run `holdfast member status` there. It says what the member waits for, and how to answer.
+            See docs/guide/appliance.md in /usr/share/doc/holdfast.
+
+      - alert: HoldfastClusterRestored
+        expr: time() - (holdfast_member_recovery_timestamp_seconds > 0) < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster was recovered, and may have lost writes ({{ $labels.instance }})
+          description: >-
+            `holdfast member status` gives the source and its revision. Check your applications, and find out why
+            the members lost their data. See docs/guide/appliance.md in /usr/share/doc/holdfast.
+
   - name: etcd
     rules:
       - alert: EtcdMemberDown

@@ -67,6 +67,16 @@ pub trait Member: Send + Sync + 'static {
     /// Whether authentication is enabled.
     fn is_auth_enabled(&self) -> bool;
 
+    /// A number that grows with each change of a user or a role; 0 if that is not known.
+    fn auth_revision(&self) -> u64 {
+        0
+    }
+
+    /// Whether it has failed because its log lacks entries that it had acknowledged.
+    fn has_lost_entries(&self) -> bool {
+        false
+    }
+
     /// Whether a downgrade is running.
     fn is_downgrading(&self) -> bool;
 

@@ -28,7 +28,7 @@ UNREACHABLE = (OSError, http.client.HTTPException)
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:
-    end = time.monotonic() + 70
+    end = time.monotonic() + 240
     while not condition():
         assert time.monotonic() < end, f"waited in vain for {what}"
         time.sleep(0.2)

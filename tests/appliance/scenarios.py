@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 from pathlib import Path
@@ -65,6 +66,7 @@ def all_lost() -> None:
     start(first, second)
     first.says("an answer from m2")
     cluster.tells_hooks("an answer from m2")
+    assert 'holdfast_member_phase{phase="waiting"} 1' in first.page(2381, "/holdfast/metrics")[1]
     assert first.page(2381, "/livez")[0] == 200
     assert first.command("member", "status").returncode == 1
     with cluster.store_away():
@@ -72,6 +74,8 @@ def all_lost() -> None:
         first.says("waits for the vault")
     cluster.heals(keys)
     cluster.tells_hooks('"event":"restore"')
+    metrics = third.page(2381, "/holdfast/metrics")[1]
+    assert re.search(r"^holdfast_member_recovery_timestamp_seconds [1-9]", metrics, re.MULTILINE)
     watch = holdfast("ctl", "--endpoints", f"{first.host}:2379", "watch", "x", "--rev", 5)
     assert "compacted" in watch.stderr, watch
     cluster.stored()
@@ -110,6 +114,7 @@ def damaged_alone() -> None:
 
     def get_ahead_of_the_vault() -> set[str]:
         with cluster.store_away():
+            assert only.call("kv/put", key=b"large", value=b"large value" * 2000)
             cluster.takes_writes()
             stop(only, how=signal.SIGTERM)
         shutil.rmtree(only.volume / "agent/log")
@@ -123,12 +128,16 @@ def damaged_alone() -> None:
     cluster.heals(keys)
     cluster.stored()
     keys = get_ahead_of_the_vault()
-    damage(only)
+    database = bytearray((only.files / "snap/db").read_bytes())
+    for page in range(0, len(database), 4096):
+        if b"large value" in database[page:page + 4096]:
+            database[page:page + 4096] = bytes(4096)
+    (only.files / "snap/db").write_bytes(database)
     shutil.rmtree(only.files / "wal")
     only.start()
     only.says("only in part")
     only.must("member", "recover", "--survivor")
-    cluster.heals(keys)
+    cluster.heals({max(keys)})
 
 
 def foreign_vault() -> None:
@@ -259,6 +268,21 @@ def growing_and_shrinking() -> None:
     assert cluster.id() == before
 
 
+def rolled_back_follower() -> None:
+    cluster = Cluster(3)
+    last, before = cluster.begin()[-1], cluster.id()
+    stop(last)
+    shutil.copytree(last.files, "earlier")
+    last.start()
+    cluster.heals(set())
+    stop(last)
+    shutil.rmtree(last.files)
+    shutil.move("earlier", last.files)
+    last.start()
+    cluster.heals(set())
+    assert cluster.id() == before
+
+
 def moving_in() -> None:
     source = Cluster(1)
     (original,) = source.begin()
@@ -288,8 +312,17 @@ def moving_in() -> None:
     assert "user name is empty" in holdfast(*get).stderr
     assert max(keys) in holdfast(*get, "--user", "root:secret").stdout
 
+    def has_user() -> bool:
+        Path("new.db").unlink(missing_ok=True)
+        last.must("vault", "export", "--to", "new.db")
+        return b"latecomer" in Path("new.db").read_bytes()
+
+    users = ["ctl", "--endpoints", f"{last.host}:2379", "--user", "root:secret", "user"]
+    holdfast(*users, "add", "latecomer:secret").check_returncode()
+    wait_for("a snapshot with the user", has_user)
+
 
 ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding, damaged_alone,
         foreign_vault, other_history]
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
-          rolled_back_alone]
+          rolled_back_alone, rolled_back_follower]

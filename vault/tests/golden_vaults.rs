@@ -88,6 +88,10 @@ async fn describe(vault: &mut Vault) -> String {
     for version in crate::node_files::kept(vault).await {
         writeln!(text, "files {version}").unwrap();
     }
+    if let Some(claim) = &vault.head().claim {
+        writeln!(text, "claim of {} replaces {:?}", claim.installation, claim.replaced_cluster_ids)
+            .unwrap();
+    }
     if vault.head().packs_log {
         writeln!(text, "packs {}", vault.chain().packs().iter().count()).unwrap();
     }

@@ -5,7 +5,7 @@ use crate::support::{
     Etcd, Hook, get, hook, memory, names, options, over, put, read_inline, small, small_snapshot,
 };
 use holdfast_vault::chain::ChainError;
-use holdfast_vault::proto::{Facts, SeedKind};
+use holdfast_vault::proto::{Claim, Facts, SeedKind};
 use holdfast_vault::snapshot::{
     Outcome, SnapshotOptions, Source, SourceBucket, SourceError, SourceRecord, WalkResult,
 };
@@ -34,6 +34,26 @@ async fn a_commit_of_another_writer_does_not_cause_a_new_lineage() {
     let long_ago = SnapshotOptions { known: Some(2), ..linearizable };
     let outcome = two.snapshot(streamed.source(), &long_ago).await.unwrap();
     assert!(matches!(outcome, Outcome::Late { .. }), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn of_two_seeds_only_one_claims_the_vault() {
+    let (inner, etcd) = (memory(), Etcd::filled(10, 300));
+    let mut one = Vault::init(over(inner.clone()), options(1)).await.unwrap();
+    let mut two = Vault::open(over(inner.clone()), options(2)).await.unwrap();
+    let claim = |name: &str| Claim { installation: name.into(), ..Claim::default() };
+    let [first, second] = ["one", "two"].map(|name| SnapshotOptions {
+        new_lineage: Some(name.into()),
+        if_lineage: one.head().lineage.clone().map(|lineage| lineage.lineage_id),
+        claim: Some(claim(name)),
+        ..small()
+    });
+    one.snapshot(etcd.source(), &first).await.unwrap();
+    let outcome = two.snapshot(etcd.source(), &second).await.unwrap();
+    assert!(matches!(outcome, Outcome::Late { .. }), "{outcome:?}");
+    assert!(!two.update_claim(&claim("two")).await.unwrap());
+    small_snapshot(&mut one, &etcd).await;
+    assert_eq!(one.head().claim, Some(claim("one")));
 }
 
 /// A source that runs something after all records were compared.

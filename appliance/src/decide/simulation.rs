@@ -6,8 +6,10 @@
 mod steps;
 mod world;
 
+use super::Step;
 use crate::state::{Disk, Server, Source};
 use std::collections::BTreeMap;
+use steps::Progress;
 use world::{Flaw, World};
 
 /// SplitMix64.
@@ -24,7 +26,7 @@ impl Random {
 
 fn fault(world: &mut World, random: &mut Random) {
     let index = random.below(world.size);
-    match random.below(14) {
+    match random.below(16) {
         0..=2 => world.crash(index),
         3 => world.wipe(index),
         4 | 5 => {
@@ -35,6 +37,13 @@ fn fault(world: &mut World, random: &mut Random) {
         8 => world.nodes.iter_mut().for_each(|node| node.reaches_store = random.below(3) == 0),
         9 => world.order(index, Source::Revision(1)),
         10 => world.order(index, Source::Newest),
+        // A power cut, after which the members come back without the store.
+        11 => {
+            for other in 0..world.size {
+                world.crash(other);
+                (world.nodes[other].partition, world.nodes[other].reaches_store) = (2, false);
+            }
+        }
         _ => world.reconnect(),
     }
 }
@@ -49,6 +58,13 @@ fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<BTreeMap<&'static str, u64>
         // One member may be much slower than the others.
         let (slow, length) = (random.below(count * 2), [2, 15, 60][random.below(3)] * count);
         for _ in 0..random.below(length) {
+            // Faults are likelier while a seed or a learner changes its files.
+            if world.nodes.iter().any(|node| {
+                matches!(node.progress, Progress::Replacing(..) | Progress::Decided(Step::Seed(_)))
+            }) && random.below(4 * count) == 0
+            {
+                fault(&mut world, &mut random);
+            }
             let index = random.below(count);
             match random.below(10) {
                 0 | 1 => world.write(index),
@@ -97,15 +113,17 @@ fn one_cluster_serves_no_stored_write_is_lost_and_it_heals() {
 
 #[test]
 fn it_fails_without_the_promise_the_claim_or_the_wait() {
-    for (flaw, expected) in [
-        (Flaw::NoPromise, "two clusters"),
-        (Flaw::NoClaim, "two clusters"),
-        (Flaw::SilenceIsEmptiness, "two clusters"),
-        (Flaw::NoSurvivor, "a write is lost"),
+    // Each search begins at a seed that is known to fail, and goes on if the model has changed.
+    for (flaw, first, expected) in [
+        (Flaw::NoPromise, 35, "two clusters"),
+        (Flaw::ForgottenPromise, 802, "two clusters"),
+        (Flaw::NoClaim, 669, "two clusters"),
+        (Flaw::SilenceIsEmptiness, 32, "two clusters"),
+        (Flaw::NoSurvivor, 3, "a write is lost"),
     ] {
         let fails =
             |seed: &u64| simulate(*seed, Some(flaw)).is_err_and(|text| text.starts_with(expected));
-        let seed = (0..2_000).find(fails).unwrap_or_else(|| panic!("{flaw:?} is not noticed"));
+        let seed = (first..10_000).find(fails).unwrap_or_else(|| panic!("{flaw:?} is not noticed"));
         println!("{flaw:?}: {expected} at seed {seed}");
     }
 }

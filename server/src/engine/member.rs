@@ -74,6 +74,14 @@ impl Member for Handle {
         read(&self.inner.shared.auth).is_enabled()
     }
 
+    fn auth_revision(&self) -> u64 {
+        read(&self.inner.shared.auth).revision()
+    }
+
+    fn has_lost_entries(&self) -> bool {
+        self.inner.view.has_lost_entries()
+    }
+
     fn is_downgrading(&self) -> bool {
         read(&self.inner.cluster).downgrade().enabled
     }

@@ -30,7 +30,7 @@ use holdfast_core::disk::FileSystem;
 use holdfast_core::membership::Connections;
 use holdfast_core::meta::ConfState;
 use holdfast_core::raft::{
-    Entry, LogStorage, MemoryLog, Message, MessageKind, NOBODY, Node, RaftError, Status,
+    Corruption, Entry, LogStorage, MemoryLog, Message, MessageKind, NOBODY, Node, RaftError, Status,
 };
 use holdfast_core::raftpb::ConfChange;
 use holdfast_core::snap::SnapFiles;
@@ -182,7 +182,17 @@ impl RaftThread {
     ///
     /// # Errors
     /// [`RaftEnd`]: the member must stop.
-    pub(crate) fn run(mut self) -> Result<(), RaftEnd> {
+    pub(crate) fn run(self) -> Result<(), RaftEnd> {
+        let view = Arc::clone(&self.view);
+        self.run_loop().inspect_err(|end| {
+            if matches!(end, RaftEnd::Raft(RaftError::Corrupt(Corruption::CommitBeyondLog { .. })))
+            {
+                view.set_lost_entries();
+            }
+        })
+    }
+
+    fn run_loop(mut self) -> Result<(), RaftEnd> {
         let now = Instant::now();
         let mut state = LoopState {
             reads: ReadBatches::new(),

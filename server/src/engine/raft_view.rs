@@ -19,6 +19,7 @@ pub(crate) struct RaftView {
     serves_reads_locally: AtomicBool,
     leader: watch::Sender<u64>,
     changes: AtomicU64,
+    has_lost_entries: AtomicBool,
 }
 
 impl RaftView {
@@ -31,7 +32,17 @@ impl RaftView {
             serves_reads_locally: AtomicBool::new(false),
             leader: watch::Sender::new(NOBODY),
             changes: AtomicU64::new(0),
+            has_lost_entries: AtomicBool::new(false),
         }
+    }
+
+    /// Whether a leader has shown that the log lacks entries which it once had.
+    pub(crate) fn has_lost_entries(&self) -> bool {
+        self.has_lost_entries.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_lost_entries(&self) {
+        self.has_lost_entries.store(true, Ordering::Release);
     }
 
     /// The member's term.

@@ -8,7 +8,7 @@ use holdfast_vault::chain::rules::ChainLimits;
 use holdfast_vault::format::{SeededEntropy, SegmentSettings};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::keys::{Providers, RecoveryKey, Sealing, parse_encryption_config};
-use holdfast_vault::proto::{NodeFiles, NodeFolder, Report};
+use holdfast_vault::proto::{Claim, NodeFiles, NodeFolder, Report};
 use holdfast_vault::prune::{AgentPolicy, PruneOptions};
 use holdfast_vault::snapshot::SnapshotOptions;
 use holdfast_vault::store::faults::Clocked;
@@ -133,6 +133,12 @@ pub const SCENES: &[Scene] = &[
         options: sealed,
         create: |setup| Box::pin(packs(setup)),
         shows: |text| text.contains("packs 2\nlog epochs 2") && text.contains("gap false"),
+    },
+    Scene {
+        name: "claim",
+        options: sealed,
+        create: |setup| Box::pin(claimed(setup)),
+        shows: |text| text.contains("claim of shop/etcd replaces [7]"),
     },
     Scene {
         name: "unsealed",
@@ -300,6 +306,18 @@ async fn fork(setup: Setup) -> Vault {
     let options = SnapshotOptions { new_lineage: Some("restored elsewhere".into()), ..small() };
     setup.advance(1);
     snapshot(&mut vault, &other, &options).await;
+    vault
+}
+
+/// A cluster of `holdfast run`.
+async fn claimed(setup: Setup) -> Vault {
+    let mut vault = simple(setup, sealed).await;
+    let claim = Claim {
+        installation: "shop/etcd".into(),
+        replaced_cluster_ids: vec![7],
+        ..Claim::default()
+    };
+    assert!(vault.update_claim(&claim).await.unwrap());
     vault
 }
 

@@ -62,18 +62,23 @@ impl World {
     fn survey(&mut self, index: usize, mut view: Box<View>) -> Progress {
         if let Some(name) = view.unasked().into_keys().next() {
             let other = self.nodes.iter().position(|node| node.state.name == name).unwrap();
-            let answer = if self.nodes[other].is_up
+            let mut answer = if self.nodes[other].is_up
                 && self.nodes[other].partition == self.nodes[index].partition
             {
                 Ok(self.answer(other))
             } else if self.flaw == Some(Flaw::SilenceIsEmptiness) {
-                let mut empty = member(other, 0..self.size, "own");
-                empty.record.promise.clone_from(&view.own.record.promise);
-                empty.compared_with.clone_from(&view.own.compared_with);
-                Ok(empty)
+                Ok(member(other, 0..self.size, "own"))
             } else {
                 Err(String::new())
             };
+            if let (Ok(state), Some(promise)) = (&mut answer, &view.own.record.promise)
+                && (self.flaw == Some(Flaw::NoPromise)
+                    || self.flaw == Some(Flaw::SilenceIsEmptiness) && state.disk == Disk::Empty)
+            {
+                state.record.promise = Some(Promise { order: None, ..promise.clone() });
+                (state.server, state.compared_with) =
+                    (Server::Stopped, view.own.compared_with.clone());
+            }
             view.others.insert(name, answer);
             return Progress::Surveying(view);
         }

@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 /// A part of the protocol that is left out, to see the simulation fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// A member that has consented starts its data again after a crash.
+    /// The seed does not wait for the others' promises.
     NoPromise,
+    /// A crash ends a promise.
+    ForgottenPromise,
     /// The seed commits whatever has become of the vault since its decision.
     NoClaim,
     SilenceIsEmptiness,
@@ -164,7 +166,7 @@ impl World {
 
     pub(super) fn crash(&mut self, index: usize) {
         self.stop(index);
-        if self.flaw == Some(Flaw::NoPromise) {
+        if self.flaw == Some(Flaw::ForgottenPromise) {
             let record = &mut self.nodes[index].state.record;
             (record.promise, record.is_retired) = (None, false);
         }

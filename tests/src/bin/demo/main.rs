@@ -2,10 +2,11 @@
 //!
 //! It fills a server with Kubernetes objects, makes a backup, updates objects and deletes one,
 //! makes a second backup, shows the deleted object and runs a drill. Then it destroys the cluster,
-//! restores it, grows it to three members and compares the data. Each row of the final table is
-//! measured or compared. Any difference ends the demo with exit code 1. All processes are ended
-//! before it exits.
+//! restores it, grows it to three members and compares the data. At last it wipes three members
+//! of `holdfast run`, which return by themselves. Each row of the final table is measured or
+//! compared. Any difference ends the demo with exit code 1. All processes end before it exits.
 
+mod appliance;
 mod objects;
 mod stage;
 mod story;

@@ -77,6 +77,13 @@ impl Stage {
         Ok(Member { server, url, client, ready })
     }
 
+    /// The holdfast binary in the working folder.
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.holdfast);
+        command.args(arguments).current_dir(&self.dir).stdin(Stdio::null()).kill_on_drop(true);
+        command
+    }
+
     /// Runs the holdfast binary, prints its output and returns it.
     pub(crate) async fn holdfast(&self, arguments: &[&str]) -> Result<Output> {
         self.run(arguments, true, |_| Ok(())).await
@@ -102,8 +109,7 @@ impl Stage {
             );
         }
         let started = Instant::now();
-        let mut command = Command::new(&self.holdfast);
-        command.args(arguments).current_dir(&self.dir).stdin(Stdio::null()).kill_on_drop(true);
+        let mut command = self.command(arguments);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()?;
         let pipe = child.stdout.take().ok_or("the child has no output")?;
         let mut lines = BufReader::new(pipe).lines();

@@ -1,7 +1,7 @@
 //! The steps of the demo, in their order.
 
 use crate::stage::{Boot, Member, Output, Result, Stage};
-use crate::{Arguments, objects};
+use crate::{Arguments, appliance, objects};
 use comfy_table::{Cell, Table, presets};
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::DeleteRangeRequest;
@@ -94,10 +94,17 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     print_heading("Grow to three members, one learner at a time");
     let members = grow(&stage, &restored).await?;
     compare(&before, &restored, &members, &mut results).await?;
-    print_results(&results);
     for member in members.into_iter().chain([restored]) {
         member.stop().await;
     }
+
+    let healed = appliance::run(&stage).await?;
+    results.add(
+        "three volumes lost",
+        seconds(healed),
+        "three voters with equal data, without a command",
+    );
+    print_results(&results);
     Ok(())
 }
 
@@ -245,7 +252,7 @@ async fn compare(
     Ok(())
 }
 
-fn check_equal(before: &Contents, after: &Contents) -> Result<()> {
+pub(crate) fn check_equal(before: &Contents, after: &Contents) -> Result<()> {
     let differences = before.differences(after);
     if differences.is_empty() {
         Ok(())
@@ -297,7 +304,7 @@ fn base64_of_random_key() -> Result<String> {
     Ok(base64::engine::general_purpose::STANDARD.encode(key))
 }
 
-fn print_heading(title: &str) {
+pub(crate) fn print_heading(title: &str) {
     println!("\n== {title}");
 }
 
