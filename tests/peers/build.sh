@@ -13,7 +13,8 @@
 # certificates, for make conformance), etcd-robustness (a folder: upstream's robustness tests, for
 # make robustness), benchmark (upstream's load client), cargo-deny, helm,
 # kube-apiserver, kube-controller-manager, kubectl (from conda-forge if
-# micromamba is there; otherwise these three take many minutes).
+# micromamba is there; otherwise these three take many minutes), docker-compose (only from
+# conda-forge).
 # Each is built once per version: a stamp file beside the binaries records the version, and a
 # missing or different stamp causes a new build.
 #
@@ -33,6 +34,7 @@ declare -A version=(
   [bolt-peer]=1 [etcd-suites]=v3.6.16 [etcd-robustness]=v3.6.16
   [k8s-fixtures]=$(xargs <"$here/../../kube/schema/releases.txt") [kube-controller-manager]=v1.34.4
   [kube-apiserver]=v1.34.4 [kubectl]=v1.34.4 [helm]=v3.22.2 [azurite]=3.35.0 [cargo-deny]=0.19.0
+  [docker-compose]=5.5.1
   # The proxy does not have every version of etcd's root module.
   [benchmark]=v3.6.14
   # MinIO's tags are not valid module versions; this is its last commit.
@@ -42,7 +44,7 @@ declare -A version=(
 declare -A conda_package=(
   [minio]=minio-server=2025.01.20.14.49.07 [helm]=kubernetes-helm=4.2.0 [cargo-deny]=cargo-deny=0.19.0
   [kube-apiserver]=kubernetes-server=1.34.3 [kubectl]=kubernetes-client=1.34.3
-  [kube-controller-manager]=kubernetes-server=1.34.3
+  [kube-controller-manager]=kubernetes-server=1.34.3 [docker-compose]=docker-compose=5.5.1
 )
 order=(etcd-3.6 etcd-3.5 etcd-3.7 bbolt bolt-peer versitygw kms-plugin-ref raft-testdata raft-scripts k8s-fixtures minio azurite etcd-3.4)
 
@@ -258,6 +260,7 @@ build() {
     etcd-*)         in_a_module build_etcd "${name#etcd-}" "$wanted" ;;
     benchmark)      in_a_module build_benchmark "$wanted" ;;
     cargo-deny)     build_crate "$name" "$wanted" ;;
+    docker-compose) say "docker-compose needs micromamba and conda-forge"; exit 1 ;;
     azurite)        fetch_azurite "$wanted" ;;
     bbolt)          build_installed "go.etcd.io/bbolt/cmd/bbolt@$wanted" ;;
     versitygw)      build_installed "github.com/versity/versitygw/cmd/versitygw@$wanted" ;;

@@ -16,6 +16,7 @@ root=$work/root
 
 install -D -m 755 "$out/holdfast" "$root/usr/bin/holdfast"
 install -d "$root/usr/lib/holdfast/bin" "$root/etc" "$root/var/lib"
+install -d "$work"/volumes/{data,vault}
 install -d -m 1777 "$root/tmp"
 for name in etcd etcdctl etcdutl; do ln -s ../../../bin/holdfast "$root/usr/lib/holdfast/bin/$name"; done
 # The loader and the libraries, each under the path by which the loader finds it.

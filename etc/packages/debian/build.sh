@@ -61,6 +61,7 @@ gzip -9n "$root"/usr/share/man/man1/*
 
 install -d "$doc/examples"
 cp -RL etc/{agent.yaml,encryption.yaml,prometheus,grafana,kubernetes,helm} "$doc/examples"
+install -D -m 644 -t "$doc/examples/compose" etc/compose/{compose,agent}.yaml
 # The manual links to these files by their places in the repository.
 cp -R --parents README.md SECURITY.md CHANGELOG.md CONTRIBUTING.md docs systemd vault/proto/vault.proto "$doc"
 ln -s examples "$doc/etc"
