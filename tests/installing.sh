@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs Holdfast in each way that the README names, and uses it there: the Debian package in a clean root, the
-# container image, the Helm chart, both forms of `cargo install`.
+# container image, the Helm charts, both forms of `cargo install`.
 # A part that this machine cannot run is skipped, with the reason; then the exit code is 77.
 #
 #   HOLDFAST_BIN     the binary that is packaged; default target/debug/holdfast
@@ -115,9 +115,11 @@ END
 }
 
 chart() {
-  say "checking the chart"
+  say "checking the charts"
   "$helm" lint --strict etc/helm/holdfast --set config.vault.url=s3://backups/prod
   HELM=$helm HOLDFAST_BIN=$binary python3 tests/installing/chart.py
+  "$helm" lint --strict etc/helm/holdfast-etcd --set config.vault.url=s3://backups/shop
+  HELM=$helm HOLDFAST_BIN=$binary python3 -B tests/installing/etcd_chart.py
 }
 
 # With the profile of the tests, whose dependencies are built already. Cargo replaces target/debug/holdfast, so no other
