@@ -104,8 +104,9 @@ pub(crate) fn decide(view: &View) -> Step {
 
 fn wrong_volume(member: &MemberState) -> Option<Step> {
     Some(Step::Ask(format!(
-        "{} has the volume of {}. Mount the right one. Or run there: `holdfast member join` to move \
-         that data aside, or `holdfast member recover --survivor` to begin a cluster from it",
+        "{} has the volume of {}. Mount the right one, or correct the flags or run.installation. \
+         Or run there: `holdfast member join` to move that data aside, or `holdfast member \
+         recover --survivor` to begin a cluster from it",
         member.name,
         member.other_owner()?
     )))

@@ -157,6 +157,31 @@ def foreign_vault() -> None:
 
 
 def other_history() -> None:
+    """A volume is set back, and takes a few writes while the store is away."""
+    cluster = Cluster(1)
+    (only,) = cluster.members
+
+    def write(*keys: bytes) -> None:
+        only.start()
+        wait_for("the member", only.is_ready)
+        assert all(only.call("kv/put", key=key) for key in keys)
+        stop(only, how=signal.SIGTERM)
+
+    write(b"shared")
+    shutil.copytree(only.files, "earlier")
+    write(b"stored", b"stored too")
+    shutil.rmtree(only.files)
+    shutil.move("earlier", only.files)
+    with cluster.store_away():
+        write(b"apart")
+    cluster.kill_at_each_step()
+    only.start()
+    only.says("another history")
+    only.must("member", "recover", "--survivor")
+    assert only.keys() == {"shared", "apart"}
+
+
+def wrong_volume() -> None:
     cluster = Cluster(1)
     (only,) = cluster.begin()
     cluster.stored()
@@ -172,7 +197,6 @@ def other_history() -> None:
     stop(only)
     assert database.read_bytes() == (other.files / "snap/db").read_bytes()
     (only.files.parent / "holdfast-run.json").write_text("{ damaged")
-    cluster.kill_at_each_step()
     only.start()
     only.says("another history")
     only.must("member", "recover", "--restore")
@@ -325,4 +349,4 @@ def moving_in() -> None:
 ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding, damaged_alone,
         foreign_vault, other_history]
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
-          rolled_back_alone, rolled_back_follower]
+          rolled_back_alone, rolled_back_follower, wrong_volume]
