@@ -46,7 +46,7 @@ def passes(name: str, keep: Path | None) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", help=", ".join(SCENARIOS))
-    parser.add_argument("--turn", type=int, help="run a sixth of them, chosen by this number")
+    parser.add_argument("--turn", type=int, help="run a seventh of them, chosen by this number")
     parser.add_argument("--keep", type=Path, help="a folder for the members' logs")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -60,7 +60,7 @@ def main() -> int:
         return 77
     names = arguments.names or [*SCENARIOS, *KILLED]
     if arguments.turn is not None:
-        names = names[arguments.turn % 6::6]
+        names = names[arguments.turn % 7::7]
     with ThreadPoolExecutor(4) as pool:
         return int(not all(list(pool.map(lambda name: passes(name, arguments.keep), names))))
 

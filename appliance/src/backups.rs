@@ -8,15 +8,15 @@ use anyhow::{anyhow, bail};
 use holdfast_agent::report::state::AgentState;
 use holdfast_agent::snapshot::import::source_of_member;
 use holdfast_agent::stop::Stop;
-use holdfast_agent::vaults::{self, verify::verify};
+use holdfast_agent::vaults::{self, OpenError, VaultPlace, verify::verify};
 use holdfast_restore::recover::elsewhere::{newer_in, newest_state};
 use holdfast_restore::select::{Selected, Selector};
 use holdfast_restore::state::StateReader;
 use holdfast_restore::{point, text};
-use holdfast_vault::Vault;
 use holdfast_vault::format::hex;
 use holdfast_vault::proto::{Claim, Facts, Member};
 use holdfast_vault::snapshot::{Outcome, SnapshotOptions};
+use holdfast_vault::{Vault, VaultError};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -35,6 +35,22 @@ pub(crate) struct Backups {
 pub(crate) async fn open_vault(settings: &Settings) -> anyhow::Result<Vault> {
     let witness = AgentState::load(&settings.agent.state_directory).unwrap_or_default().witness;
     Ok(vaults::open(&settings.agent, &settings.connect_kms, witness.as_ref()).await?)
+}
+
+/// A vault without data may have been lost and created again. Then a replica has the backups.
+async fn used_replica(settings: &Settings) -> anyhow::Result<Option<String>> {
+    let config = &settings.agent.vault;
+    let replicas = VaultPlace::configured(config, &settings.connect_kms)?.replicas(config)?;
+    for replica in replicas.iter().filter(|replica| !replica.is_unused_folder()) {
+        let finding = match replica.open(replica.options()).await {
+            Err(OpenError::Vault(VaultError::NoVault { .. })) => continue,
+            Ok(copy) if copy.chain().catalogue().is_empty() => continue,
+            Ok(_) => "has backups; to restore those, name it as vault.url".to_owned(),
+            Err(error) => format!("may have backups: {error}"),
+        };
+        return Ok(Some(format!("the replica {} {finding}", replica.address)));
+    }
+    Ok(None)
 }
 
 /// The claim of the cluster that a member belongs to.
@@ -108,7 +124,9 @@ impl Backups {
 
     /// See [`VaultState::doubt`].
     pub(crate) async fn doubt(&self, settings: &Settings) -> anyhow::Result<Option<(i64, String)>> {
-        let Ok(newest) = &self.newest else { return Ok(None) };
+        let Ok(newest) = &self.newest else {
+            return Ok(used_replica(settings).await?.map(|doubt| (0, doubt)));
+        };
         let ((revision, time_ms), config) = (self.point(newest), &settings.agent);
         let (mut doubts, age_ms) = (Vec::new(), now_ms().saturating_sub(time_ms).max(0));
         if let Some(warning) = newest.warnings().next() {
@@ -144,7 +162,7 @@ impl Backups {
                     (end.revision, format!("the replica {address} has revision {}", end.revision))
                 })),
                 Err(error) => {
-                    tracing::warn!(%address, %error, "Cannot read a replica, which may be newer.")
+                    tracing::warn!(%address, %error, "Cannot read a replica, which may be newer.");
                 }
             }
         }

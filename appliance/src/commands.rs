@@ -87,6 +87,10 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
         Request::Status => None,
         _ => Some(context.turn.lock().await),
     };
+    if matches!(request, Request::Recover { .. }) {
+        // Nobody is declared lost after only a short wait.
+        context.silent.take();
+    }
     let view = survey::members(context).await;
     let text = match request {
         Request::Status => return Ok(json!(Report::of(context, &view))),

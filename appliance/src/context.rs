@@ -5,6 +5,9 @@ use crate::state::Record;
 use crate::status::Status;
 use crate::volume;
 use holdfast_server::run::supervised::Peers;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{Mutex, Notify};
 
@@ -12,6 +15,8 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) status: Arc<Status>,
     pub(crate) peers: Peers,
+    /// The members that gave no answer the last time, with the reason.
+    pub(crate) silent: Rc<RefCell<BTreeMap<String, String>>>,
     /// Held from a survey to the end of its step, so that no command comes between them.
     pub(crate) turn: Mutex<()>,
     /// Ends the pause before the next survey.

@@ -173,6 +173,13 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
             entry.peer_urls.join(", ")
         )),
         _ if own.record.has_left => Step::Idle,
+        _ if !view.serving().any(|(other, _)| own.names(other) || other.names(own)) => {
+            Step::Ask(format!(
+                "{} serves this installation, but its --initial-cluster and this one do not name each \
+             other. A second cluster needs its own run.installation and its own vault",
+                member.name
+            ))
+        }
         (None, Some(learner)) => Step::Wait(format!(
             "its turn: the learner at {} joins first. If that one is gone, run `holdfast ctl \
              member remove {:x}` on a member that serves",
@@ -186,7 +193,10 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
 /// Holds a promise or a new cluster back until two surveys in a row agree. The answers of one
 /// survey are of different moments; if none has changed in the next, all were true at once.
 #[derive(Default)]
-pub(crate) struct Confirmation(Option<(Step, Vec<(Record, Option<Vec<Peer>>)>)>);
+pub(crate) struct Confirmation(Option<(Step, Vec<Basis>)>);
+
+/// A member's record, and its member list if it may run.
+type Basis = (Record, Option<Vec<Peer>>);
 
 impl Confirmation {
     /// Whether the step may be taken now. Every survey must pass through here.

@@ -3,12 +3,14 @@
 use crate::context::{Context, now_ms};
 use crate::decide::{Joining, View};
 use crate::state::{Disk, LastRecovery, Record};
+use crate::volume;
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::EtcdConfig;
 use holdfast_agent::etcd::survey::client_config;
 use holdfast_api::client::ClientConfig;
 use holdfast_restore::grow::join::Join;
 use holdfast_restore::grow::{self, GrowDeadlines, GrowError, GrowEvent, GrowRequest};
+use holdfast_restore::recover::stopped::make_room;
 use std::time::Duration;
 
 /// After this time the member decides again, because the cluster may be gone.
@@ -44,7 +46,7 @@ pub(crate) async fn remove(context: &Context, view: &View, id: u64) -> anyhow::R
     in_time(grow::remove(&request, id, &mut log())).await
 }
 
-/// The old data is moved aside only when the cluster has taken the learner.
+/// Adds the learner, and then moves the old data aside.
 pub(crate) async fn add(
     context: &Context,
     view: &View,
@@ -52,13 +54,23 @@ pub(crate) async fn add(
 ) -> anyhow::Result<Learner> {
     let (settings, client) = (&context.settings, connection(context, view)?);
     let dirs = settings.dirs();
-    let join =
-        in_time(Join::plan(client, settings.member(), (&dirs, true), now_ms(), &mut log())).await?;
+    let planned =
+        in_time(Join::plan(client, settings.member(), (&dirs, true), now_ms(), &mut log())).await;
+    if let Err(error) = &planned
+        && matches!(error.downcast_ref(), Some(GrowError::Directory(_)))
+        && !joining.keeps_data
+        && view.own.data().is_some()
+    {
+        // The volume may be too small for both. Once the old data is aside, a person can delete it.
+        context.status.update(|current| current.state.disk = Disk::Unknown);
+        make_room(&volume::place(settings)?, now_ms())?;
+    }
+    let join = planned?;
     ensure!(
         (join.cluster_id(), join.keeps_data()) == (joining.cluster_id, joining.keeps_data),
         "the cluster at the members' client URLs is not as they have described it"
     );
-    let join = join.without(joining.absent.clone());
+    let join = join.unattended(joining.absent.clone());
     let (id, start) = in_time(join.add(&mut log())).await?;
     context.status.update(|current| current.state.disk = Disk::Unknown);
     let Record { replaced_ids, last_recovery, .. } = joining.record.clone();

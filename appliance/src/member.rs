@@ -72,8 +72,8 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let status = Arc::new(Status::new(state));
     let supervisor: Arc<dyn Supervisor> = status.clone();
     let standby = Standby::open(&settings.server, &supervisor).await?;
-    let (peers, (turn, wake)) = (standby.peers(), Default::default());
-    let context = Rc::new(Context { settings, status, peers, turn, wake });
+    let (peers, (silent, turn, wake)) = (standby.peers(), Default::default());
+    let context = Rc::new(Context { settings, status, peers, silent, turn, wake });
     commands::listen(&context);
     let (sidecar, (server_end, mut ended)) = (Sidecar::start(context.clone()), mpsc::channel(1));
     let mut member = Member {
@@ -188,10 +188,12 @@ impl Member {
                     MIN_PAUSE
                 }
                 Err(error) => {
-                    context.status.announce(
-                        Phase::Failing,
-                        format!("cannot go on, and will try again: {}", describe(&error)),
-                    );
+                    let mut text =
+                        format!("cannot go on, and will try again: {}", describe(&error));
+                    if volume::is_crowded(&context.settings) {
+                        text.push_str(". `holdfast member clean` makes room");
+                    }
+                    context.status.announce(Phase::Failing, text);
                     retry_pause = MAX_RETRY_PAUSE.min(retry_pause * 3 / 2);
                     retry_pause
                 }
@@ -216,7 +218,7 @@ impl Member {
             Step::Serve => self.serve().await?,
             Step::Wait(what) => status.announce(Phase::Waiting, format!("waits for {what}")),
             Step::Ask(question) => {
-                status.announce(Phase::Asking, format!("needs a person: {question}"))
+                status.announce(Phase::Asking, format!("needs a person: {question}"));
             }
             Step::Idle => status.announce(
                 Phase::Left,
@@ -289,7 +291,7 @@ impl Member {
         };
         let disk = volume::examine(settings, &view.own.record, state.as_ref()).await?;
         status.update(|current| {
-            (current.state.disk, current.state.compared_with) = (disk, Some(position))
+            (current.state.disk, current.state.compared_with) = (disk, Some(position));
         });
         Ok(())
     }
@@ -341,7 +343,7 @@ impl Member {
             match learner.finish(&context).await {
                 Ok(()) => {}
                 Err(error @ GrowError::HashDiffers { .. }) => {
-                    drop(difference.set(error.to_string()))
+                    drop(difference.set(error.to_string()));
                 }
                 Err(error) => tracing::warn!(%error, "The join is not complete."),
             }

@@ -10,16 +10,18 @@ use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::report::hooks;
+use holdfast_agent::report::state::{AgentState, StateError};
+use holdfast_vault::Vault;
 use rustix::process::{Pid, Signal, kill_process};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-/// How often the leader reads a claim that it knows to be right. `backup --take-over` removes it.
-const CLAIM_INTERVAL: Duration = Duration::from_secs(600);
+/// An agent that has run this long counts as started.
+const AGENT_START_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Sidecar {
     stop: oneshot::Sender<()>,
@@ -76,34 +78,45 @@ async fn keep_agent(context: &Context, running: &mut Option<Child>) {
                 // If memory runs out, the kernel should choose the agent. A sandbox may refuse.
                 let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), "1000");
             }
+            if timeout(AGENT_START_TIME, agent.wait()).await.is_err() {
+                context.status.update(|current| current.agent_failure = None);
+            }
             agent.wait().await
         };
         let cause = run.await.map_or_else(|error| error.to_string(), |status| status.to_string());
         tracing::error!(cause, "The agent has ended; starting it again.");
-        report_alarm(context, format!("its agent has ended: {cause}")).await;
+        let text = format!("its agent has ended ({cause}); the log says why");
+        context.status.update(|current| current.agent_failure = Some(text.clone()));
+        report_alarm(context, text).await;
         sleep(RESTART_PAUSE).await;
     }
 }
 
-/// The leader keeps the members in the claim current, and claims a vault that has none.
+/// The leader keeps the members in the claim current, and claims a vault that has none, for
+/// example after `backup --take-over`.
 async fn keep_claim(context: &Context) {
-    let mut stored = None;
+    let mut open: Option<Vault> = None;
     loop {
-        let state = context.status.state().await;
-        let led = state.usable().filter(|_| state.server == Server::Serving && is_leader(context));
-        let wanted = led.map(|data| claim(&state, data.cluster_id, &state.record.replaced_ids));
-        stored.take_if(|(known, time): &mut (_, Instant)| {
-            Some(&*known) != wanted.as_ref() || time.elapsed() > CLAIM_INTERVAL
-        });
-        if let Some(wanted) = wanted.filter(|_| stored.is_none()) {
+        let (state, known) = (context.status.state().await, open.take());
+        if let Some(data) =
+            state.usable().filter(|_| state.server == Server::Serving && is_leader(context))
+        {
             let update = async {
-                anyhow::Ok(open_vault(&context.settings).await?.update_claim(&wanted).await?)
+                let mut vault = match known {
+                    Some(vault) => vault,
+                    None => open_vault(&context.settings).await?,
+                };
+                vault.poll().await?;
+                vault
+                    .update_claim(&claim(&state, data.cluster_id, &state.record.replaced_ids))
+                    .await?;
+                anyhow::Ok(vault)
             };
-            match update.await {
-                Ok(is_stored) => stored = is_stored.then(|| (wanted, Instant::now())),
-                // The agent reports a store that is away.
-                Err(error) => tracing::debug!(error = describe(&error), "Cannot update the claim."),
-            }
+            // The agent reports a store that is away, and a vault that is another cluster's.
+            open = update
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "Cannot update the claim."))
+                .ok();
         }
         sleep(context.settings.agent.timings.chain_poll).await;
     }
@@ -164,8 +177,15 @@ async fn report_waiting(context: &Context) {
     }
 }
 
-/// Calls the hooks while no agent runs.
+/// Calls the hooks while no agent runs. A damaged state file would stop both them and the agent for
+/// good, so it is moved aside. That loses no more than a lost volume does.
 pub(crate) async fn report_alarm(context: &Context, text: String) {
+    if let Err(StateError::Unreadable { path, reason }) =
+        AgentState::load(&context.settings.agent.state_directory)
+    {
+        let outcome = std::fs::rename(&path, path.with_extension("damaged"));
+        tracing::error!(reason, ?outcome, "The agent's state is damaged; moving it aside.");
+    }
     let text = format!("member {}: {text}", context.settings.server.name);
     if let Err(error) = hooks::report_alarm(&context.settings.agent, text).await {
         tracing::warn!(%error, "Cannot call the hooks.");

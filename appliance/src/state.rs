@@ -191,6 +191,11 @@ impl MemberState {
         self.configured.get(&self.name).is_some_and(|url| entry.peer_urls.contains(url))
     }
 
+    /// Whether its flags name that member.
+    pub(crate) fn names(&self, other: &MemberState) -> bool {
+        self.configured.contains_key(&other.name)
+    }
+
     /// Whose volume it has, if not its own.
     pub(crate) fn other_owner(&self) -> Option<String> {
         let Record { name, installation, .. } = &self.record;

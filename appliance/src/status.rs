@@ -39,6 +39,8 @@ pub(crate) struct Current {
     pub(crate) phase: Phase,
     pub(crate) server: Option<Arc<dyn Member>>,
     pub(crate) serves_clients: bool,
+    /// Why the agent does not run, although it should.
+    pub(crate) agent_failure: Option<String>,
 }
 
 pub(crate) struct Status(watch::Sender<Current>);
@@ -78,7 +80,7 @@ impl Status {
 
     /// The state, with a quorum and a member list that are no older than this call.
     pub(crate) async fn state(&self) -> MemberState {
-        let Current { mut state, server, serves_clients, phase } = self.get();
+        let Current { mut state, server, serves_clients, phase, .. } = self.get();
         state.is_ready = phase == Phase::Serving;
         let Some(server) = server else { return state };
         let has_leader = *server.leader().borrow() != 0;

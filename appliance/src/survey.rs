@@ -8,12 +8,15 @@ use crate::state::{MemberState, Server, VERSION};
 use crate::status::{READ_TIMEOUT, STATE_PATH};
 use anyhow::{Context as _, ensure};
 use holdfast_agent::config::Recovery;
+use holdfast_server::run::supervised::Peers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a member may take to answer. It is the server's limit too, and allows for slow DNS.
 const MEMBER_TIMEOUT: Duration = READ_TIMEOUT.saturating_add(Duration::from_secs(5));
+/// How long a survey waits for a member that was silent the last time.
+const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the vault may hold up the start of sound data.
 const VAULT_TIMEOUT_AT_START: Duration = Duration::from_secs(5);
 const VAULT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -61,8 +64,8 @@ async fn add_members(context: &Context, view: &mut View) {
     loop {
         let unasked = view.unasked().into_iter().take(MAX_MEMBERS - view.others.len());
         let answers = futures::future::join_all(unasked.map(async |(name, url)| {
-            let answer = ask(context, &name, &url).await;
-            (name, answer.map_err(|error| describe(&error)))
+            let answer = answer_of(context, &name, url).await;
+            (name, answer)
         }));
         let answers = answers.await;
         if answers.is_empty() {
@@ -72,14 +75,41 @@ async fn add_members(context: &Context, view: &mut View) {
     }
 }
 
+/// A member that hangs must not slow every step down. The question to it runs on, and if it gets a
+/// late answer, the next survey gives it the full time again.
+async fn answer_of(context: &Context, name: &str, url: String) -> Result<MemberState, String> {
+    let earlier = context.silent.borrow().get(name).cloned();
+    let (peers, silent) = (context.peers.clone(), context.silent.clone());
+    let (installation, name) = (context.settings.installation.clone(), name.to_owned());
+    let asking = tokio::task::spawn_local(async move {
+        let answer =
+            ask(&peers, &installation, &name, &url).await.map_err(|error| describe(&error));
+        match &answer {
+            Ok(_) => silent.borrow_mut().remove(&name),
+            Err(reason) => silent.borrow_mut().insert(name, reason.clone()),
+        };
+        answer
+    });
+    let answer = match earlier {
+        Some(reason) => timeout(SILENT_MEMBER_TIMEOUT, asking).await.or(Err(reason))?,
+        None => asking.await,
+    };
+    answer.map_err(|error| error.to_string())?
+}
+
 /// Addresses are reused, so an answer counts only if it names the member that was asked.
-async fn ask(context: &Context, name: &str, url: &str) -> anyhow::Result<MemberState> {
-    let page = timeout(MEMBER_TIMEOUT, context.peers.get(url, STATE_PATH)).await;
+async fn ask(
+    peers: &Peers,
+    installation: &str,
+    name: &str,
+    url: &str,
+) -> anyhow::Result<MemberState> {
+    let page = timeout(MEMBER_TIMEOUT, peers.get(url, STATE_PATH)).await;
     let state: MemberState = serde_json::from_slice(&page.ok().context("timed out")??)
         .context("its answer cannot be read")?;
     ensure!(state.version == VERSION, "it has version {} of the protocol", state.version);
     ensure!(
-        state.name == name && state.installation == context.settings.installation,
+        state.name == name && state.installation == installation,
         "{} of the installation {} answers at its address",
         state.name,
         state.installation

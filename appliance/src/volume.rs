@@ -3,6 +3,7 @@
 use crate::settings::Settings;
 use crate::state::{Data, Disk, Peer, Record, VERSION};
 use anyhow::{Context, bail, ensure};
+use holdfast_core::disk::free_bytes;
 use holdfast_restore::recover::stopped::StoppedMember;
 use holdfast_restore::salvage::Verdict;
 use holdfast_restore::state::StateReader;
@@ -104,4 +105,13 @@ pub(crate) fn moved_aside(settings: &Settings) -> Vec<PathBuf> {
     paths.retain(|path| path.is_dir());
     paths.sort();
     paths
+}
+
+/// Whether the data that was moved aside matters beside the free space.
+pub(crate) fn is_crowded(settings: &Settings) -> bool {
+    let folders =
+        moved_aside(settings).into_iter().flat_map(|dir| [dir.join("snap"), dir.join("wal")]);
+    let files = folders.flat_map(fs::read_dir).flatten().flatten();
+    let bytes: u64 = files.flat_map(|file| file.metadata()).map(|metadata| metadata.len()).sum();
+    free_bytes(&settings.server.data_dir).is_some_and(|free| free / 2 < bytes)
 }

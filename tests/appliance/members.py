@@ -60,7 +60,8 @@ class Member:
         cluster = self.cluster
         self.config.write_text(json.dumps({
             "etcd": {"endpoints": [f"http://{self.host}:2379"], **cluster.login},
-            "vault": {"url": str(cluster.vault), "encryptionConfig": "keys.yaml"},
+            "vault": {"url": str(cluster.vault), "encryptionConfig": "keys.yaml",
+                      "replicas": cluster.replicas},
             "revisionLog": {"recoveryPoint": cluster.recovery_point},
             "schedule": {"retryAfter": "1s", "longestRetry": "2s"},
             "hooks": {"command": ["sh", "-c", f"cat >> {cluster.hooks}"]},
@@ -73,7 +74,7 @@ class Member:
                 [HOLDFAST, "run", "--config", self.config, f"--name={self.name}",
                  f"--data-dir={self.files.parent}", f"--initial-cluster={peers}",
                  f"--listen-client-urls=http://{self.host}:2379", "--log-level=error",
-                 f"--listen-metrics-urls=http://{self.host}:2381", "--bcrypt-cost=4"],
+                 f"--listen-metrics-urls=http://{self.host}:2381", "--bcrypt-cost=4", *cluster.flags],
                 stderr=subprocess.PIPE, text=True, env={
                     "PATH": os.environ["PATH"], "TMPDIR": "/none", "HOLDFAST_TEST_TIMINGS": "short"
                 })
@@ -178,6 +179,8 @@ class Cluster:
     def __init__(self, size: int, vault: Path | None = None, **run: object) -> None:
         self.number, self.run, self.recovery_point = next(Cluster.numbers), run, "1s"
         self.login: dict[str, str] = {}
+        self.replicas: list[str] = []
+        self.flags: list[str] = []
         self.vault = vault or Path(f"vault{self.number}").resolve()
         self.hooks = Path(f"hooks{self.number}").resolve()
         self.hooks.touch()

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 from pathlib import Path
 
 from members import Cluster, Member, children, holdfast, start, stop, wait_for, wipe
@@ -307,6 +308,56 @@ def rolled_back_follower() -> None:
     assert cluster.id() == before
 
 
+def same_installation() -> None:
+    cluster = Cluster(1, installation="shop")
+    (only,) = cluster.begin()
+    twin = Cluster(2, cluster.vault, installation="shop")
+    del twin.members[0]
+    twin.members[0].start()
+    twin.members[0].says("do not name each other")
+    stop(only, *twin.members)
+    (only.volume / "agent/agent.json").write_text("")
+    only.start()
+    cluster.heals(set())
+    cluster.tells_hooks("its agent has ended")
+    cluster.stored()
+
+
+def vault_created_again() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+    keys = cluster.stored()
+    wipe(only)
+    again = Cluster(1)
+    again.replicas = [str(cluster.vault)]
+    again.members[0].start()
+    again.members[0].says("has backups")
+    only.start()
+    cluster.heals(keys)
+
+
+def full_volume_and_quota() -> None:
+    cluster = Cluster(3)
+    cluster.flags = ["--quota-backend-bytes=1000000"]
+    first, _, last = cluster.members
+    last.volume.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=170m", "tmpfs", last.volume], check=True)
+    cluster.begin()
+
+    def is_full() -> bool:
+        first.call("kv/put", key=b"large", value=bytes(600_000))
+        return "NOSPACE" in first.command("member", "status").stdout
+
+    wait_for("the alarm", is_full)
+    stop(last)
+    damage(last)
+    last.start()
+    last.says("`holdfast member clean` makes room")
+    last.must("member", "clean")
+    wait_for("the join", last.is_ready)
+    assert cluster.acknowledged() <= last.keys()
+
+
 def moving_in() -> None:
     source = Cluster(1)
     (original,) = source.begin()
@@ -349,4 +400,5 @@ def moving_in() -> None:
 ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding, damaged_alone,
         foreign_vault, other_history]
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
-          rolled_back_alone, rolled_back_follower, wrong_volume]
+          rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
+          vault_created_again, full_volume_and_quota]

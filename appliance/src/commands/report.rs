@@ -16,7 +16,7 @@ use std::path::PathBuf;
 pub struct Report {
     name: String,
     installation: String,
-    /// Whether it is a voter with a quorum, and ready for clients.
+    /// Whether it is a voter with a quorum, ready for clients, and without an alarm.
     pub serves: bool,
     /// One word for what it is busy with.
     pub phase: String,
@@ -73,9 +73,10 @@ impl Report {
         }));
         members.sort_by(|one, other| one.name.cmp(&other.name));
         let alarms = current.server.iter().flat_map(|server| server.alarms());
-        let alarms = Vec::from_iter(alarms.map(|alarm| {
+        let mut alarms = Vec::from_iter(alarms.map(|alarm| {
             format!("{} on member {:x}", alarm.alarm().as_str_name(), alarm.member_id)
         }));
+        alarms.extend(current.agent_failure.clone());
         let (recovery, is_retired) = (own.record.last_recovery.as_ref(), own.record.is_retired);
         Report {
             name: own.name.clone(),

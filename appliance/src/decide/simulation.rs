@@ -30,7 +30,7 @@ fn fault(world: &mut World, random: &mut Random) {
         0..=2 => world.crash(index),
         3 => world.wipe(index),
         4 | 5 => {
-            (0..world.size).filter(|_| random.below(3) > 0).for_each(|index| world.wipe(index))
+            (0..world.size).filter(|_| random.below(3) > 0).for_each(|index| world.wipe(index));
         }
         6 => world.damage(index, random.below(3) == 0),
         7 => world.nodes.iter_mut().for_each(|node| node.partition = random.below(2)),

@@ -22,6 +22,15 @@ pub struct ReachableMember {
     pub(super) client: Client,
 }
 
+/// What does not count as unhealthy.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Tolerance {
+    /// The ids of voters that are down.
+    pub(super) absent: Vec<u64>,
+    /// The alarm NOSPACE.
+    pub(super) no_space: bool,
+}
+
 /// Why the cluster is not healthy.
 pub(super) enum Problem {
     /// It may pass by itself.
@@ -115,19 +124,25 @@ pub(super) async fn reach(
 pub(super) async fn check_members(
     request: &GrowRequest,
     members: &[Member],
+    tolerance: &Tolerance,
     narrator: &Narrator,
 ) -> Result<Vec<ReachableMember>, Problem> {
     let mut reachable = Vec::new();
     let mut leader = 0;
-    for member in members.iter().filter(|member| !member.is_learner) {
+    for member in
+        members.iter().filter(|member| !member.is_learner && !tolerance.absent.contains(&member.id))
+    {
         let name = display_name(member);
         if member.name.is_empty() {
             return Err(Problem::Passing(format!("voter {name} was added but never started")));
         }
         narrator.waiting_for(format!("an answer from member {name}"));
         let (one, status) = reach(&request.client, member, &request.members).await?;
+        let is_tolerated = |error: &str| {
+            error.contains("no leader") || tolerance.no_space && error.contains("NOSPACE")
+        };
         // All other errors are alarms.
-        if let Some(error) = status.errors.iter().find(|error| !error.contains("no leader")) {
+        if let Some(error) = status.errors.iter().find(|error| !is_tolerated(error)) {
             return Err(Problem::Lasting(format!("member {name} reports an error: {error}")));
         }
         if status.leader == 0 || (leader != 0 && leader != status.leader) {

@@ -14,11 +14,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_api::client::{Client, ClientConfig};
-use holdfast_api::etcdserverpb::{Member, MemberListRequest};
+use holdfast_api::etcdserverpb::{Member, MemberListRequest, StatusResponse};
 use holdfast_core::bootstrap::MemberDirs;
 use holdfast_core::ids;
 use holdfast_core::versions::{V3_5, is_before};
 
+use super::health::Tolerance;
 use super::narrator::{Narrator, Report, narrate};
 use super::plan::{check_wanted, display_name, is_same};
 use super::steps::{Steps, connect};
@@ -36,7 +37,7 @@ pub struct Join {
     /// The member's id and start, if it continues with its own data.
     resumed: Option<(u64, MemberStart)>,
     directories: Directories,
-    absent: Vec<u64>,
+    tolerance: Tolerance,
     /// Whether this run has added the learner.
     has_added: AtomicBool,
     /// Whether this run has moved the old data aside.
@@ -77,13 +78,7 @@ impl Join {
             let cluster_id = listed.header.map_or(0, |header| header.cluster_id);
             let steps = Steps::new(&request, client.clone(), narrator);
             let statuses = steps.statuses(&listed.members).await;
-            if let Some(old) = statuses.iter().find(|status| is_before(&status.version, V3_5)) {
-                return Err(refuse(format!(
-                    "the bundled server cannot run in a cluster with etcd {}; add a member of that \
-                     version with `holdfast grow`, or first upgrade all members to 3.5",
-                    old.version
-                )));
-            }
+            check_versions(&statuses).map_err(refuse)?;
             let quota = ClusterQuota::of(&statuses);
             let data = dirs.data().display();
             if let Some(found) = listed.members.iter().find(|it| own == Some((cluster_id, it.id))) {
@@ -125,7 +120,7 @@ impl Join {
             cluster_id,
             resumed,
             directories,
-            absent: Vec::new(),
+            tolerance: Tolerance::default(),
             has_added,
             has_made_room,
             has_vote,
@@ -135,13 +130,17 @@ impl Join {
     }
 
     fn steps(&self, narrator: Narrator) -> Steps<'_> {
-        Steps { absent: &self.absent, ..Steps::new(&self.request, self.client.clone(), narrator) }
+        Steps {
+            tolerance: self.tolerance.clone(),
+            ..Steps::new(&self.request, self.client.clone(), narrator)
+        }
     }
 
-    /// The same join, which does not wait for the voters with these ids.
+    /// The same join for a member that nobody attends. It waits neither for the voters with these
+    /// ids, nor for the end of a NOSPACE alarm.
     #[must_use]
-    pub fn without(self, absent: Vec<u64>) -> Join {
-        Join { absent, ..self }
+    pub fn unattended(self, absent: Vec<u64>) -> Join {
+        Join { tolerance: Tolerance { absent, no_space: true }, ..self }
     }
 
     /// The id of the cluster that has answered.
@@ -250,6 +249,17 @@ impl Join {
             None => "It is not a member of the cluster.".to_owned(),
         }))
     }
+}
+
+fn check_versions(statuses: &[StatusResponse]) -> Result<(), String> {
+    let Some(old) = statuses.iter().find(|status| is_before(&status.version, V3_5)) else {
+        return Ok(());
+    };
+    Err(format!(
+        "the bundled server cannot run in a cluster with etcd {}; add a member of that version \
+         with `holdfast grow`, or first upgrade all members to 3.5",
+        old.version
+    ))
 }
 
 /// A login needs a quorum, and the quorum may need the member in these directories.

@@ -15,7 +15,7 @@ use holdfast_api::etcdserverpb::{
 use holdfast_core::ids;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::health::{self, EqualHash, Problem, ReachableMember};
+use super::health::{self, EqualHash, Problem, ReachableMember, Tolerance};
 use super::narrator::Narrator;
 use super::peer_url;
 use super::plan::{check_wanted, display_name, is_same};
@@ -36,8 +36,7 @@ pub(super) struct Steps<'a> {
     pub(super) request: &'a GrowRequest,
     pub(super) client: Client,
     pub(super) narrator: Narrator,
-    /// The ids of voters that are down, and that no step waits for.
-    pub(super) absent: &'a [u64],
+    pub(super) tolerance: Tolerance,
 }
 
 /// A wait with its time limit.
@@ -85,7 +84,7 @@ pub(super) async fn connect(
 
 impl<'a> Steps<'a> {
     pub(super) fn new(request: &'a GrowRequest, client: Client, narrator: Narrator) -> Steps<'a> {
-        Steps { request, client, narrator, absent: &[] }
+        Steps { request, client, narrator, tolerance: Tolerance::default() }
     }
 
     fn wait(&self, limit: Duration) -> Wait<'_> {
@@ -211,7 +210,7 @@ impl<'a> Steps<'a> {
             return Err(GrowError::Wanted { name: wanted.name.clone(), reason });
         };
         others.retain(|member| {
-            member.id != id && !member.is_learner && !self.absent.contains(&member.id)
+            member.id != id && !member.is_learner && !self.tolerance.absent.contains(&member.id)
         });
         Ok((found, others))
     }
@@ -255,7 +254,12 @@ impl<'a> Steps<'a> {
                 Reach::Failed(why)
                     if wait.goes_on(format!("{name} to be reachable: {why}")).await => {}
                 Reach::Failed(reason) => {
-                    let all_up = health::check_members(self.request, &voters, &self.narrator);
+                    let all_up = health::check_members(
+                        self.request,
+                        &voters,
+                        &self.tolerance,
+                        &self.narrator,
+                    );
                     if Instant::now() >= end || all_up.await.is_ok() {
                         return Err(GrowError::Unreachable { name, reason });
                     }
@@ -342,9 +346,8 @@ impl<'a> Steps<'a> {
     pub(super) async fn wait_healthy(&self) -> Result<Vec<ReachableMember>, GrowError> {
         let wait = self.wait(self.request.deadlines.healthy);
         loop {
-            let mut all = self.members().await?;
-            all.retain(|member| !self.absent.contains(&member.id));
-            match health::check_members(self.request, &all, &self.narrator).await {
+            let all = self.members().await?;
+            match health::check_members(self.request, &all, &self.tolerance, &self.narrator).await {
                 Ok(reachable) => return Ok(reachable),
                 Err(Problem::Passing(reason)) => wait.for_health(reason).await?,
                 Err(Problem::Lasting(reason)) => return Err(GrowError::Blocked(reason)),

@@ -126,7 +126,10 @@ pub(super) async fn restore(
 }
 
 /// Moves the member's data aside, and leaves an empty directory.
-pub(super) fn make_room(place: &Place, now_ms: i64) -> Result<(), RecoverError> {
+///
+/// # Errors
+/// A server uses it, or the disk has failed.
+pub fn make_room(place: &Place, now_ms: i64) -> Result<(), RecoverError> {
     swap::recover(place, &mut DurableOps).map_err(failed)?;
     let workspace = Workspace::prepare(place, &mut DurableOps).map_err(failed)?;
     let wal = datadir::wal_dir(workspace.build_dir());

@@ -11,6 +11,7 @@ use holdfast_core::datadir;
 use holdfast_core::disk::FileSystem;
 use holdfast_core::membership::Member;
 
+pub use super::local::make_room;
 use super::{RecoverError, failed, local, survivor};
 use crate::database::rebuild::{Rebuild, RebuildSpec};
 use crate::read::fetch::blocking;

@@ -105,16 +105,16 @@ impl World {
             Step::Stop => self.stop(index),
             Step::Retire(_) => state.record = state.retired(None),
             Step::Promise(lineage) => {
-                state.record = state.retired(Some(Promise { lineage, nonce, order: None }))
+                state.record = state.retired(Some(Promise { lineage, nonce, order: None }));
             }
             Step::Remove(id) => {
                 self.change_members(index, self.vault.cluster_id, |members| {
-                    members.retain(|peer| peer.id != id)
+                    members.retain(|peer| peer.id != id);
                 });
             }
             Step::Join(joining) => return Ok(self.join(index, &joining)),
             Step::Compare if reaches_store => {
-                state.compared_with = Some((self.vault.lineage.clone(), self.vault.revision))
+                state.compared_with = Some((self.vault.lineage.clone(), self.vault.revision));
             }
             Step::Seed(seeding) if reaches_store => return self.seed(index, &seeding),
             Step::Compare | Step::Seed(_) | Step::ReadVault | Step::Serve | Step::Idle => {}
@@ -153,7 +153,7 @@ impl World {
         if let Some(cluster_id) = self.follows(index).filter(|_| is_joining) {
             let id = self.nodes[index].state.data().unwrap().member_id;
             self.change_members(index, cluster_id, |members| {
-                members.iter_mut().for_each(|peer| peer.is_learner &= peer.id != id)
+                members.iter_mut().for_each(|peer| peer.is_learner &= peer.id != id);
             });
             self.count("joined");
         }

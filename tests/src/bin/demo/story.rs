@@ -99,11 +99,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     }
 
     let healed = appliance::run(&stage).await?;
-    results.add(
-        "three volumes lost",
-        seconds(healed),
-        "three voters with equal data, without a command",
-    );
+    results.add("three volumes lost", seconds(healed), "three voters again, without a command");
     print_results(&results);
     Ok(())
 }
