@@ -22,7 +22,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A replica that is away must not hold up a recovery.
-const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
+
+const HEAL: &str = "`holdfast vault copy --heal` brings it into the vault";
 
 /// An open vault.
 pub(crate) struct Backups {
@@ -61,6 +63,7 @@ pub(crate) fn claim(member: &MemberState, cluster_id: u64, replaced_ids: &[u64])
         installation: member.installation.clone(),
         etcd_cluster_id: cluster_id,
         replaced_cluster_ids: replaced_ids.to_vec(),
+        lost_cluster_ids: Vec::new(),
         members: Vec::from_iter(roster.into_iter().map(|(name, url)| Member {
             name: name.clone(),
             peer_urls: vec![url.clone()],
@@ -159,7 +162,10 @@ impl Backups {
             });
             match newer.await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(end) => doubts.extend(end.map(|end| {
-                    (end.revision, format!("the replica {address} has revision {}", end.revision))
+                    (
+                        end.revision,
+                        format!("the replica {address} has revision {} ({HEAL})", end.revision),
+                    )
                 })),
                 Err(error) => {
                     tracing::warn!(%address, %error, "Cannot read a replica, which may be newer.");

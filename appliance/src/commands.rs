@@ -10,9 +10,10 @@ use crate::backups::Backups;
 use crate::context::{Context, describe};
 use crate::decide::{Step, View, decide};
 use crate::state::{Disk, Order, Promise, Record, Server, Source};
-use crate::{join, seed, survey, volume};
+use crate::{join, seed, sidecar, survey, volume};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use holdfast_agent::daemon::socket::{self, Answer, AskError, Listener, PendingRequest};
+use holdfast_agent::report::state::Lock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,6 +23,8 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
 const SOCKET: &str = "member.sock";
+const OLD_PASSWORD: &str = "\nWarning: passwords go back too. The others can join, and backups \
+     work, only if etcd.passwordFile has the password of that time.";
 
 /// A command. The answer is a text, except for `Status`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,6 +45,8 @@ pub enum Request {
     Leave,
     /// Deletes the data that was moved aside.
     Clean,
+    /// Makes the agent forget which vault and which commits it has seen.
+    ForgetVault,
 }
 
 /// Sends a command to the member with this state directory.
@@ -95,6 +100,7 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
     let text = match request {
         Request::Status => return Ok(json!(Report::of(context, &view))),
         Request::Clean => clean(context)?,
+        Request::ForgetVault => forget_vault(context)?,
         // Its record may not have been read.
         _ if view.own.disk == Disk::Unknown && view.own.server == Server::Stopped => {
             bail!("this member {}", view.own.activity)
@@ -127,19 +133,7 @@ async fn recover(
         ensure!(view.others.contains_key(name), "--lost {name}: there is no such member");
     }
     let mut backups = Backups::open(&context.settings).await?;
-    let origin = match source {
-        Source::Newest => "the newest data".to_owned(),
-        Source::Survivor => {
-            let data = view.own.data().filter(|data| data.revision > 0);
-            format!("this member's revision {}", data.context("this member has no data")?.revision)
-        }
-        Source::Vault if !backups.has_data() => "run.restoreFrom, or else without data".to_owned(),
-        _ => {
-            let (selected, state) = backups.read(source).await?;
-            let origin = format!("revision {} of the vault", state.revision());
-            selected.warnings().fold(origin, |text, warning| format!("{text}. Warning: {warning}"))
-        }
-    };
+    let origin = origin(&view, &mut backups, source).await?;
     if view.serving().next().is_none() {
         seed::check_no_rival(&context.settings, &mut backups).await?;
     }
@@ -163,7 +157,29 @@ async fn recover(
         bail!(question);
     }
     context.save(record)?;
-    Ok(format!("The members begin a new cluster from {origin}."))
+    let warning = if source.is_moment() && context.settings.agent.etcd.user.is_some() {
+        OLD_PASSWORD
+    } else {
+        ""
+    };
+    Ok(format!("The members begin a new cluster from {origin}.{warning}"))
+}
+
+/// Checks that the source exists, and describes it.
+async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::Result<String> {
+    Ok(match source {
+        Source::Newest => "the newest data".to_owned(),
+        Source::Survivor => {
+            let data = view.own.data().filter(|data| data.revision > 0);
+            format!("this member's revision {}", data.context("this member has no data")?.revision)
+        }
+        Source::Vault if !backups.has_data() => "run.restoreFrom, or else without data".to_owned(),
+        _ => {
+            let (selected, state) = backups.read(source).await?;
+            let origin = format!("revision {} of the vault", state.revision());
+            selected.warnings().fold(origin, |text, warning| format!("{text}. Warning: {warning}"))
+        }
+    })
 }
 
 /// Fails unless the others have a quorum without this member.
@@ -201,6 +217,15 @@ async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
         removed.or_else(|error| context.save(own.record.clone()).and(Err(error)))?;
     }
     Ok(format!("{} has left the cluster. Stop it, and take it out of --initial-cluster.", own.name))
+}
+
+fn forget_vault(context: &Context) -> anyhow::Result<String> {
+    match Lock::take(&context.settings.agent.state_directory) {
+        Ok(_lock) => sidecar::forget_state(context)?,
+        Err(_) => context.forget_state.notify_one(),
+    }
+    context.wake.notify_one();
+    Ok("This member accepts the vault as it is. Run this on the others too.".to_owned())
 }
 
 fn clean(context: &Context) -> anyhow::Result<String> {

@@ -21,6 +21,8 @@ pub(crate) struct Context {
     pub(crate) turn: Mutex<()>,
     /// Ends the pause before the next survey.
     pub(crate) wake: Notify,
+    /// Has the agent started again without its state.
+    pub(crate) forget_state: Notify,
 }
 
 impl Context {

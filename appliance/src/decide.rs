@@ -16,6 +16,11 @@ pub(crate) use view::{VaultState, View};
 
 use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source};
 
+/// What a person can do if a recovery cannot read the vault.
+pub(crate) const IF_DAMAGED: &str = "If the vault is damaged, mend it from a replica with \
+     `holdfast vault copy --heal`, or run `holdfast member recover` with --survivor or an earlier \
+     --time";
+
 /// What a member does next.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
@@ -64,6 +69,8 @@ pub(crate) struct Seeding {
     pub(crate) source: Source,
     /// Whether a person has chosen the source.
     pub(crate) is_chosen: bool,
+    /// Whether a person has declared members lost.
+    pub(crate) has_lost_members: bool,
     /// The vault's lineage and revision on which the choice rests.
     pub(crate) vault: (String, i64),
     /// The highest revision that any member has.

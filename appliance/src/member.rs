@@ -2,7 +2,7 @@
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};
-use crate::decide::{Confirmation, Step, View};
+use crate::decide::{Confirmation, IF_DAMAGED, Step, View};
 use crate::join::{self, Learner};
 use crate::process::{RESTART_PAUSE, termination};
 use crate::settings::Settings;
@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// The longest pause after steps that have failed. Each may have read the whole vault.
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// How long the agent may take to store the end of its log, beyond `shutdownGrace`.
 const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a member that stops waits for the vault to open.
@@ -44,6 +44,8 @@ struct Member {
     stop_server: Rc<Notify>,
     server_end: mpsc::Sender<ServerEnd>,
     confirmation: Confirmation,
+    /// The step of the last survey.
+    step: Option<Step>,
     /// Set if the join has found that the members have different data.
     difference: Rc<OnceCell<String>>,
     /// Whether `run.rootPasswordFile` has had its effect.
@@ -72,8 +74,8 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let status = Arc::new(Status::new(state));
     let supervisor: Arc<dyn Supervisor> = status.clone();
     let standby = Standby::open(&settings.server, &supervisor).await?;
-    let (peers, (silent, turn, wake)) = (standby.peers(), Default::default());
-    let context = Rc::new(Context { settings, status, peers, silent, turn, wake });
+    let (peers, (silent, turn, wake, forget_state)) = (standby.peers(), Default::default());
+    let context = Rc::new(Context { settings, status, peers, silent, turn, wake, forget_state });
     commands::listen(&context);
     let (sidecar, (server_end, mut ended)) = (Sidecar::start(context.clone()), mpsc::channel(1));
     let mut member = Member {
@@ -82,6 +84,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         stop_server: Rc::default(),
         server_end,
         confirmation: Confirmation::default(),
+        step: None,
         difference: Rc::default(),
         has_checked_auth: false,
     };
@@ -156,12 +159,20 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
         !stored.has_data || stored.cluster_id == data.cluster_id,
         "the vault has another cluster"
     );
-    if data.revision > stored.revision {
+    // Changes of users raise no revision, and only a snapshot has them.
+    let has_users = context.status.get().server.is_some_and(|server| server.auth_revision() > 1);
+    let is_behind = |backups: &Backups| {
+        let index =
+            backups.vault.chain().catalogue().latest().map_or(0, |latest| latest.raft_index);
+        (backups.position().1, index)
+            < (data.revision, if has_users { data.applied_index } else { 0 })
+    };
+    if is_behind(&backups) {
         let ids = (data.cluster_id, data.member_id);
         let outcome =
             backups.store(settings, &settings.dirs().db(), ids, SnapshotOptions::default()).await;
         // Another member may have been faster.
-        if outcome.is_err() && Backups::of(backups.vault).await.position().1 < data.revision {
+        if outcome.is_err() && is_behind(&Backups::of(backups.vault).await) {
             return outcome;
         }
     }
@@ -172,26 +183,24 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
 impl Member {
     async fn take_steps(&mut self) -> End {
         let context = self.context.clone();
-        let (mut last, mut pause, mut retry_pause) = (None, MIN_PAUSE, MIN_PAUSE * 5);
+        let (mut pause, mut retry_pause) = (MIN_PAUSE, MIN_PAUSE * 5);
         loop {
+            let last = self.step.take();
             let outcome = {
                 let _turn = context.turn.lock().await;
                 Box::pin(self.turn()).await
             };
             pause = match outcome {
                 Ok(ControlFlow::Break(end)) => return end,
-                Ok(ControlFlow::Continue(step)) if last.as_ref() == Some(&step) => {
-                    MAX_PAUSE.min(pause * 3 / 2)
-                }
-                Ok(ControlFlow::Continue(step)) => {
-                    (last, retry_pause) = (Some(step), MIN_PAUSE * 5);
-                    MIN_PAUSE
-                }
+                Ok(ControlFlow::Continue(())) if self.step == last => MAX_PAUSE.min(pause * 3 / 2),
+                Ok(ControlFlow::Continue(())) => MIN_PAUSE,
                 Err(error) => {
                     let mut text =
                         format!("cannot go on, and will try again: {}", describe(&error));
                     if volume::is_crowded(&context.settings) {
                         text.push_str(". `holdfast member clean` makes room");
+                    } else if matches!(self.step, Some(Step::Compare | Step::Seed(_))) {
+                        text = format!("{text}. {IF_DAMAGED}");
                     }
                     context.status.announce(Phase::Failing, text);
                     retry_pause = MAX_RETRY_PAUSE.min(retry_pause * 3 / 2);
@@ -203,15 +212,16 @@ impl Member {
     }
 
     /// One survey, and its step.
-    async fn turn(&mut self) -> anyhow::Result<ControlFlow<End, Step>> {
+    async fn turn(&mut self) -> anyhow::Result<ControlFlow<End>> {
         let context = self.context.clone();
         let (status, own) = (&context.status, context.status.get().state);
         if own.server == Server::Stopped && own.disk == Disk::Unknown {
             self.open_volume(&own).await?;
         }
         let (view, step) = survey::next_step(&context).await;
+        self.step = Some(step.clone());
         if !self.confirmation.allows(&view, &step) {
-            return Ok(ControlFlow::Continue(step));
+            return Ok(ControlFlow::Continue(()));
         }
         match &step {
             Step::ReadVault => {}
@@ -258,7 +268,7 @@ impl Member {
                 seeded.or_else(|error| volume::place(&context.settings).and(Err(error)))?;
             }
         }
-        Ok(ControlFlow::Continue(step))
+        Ok(ControlFlow::Continue(()))
     }
 
     async fn open_volume(&self, own: &MemberState) -> anyhow::Result<()> {

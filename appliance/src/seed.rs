@@ -13,6 +13,7 @@ use holdfast_agent::config::{RestoreFrom, VaultConfig};
 use holdfast_agent::log::rival::evidence_of_busy_cluster;
 use holdfast_agent::snapshot::import::import;
 use holdfast_agent::vaults::VaultPlace;
+use holdfast_agent::vaults::verify::damaged_objects;
 use holdfast_core::datadir;
 use holdfast_core::membership::Founding;
 use holdfast_core::versions::NEWEST_TAKEN_OVER;
@@ -23,8 +24,9 @@ use holdfast_restore::restore::build_member;
 use holdfast_restore::salvage::Verdict;
 use holdfast_restore::swap::{DurableOps, Workspace};
 use holdfast_restore::{point, text};
-use holdfast_vault::proto::HighWater;
+use holdfast_vault::proto::{Claim, HighWater};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotOptions};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The member that is being built.
@@ -66,10 +68,20 @@ pub(crate) async fn seed(
     announce("stores the new cluster in the vault");
     let text = format!("{} began a new cluster with {origin}", own.name);
     let cluster_id = founding.cluster_id();
+    let mut lost_cluster_ids =
+        backups.vault.head().claim.clone().unwrap_or_default().lost_cluster_ids;
+    if seeding.has_lost_members {
+        lost_cluster_ids.push(backups.state().await?.cluster_id);
+    }
+    lost_cluster_ids.retain(|id| seeding.replaced_ids.contains(id));
+    // The snapshot shares objects with the last one. Only a restore of that has just read them all.
+    let is_read = seeding.source == Source::Vault && !seeding.is_chosen;
+    let damaged = if is_read { BTreeSet::new() } else { damaged_objects(&backups.vault).await? };
     let options = SnapshotOptions {
         new_lineage: Some(text.clone()),
         is_confirmed: true,
-        claim: Some(claim(own, cluster_id, &seeding.replaced_ids)),
+        claim: Some(Claim { lost_cluster_ids, ..claim(own, cluster_id, &seeding.replaced_ids) }),
+        damaged,
         ..SnapshotOptions::default()
     };
     backups

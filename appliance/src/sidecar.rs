@@ -10,7 +10,7 @@ use crate::state::{LastRecovery, Record, Server};
 use crate::status::Phase;
 use holdfast_agent::daemon::socket::{Answer, Request, ask};
 use holdfast_agent::report::hooks;
-use holdfast_agent::report::state::{AgentState, StateError};
+use holdfast_agent::report::state::{AgentState, STATE_FILE, StateError};
 use holdfast_vault::Vault;
 use rustix::process::{Pid, Signal, kill_process};
 use std::rc::Rc;
@@ -81,7 +81,10 @@ async fn keep_agent(context: &Context, running: &mut Option<Child>) {
             if timeout(AGENT_START_TIME, agent.wait()).await.is_err() {
                 context.status.update(|current| current.agent_failure = None);
             }
-            agent.wait().await
+            tokio::select! {
+            status = agent.wait() => status,
+            () = context.forget_state.notified() => { agent.kill().await?; forget_state(context)?; agent.wait().await }
+            }
         };
         let cause = run.await.map_or_else(|error| error.to_string(), |status| status.to_string());
         tracing::error!(cause, "The agent has ended; starting it again.");
@@ -92,8 +95,14 @@ async fn keep_agent(context: &Context, running: &mut Option<Child>) {
     }
 }
 
+/// Moves the state of an agent that does not run aside.
+pub(crate) fn forget_state(context: &Context) -> std::io::Result<()> {
+    let path = context.settings.agent.state_directory.join(STATE_FILE);
+    if path.exists() { std::fs::rename(&path, path.with_extension("json.old")) } else { Ok(()) }
+}
+
 /// The leader keeps the members in the claim current, and claims a vault that has none, for
-/// example after `backup --take-over`.
+/// example after `backup --take-over`. It also ends a cluster that a person has declared lost.
 async fn keep_claim(context: &Context) {
     let mut open: Option<Vault> = None;
     loop {
@@ -107,6 +116,17 @@ async fn keep_claim(context: &Context) {
                     None => open_vault(&context.settings).await?,
                 };
                 vault.poll().await?;
+                if vault
+                    .head()
+                    .claim
+                    .as_ref()
+                    .is_some_and(|claim| claim.lost_cluster_ids.contains(&data.cluster_id))
+                {
+                    // Every member that reads this record retires its data.
+                    let _turn = context.turn.lock().await;
+                    let record = context.status.get().state.record;
+                    context.save(Record { replaced_ids: vec![data.cluster_id], ..record })?;
+                }
                 vault
                     .update_claim(&claim(&state, data.cluster_id, &state.record.replaced_ids))
                     .await?;
@@ -180,10 +200,10 @@ async fn report_waiting(context: &Context) {
 /// Calls the hooks while no agent runs. A damaged state file would stop both them and the agent for
 /// good, so it is moved aside. That loses no more than a lost volume does.
 pub(crate) async fn report_alarm(context: &Context, text: String) {
-    if let Err(StateError::Unreadable { path, reason }) =
+    if let Err(StateError::Unreadable { reason, .. }) =
         AgentState::load(&context.settings.agent.state_directory)
     {
-        let outcome = std::fs::rename(&path, path.with_extension("damaged"));
+        let outcome = forget_state(context);
         tracing::error!(reason, ?outcome, "The agent's state is damaged; moving it aside.");
     }
     let text = format!("member {}: {text}", context.settings.server.name);

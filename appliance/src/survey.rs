@@ -2,7 +2,7 @@
 
 use crate::backups::Backups;
 use crate::context::{Context, describe};
-use crate::decide::{Step, View, decide};
+use crate::decide::{Step, VaultState, View, decide};
 use crate::settings::MAX_MEMBERS;
 use crate::state::{MemberState, Server, VERSION};
 use crate::status::{READ_TIMEOUT, STATE_PATH};
@@ -49,15 +49,30 @@ pub(crate) async fn add_vault(context: &Context, view: &mut View) {
     let limit = if may_start { VAULT_TIMEOUT_AT_START } else { VAULT_TIMEOUT };
     let reading = async {
         let backups = Backups::open(&context.settings).await?;
-        let mut state = backups.state().await?;
-        if view.own.record.promise.is_some() {
-            state.doubt = backups.doubt(&context.settings).await?;
-        }
-        anyhow::Ok(state)
+        anyhow::Ok((backups.state().await?, backups))
     };
-    let read = timeout(limit, reading).await.ok().context("the store gives no answer").flatten();
-    view.vault = Some(read.map_err(|error| describe(&error)));
+    let (state, backups) = match within(limit, reading).await {
+        Ok(read) => read,
+        Err(reason) => {
+            view.vault = Some(Err(reason));
+            return;
+        }
+    };
+    view.vault = Some(Ok(state.clone()));
     add_members(context, view).await;
+    // Replicas can be slow, so only the seed asks them.
+    if matches!(decide(view), Step::Seed(seeding) if !seeding.is_chosen) {
+        let doubt = within(limit, backups.doubt(&context.settings)).await;
+        view.vault = Some(doubt.map(|doubt| VaultState { doubt, ..state }));
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    reading: impl Future<Output = anyhow::Result<T>>,
+) -> Result<T, String> {
+    let read = timeout(limit, reading).await.ok().context("the store gives no answer");
+    read.flatten().map_err(|error| describe(&error))
 }
 
 async fn add_members(context: &Context, view: &mut View) {

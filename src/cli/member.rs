@@ -49,6 +49,8 @@ pub(crate) enum MemberCommand {
     Leave(ConfigArgument),
     /// Delete the old data that this member has moved aside
     Clean(ConfigArgument),
+    /// Accept a new vault, or one that was rolled back; this removes agent.json
+    ForgetVault(ConfigArgument),
 }
 
 /// Arguments of `holdfast member recover`.
@@ -97,6 +99,7 @@ pub(crate) fn run(command: &MemberCommand) -> anyhow::Result<ExitCode> {
         MemberCommand::Join(config) => (config, Request::Join),
         MemberCommand::Leave(config) => (config, Request::Leave),
         MemberCommand::Clean(config) => (config, Request::Clean),
+        MemberCommand::ForgetVault(config) => (config, Request::ForgetVault),
     };
     let directory = config.load()?.state_directory;
     super::runtime()?.block_on(async {

@@ -181,6 +181,7 @@ class Cluster:
         self.login: dict[str, str] = {}
         self.replicas: list[str] = []
         self.flags: list[str] = []
+        self.writing = threading.Lock()
         self.vault = vault or Path(f"vault{self.number}").resolve()
         self.hooks = Path(f"hooks{self.number}").resolve()
         self.hooks.touch()
@@ -207,7 +208,9 @@ class Cluster:
         for count in itertools.count():
             members, key = self.members, f"key-{self.number}-{count:05}"
             member = members[count % len(members)]
-            if answer := member.call("kv/put", key=key.encode(), value=f"value of {key}".encode()):
+            with self.writing:
+                answer = member.call("kv/put", key=key.encode(), value=f"value of {key}".encode())
+            if answer:
                 header = answer["header"]
                 self.writes.append((key, int(header["revision"]), header["cluster_id"]))
             time.sleep(0.05)

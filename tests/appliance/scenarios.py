@@ -214,10 +214,14 @@ def declared_lost() -> None:
     first.refuses("m2 gives no answer", "member", "recover", "--lost", "m1")
     first.must("member", "recover", "--lost", "m1,m2")
     cluster.heals(keys)
-    # The two would have a quorum, and only the vault can tell them.
+    # The two have a quorum, and only the vault can tell them.
     stop(first)
-    start(second, third)
-    second.says("an answer from m0")
+    with cluster.writing:
+        with cluster.store_away():
+            start(second, third)
+            wait_for("the old cluster", lambda: second.is_ready() and third.is_ready())
+        wait_for("its end", lambda: second.command("member", "status").stdout.count("retired") == 2)
+        second.says("an answer from m0")
     first.start()
     cluster.heals(keys)
     keys = cluster.stored()
@@ -323,6 +327,38 @@ def same_installation() -> None:
     cluster.stored()
 
 
+def damaged_vault() -> None:
+    cluster = Cluster(3)
+    first, second, third = cluster.begin()
+    first.must("backup")
+    keys = third.keys()
+    wipe(first, second)
+    stop(third)
+    for segment in cluster.vault.glob("c/*/seg/*"):
+        with segment.open("r+b") as file:
+            file.seek(300)  # in the first frame
+            file.write(b"damaged!")
+    start(first, second, third)
+    third.says("If the vault is damaged")
+    third.must("member", "recover", "--survivor")
+    wipe(first, second, third)
+    start(first, second, third)
+    cluster.heals(keys)
+
+
+def new_vault() -> None:
+    cluster = Cluster(1)
+    (only,) = cluster.begin()
+    only.must("backup")
+    stop(only, how=signal.SIGTERM)
+    cluster.vault = Cluster(0).vault
+    only.start()
+    cluster.heals(set())
+    assert only.command("backup").returncode == 1
+    only.must("member", "forget-vault")
+    cluster.stored()
+
+
 def vault_created_again() -> None:
     cluster = Cluster(1)
     (only,) = cluster.begin()
@@ -401,4 +437,4 @@ ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding
         foreign_vault, other_history]
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
           rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
-          vault_created_again, full_volume_and_quota]
+          vault_created_again, full_volume_and_quota, damaged_vault, new_vault]

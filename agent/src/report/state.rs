@@ -26,7 +26,8 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-const STATE_FILE: &str = "agent.json";
+/// The state file's name.
+pub const STATE_FILE: &str = "agent.json";
 const LOCK_FILE: &str = "agent.lock";
 
 /// Why the state directory cannot be used.

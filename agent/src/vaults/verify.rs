@@ -9,7 +9,7 @@ use crate::stop::Stop;
 use aws_lc_rs::digest::{Context, SHA256};
 use holdfast_vault::StoreError;
 use holdfast_vault::format::ObjectId;
-use holdfast_vault::proto::ObjectRef;
+use holdfast_vault::proto::{ObjectKind, ObjectRef};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
@@ -87,6 +87,24 @@ pub async fn verify(vault: &mut Vault, from: u64, stop: &Stop) -> Result<u64, Ve
         }
     }
     Ok(read_bytes)
+}
+
+/// Reads all objects that the next snapshot may use again. Gives those that are lost or damaged.
+///
+/// # Errors
+/// The store has failed.
+pub async fn damaged_objects(vault: &Vault) -> Result<BTreeSet<ObjectId>, VerifyError> {
+    let number = vault.chain().catalogue().latest().map_or(0, |latest| latest.number);
+    let mut damaged = BTreeSet::new();
+    for (id, live) in vault.chain().state().live() {
+        let kind @ (ObjectKind::Segment | ObjectKind::Spill) = live.object.kind() else { continue };
+        let name = vault.access().names().object(kind, *id);
+        match object_digest(vault, number, &name, &live.object, &Stop::default()).await {
+            Err(error) if error.damaged_snapshot().is_some() => _ = damaged.insert(*id),
+            read => _ = read?,
+        }
+    }
+    Ok(damaged)
 }
 
 async fn object_digest(

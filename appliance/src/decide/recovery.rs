@@ -1,7 +1,7 @@
 //! The decision without a quorum. The choice between a survivor and the vault is that of
 //! `holdfast recover`; this adds who must have answered, whose vault it is, and who acts.
 
-use super::{Seeding, Step, VaultState, View, wrong_volume};
+use super::{IF_DAMAGED, Seeding, Step, VaultState, View, wrong_volume};
 use crate::state::{Data, Disk, MemberState, Server, Source};
 use holdfast_restore::recover::contents::History;
 use holdfast_restore::recover::decide::{self as recover, Seen, Situation, Way};
@@ -61,6 +61,7 @@ fn seeding(view: &View) -> Checked<Seeding> {
     Ok(Seeding {
         source,
         is_chosen: chosen.is_some(),
+        has_lost_members: order.is_some_and(|(_, order)| !order.lost.is_empty()),
         vault: (vault.lineage.clone(), vault.revision),
         highest_revision: revisions.max().unwrap_or(0),
         replaced_ids: replaced_ids(view, vault),
@@ -148,7 +149,10 @@ fn check_ownership(view: &View, vault: &VaultState) -> Checked {
             member.name
         ));
     }
-    vault.damage.as_ref().map_or(Ok(()), |damage| wait(format!("the vault: {damage}")))
+    vault
+        .damage
+        .as_ref()
+        .map_or(Ok(()), |damage| wait(format!("the vault: {damage}. {IF_DAMAGED}")))
 }
 
 fn check_promises(view: &View, vault: &VaultState) -> Checked {

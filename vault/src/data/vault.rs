@@ -221,8 +221,10 @@ impl Vault {
     }
 
     /// Writes or updates the claim of the cluster that the newest snapshot is of. `false`: the
-    /// vault is not that cluster's, and stays as it is.
+    /// vault is not that cluster's, and stays as it is. The list of lost clusters is kept.
     pub async fn update_claim(&mut self, claim: &Claim) -> Result<bool, SnapshotError> {
+        let lost = self.head().claim.iter().flat_map(|present| &present.lost_cluster_ids);
+        let claim = &Claim { lost_cluster_ids: lost.copied().collect(), ..claim.clone() };
         let is_free = match &self.head().claim {
             Some(present) => {
                 present.installation == claim.installation
