@@ -24,7 +24,7 @@ use std::time::Duration;
 /// A replica that is away must not hold up a recovery.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 
-const HEAL: &str = "`holdfast vault copy --heal` brings it into the vault";
+const HEAL: &str = "`holdfast vault copy --from REPLICA --to VAULT --heal` copies it";
 
 /// An open vault.
 pub(crate) struct Backups {
@@ -101,6 +101,10 @@ impl Backups {
         (hex(&lineage), self.newest.as_ref().map_or(0, |newest| self.point(newest).0))
     }
 
+    pub(crate) fn raft_index(&self) -> u64 {
+        self.vault.chain().catalogue().latest().map_or(0, |latest| latest.raft_index)
+    }
+
     /// Fails if no claim could be committed, or if the newest commits are lost.
     pub(crate) async fn state(&self) -> anyhow::Result<VaultState> {
         self.vault.chain().check_writable()?;
@@ -112,6 +116,7 @@ impl Backups {
         Ok(VaultState {
             lineage,
             revision,
+            raft_index: self.raft_index(),
             has_data: self.has_data(),
             cluster_id: match claim {
                 Some(claim) => claim.etcd_cluster_id,

@@ -9,7 +9,7 @@ pub use report::Report;
 use crate::backups::Backups;
 use crate::context::{Context, describe};
 use crate::decide::{Step, View, decide};
-use crate::state::{Disk, Order, Promise, Record, Server, Source};
+use crate::state::{Data, Disk, Order, Promise, Record, Server, Source};
 use crate::{join, seed, sidecar, survey, volume};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use holdfast_agent::daemon::socket::{self, Answer, AskError, Listener, PendingRequest};
@@ -170,8 +170,25 @@ async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::R
     Ok(match source {
         Source::Newest => "the newest data".to_owned(),
         Source::Survivor => {
-            let data = view.own.data().filter(|data| data.revision > 0);
-            format!("this member's revision {}", data.context("this member has no data")?.revision)
+            let own = view
+                .own
+                .data()
+                .filter(|data| data.revision > 0)
+                .context("this member has no data")?;
+            let is_better = |data: &Data| {
+                data.cluster_id == own.cluster_id
+                    && data.revision > own.revision
+                    && !data.is_partial
+                    && !data.differs
+            };
+            if let Some(other) = view.members().find(|member| member.data().is_some_and(is_better))
+            {
+                bail!(
+                    "{} has later revisions: run this there, or stop it and name it in --lost",
+                    other.name
+                );
+            }
+            format!("this member's revision {}", own.revision)
         }
         Source::Vault if !backups.has_data() => "run.restoreFrom, or else without data".to_owned(),
         _ => {

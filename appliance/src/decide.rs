@@ -17,9 +17,9 @@ pub(crate) use view::{VaultState, View};
 use crate::state::{Data, Disk, MemberState, Peer, Record, Server, Source};
 
 /// What a person can do if a recovery cannot read the vault.
-pub(crate) const IF_DAMAGED: &str = "If the vault is damaged, mend it from a replica with \
-     `holdfast vault copy --heal`, or run `holdfast member recover` with --survivor or an earlier \
-     --time";
+pub(crate) const IF_DAMAGED: &str = "If the vault is damaged, mend it with `holdfast vault copy \
+     --from REPLICA --to VAULT --heal`, or run `holdfast member recover` with --survivor or an \
+     earlier --time";
 
 /// What a member does next.
 #[derive(Debug, Clone, PartialEq)]
@@ -174,12 +174,7 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
         find(&|entry| own.is_at(entry) || entry.name == own.name),
         find(&|entry| entry.is_learner),
     ) {
-        (Some(entry), _) if own.is_at(entry) || own.record.is_retired => Step::Remove(entry.id),
-        (Some(entry), _) => Step::Ask(format!(
-            "the member at {} has this one's name. To replace it, run `holdfast member join`",
-            entry.peer_urls.join(", ")
-        )),
-        _ if own.record.has_left => Step::Idle,
+        (Some(entry), _) if own.is_at(entry) => Step::Remove(entry.id),
         _ if !view.serving().any(|(other, _)| own.names(other) || other.names(own)) => {
             Step::Ask(format!(
                 "{} serves this installation, but its --initial-cluster and this one do not name each \
@@ -187,6 +182,12 @@ fn beside_quorum(view: &View, member: &MemberState, cluster: &Data) -> Step {
                 member.name
             ))
         }
+        (Some(entry), _) if own.record.is_retired => Step::Remove(entry.id),
+        (Some(entry), _) => Step::Ask(format!(
+            "the member at {} has this one's name. To replace it, run `holdfast member join`",
+            entry.peer_urls.join(", ")
+        )),
+        _ if own.record.has_left => Step::Idle,
         (None, Some(learner)) => Step::Wait(format!(
             "its turn: the learner at {} joins first. If that one is gone, run `holdfast ctl \
              member remove {:x}` on a member that serves",

@@ -162,10 +162,8 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     // Changes of users raise no revision, and only a snapshot has them.
     let has_users = context.status.get().server.is_some_and(|server| server.auth_revision() > 1);
     let is_behind = |backups: &Backups| {
-        let index =
-            backups.vault.chain().catalogue().latest().map_or(0, |latest| latest.raft_index);
-        (backups.position().1, index)
-            < (data.revision, if has_users { data.applied_index } else { 0 })
+        let index = if has_users { data.applied_index } else { 0 };
+        (backups.position().1, backups.raft_index()) < (data.revision, index)
     };
     if is_behind(&backups) {
         let ids = (data.cluster_id, data.member_id);

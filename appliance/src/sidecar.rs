@@ -82,9 +82,12 @@ async fn keep_agent(context: &Context, running: &mut Option<Child>) {
                 context.status.update(|current| current.agent_failure = None);
             }
             tokio::select! {
-            status = agent.wait() => status,
-            () = context.forget_state.notified() => { agent.kill().await?; forget_state(context)?; agent.wait().await }
+                status = agent.wait() => return status,
+                () = context.forget_state.notified() => {}
             }
+            agent.kill().await?;
+            forget_state(context)?;
+            agent.wait().await
         };
         let cause = run.await.map_or_else(|error| error.to_string(), |status| status.to_string());
         tracing::error!(cause, "The agent has ended; starting it again.");

@@ -128,7 +128,7 @@ pub(crate) struct Data {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
     pub(crate) revision: i64,
-    /// Only known while the server runs.
+    /// It orders states of one revision: changes of users and leases raise only this.
     pub(crate) applied_index: u64,
     pub(crate) members: Vec<Peer>,
     /// Why no server may start on it.
@@ -191,9 +191,9 @@ impl MemberState {
         self.configured.get(&self.name).is_some_and(|url| entry.peer_urls.contains(url))
     }
 
-    /// Whether its flags name that member.
+    /// Whether its flags name that member, with its URL.
     pub(crate) fn names(&self, other: &MemberState) -> bool {
-        self.configured.contains_key(&other.name)
+        self.configured.get(&other.name) == other.configured.get(&other.name)
     }
 
     /// Whose volume it has, if not its own.

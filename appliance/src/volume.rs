@@ -71,15 +71,15 @@ pub(crate) async fn examine(
         place.check_level()?;
         return Ok(Disk::Empty);
     };
-    let (report, members) = (member.report(), member.members().into_iter());
+    let (report, (members, applied_index)) = (member.report(), member.members_and_index());
     let is_partial = report.verdict() != Verdict::Exact;
     let without_log = || report.ids.is_none().then(|| "there is no WAL".to_owned());
     Ok(Disk::Holds(Data {
         cluster_id: report.ids.map_or(record.cluster_id, |ids| ids.cluster_id),
         member_id: report.ids.unwrap_or_default().node_id,
         revision: report.revision,
-        applied_index: 0,
-        members: Vec::from_iter(members.map(|member| Peer {
+        applied_index,
+        members: Vec::from_iter(members.into_iter().map(|member| Peer {
             id: member.id,
             name: member.name,
             peer_urls: member.peer_urls,

@@ -135,6 +135,10 @@ class Member:
         assert done.returncode == 0, done
         return done.stdout
 
+    def retries(self, *words: object) -> None:
+        """For a command that is refused during an election, or while the agent starts."""
+        wait_for(str(words), lambda: self.command(*words).returncode == 0)
+
     def refuses(self, reason: str, *words: object) -> None:
         done = self.command(*words)
         assert done.returncode == 1 and reason in done.stderr, done
@@ -254,6 +258,6 @@ class Cluster:
 
     @contextlib.contextmanager
     def store_away(self) -> Iterator[None]:
-        away = self.vault.rename(self.vault.with_suffix(".away"))
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "ro", "tmpfs", self.vault], check=True)
         yield
-        away.rename(self.vault)
+        subprocess.run(["umount", "--lazy", self.vault], check=True)

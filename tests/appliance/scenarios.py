@@ -212,7 +212,7 @@ def declared_lost() -> None:
     stop(second, third)
     first.says("--lost m1,m2")
     first.refuses("m2 gives no answer", "member", "recover", "--lost", "m1")
-    first.must("member", "recover", "--lost", "m1,m2")
+    first.retries("member", "recover", "--lost", "m1,m2")
     cluster.heals(keys)
     # The two have a quorum, and only the vault can tell them.
     stop(first)
@@ -287,7 +287,7 @@ def growing_and_shrinking() -> None:
     added[0].start()
     cluster.heals(set())
     for member in reversed(added):
-        member.must("member", "leave")
+        member.retries("member", "leave")
         member.says("has left")
         wait_for("a leader", first.is_ready)
     assert len(first.call("cluster/member/list")["members"]) == 1
@@ -327,11 +327,45 @@ def same_installation() -> None:
     cluster.stored()
 
 
+def same_revision() -> None:
+    """Users change without a revision. The vault, a survivor and a stop each keep them."""
+    cluster = Cluster(3)
+    first, second, third = cluster.begin()
+
+    def returns_with(user: str) -> None:
+        start(first, second, third)
+        wait_for("all", lambda: all(member.is_ready() for member in cluster.members))
+        wait_for(user, lambda: second.call("auth/user/get", name=user))
+
+    def add(user: str) -> None:
+        wait_for(user, lambda: second.call("auth/user/add", name=user, password=user)
+                 or second.call("auth/user/get", name=user))
+
+    with cluster.writing:
+        first.keys()
+        stop(first, how=signal.SIGTERM)
+        add("stored")
+        second.retries("backup")
+        wipe(second, third)
+        returns_with("stored")
+        with cluster.store_away():
+            add("survived")
+            add("whose entry records that commit")
+            wipe(first, third)
+            stop(second)
+        returns_with("survived")
+        add("last")
+        assert stop(first, second, third, how=signal.SIGTERM) == [0, 0, 0]
+        wipe(first, second, third)
+        returns_with("last")
+
+
 def damaged_vault() -> None:
     cluster = Cluster(3)
     first, second, third = cluster.begin()
-    first.must("backup")
+    first.retries("backup")
     keys = third.keys()
+    wait_for("a later entry", lambda: third.call("kv/put", key=b"later"))
     wipe(first, second)
     stop(third)
     for segment in cluster.vault.glob("c/*/seg/*"):
@@ -349,7 +383,7 @@ def damaged_vault() -> None:
 def new_vault() -> None:
     cluster = Cluster(1)
     (only,) = cluster.begin()
-    only.must("backup")
+    only.retries("backup")
     stop(only, how=signal.SIGTERM)
     cluster.vault = Cluster(0).vault
     only.start()
@@ -437,4 +471,4 @@ ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding
         foreign_vault, other_history]
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
           rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
-          vault_created_again, full_volume_and_quota, damaged_vault, new_vault]
+          vault_created_again, full_volume_and_quota, damaged_vault, new_vault, same_revision]

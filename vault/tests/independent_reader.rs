@@ -290,6 +290,16 @@ fn read_vault(folder: &Path, name: &str) -> String {
     }
     let is_live_pack = |life: &&Life| life.removed == u64::MAX && life.object.number(1) == 11;
     let packs = Vec::from_iter(lives.values().filter(is_live_pack).map(|life| &life.object));
+    if head.has(38) {
+        let [name, ids] = [1, 3].map(|field| head.message(38).bytes(field));
+        writeln!(
+            text,
+            "claim of {} replaces [{}]",
+            name.escape_ascii(),
+            wire::varint(&mut &ids[..])
+        )
+        .unwrap();
+    }
     if head.number(37) == 1 {
         writeln!(text, "packs {}", packs.len()).unwrap();
     }

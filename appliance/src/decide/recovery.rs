@@ -10,6 +10,8 @@ use std::cmp::Reverse;
 /// The most replaced clusters that a claim lists.
 const MAX_REPLACED: usize = 64;
 
+const FOUND: &str = "Only to begin WITHOUT that data, run `holdfast member recover --restore`";
+
 /// The two answers to a question about the data.
 const CHOICES: &str = "Choose: `holdfast member recover --survivor` continues from the member on \
      which you run it; `holdfast member recover --restore` takes the vault's state";
@@ -180,7 +182,8 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
     }
     let rank = |member: &'a MemberState| Reverse((member.record.has_left, &member.name));
     let exact = || view.survivors().filter(|(_, data)| !data.is_partial);
-    let best = exact().max_by_key(|(member, data)| (data.revision, rank(member)));
+    let best =
+        exact().max_by_key(|(member, data)| (data.revision, data.applied_index, rank(member)));
     let cluster_id =
         best.filter(|_| !vault.has_data).map_or(vault.cluster_id, |(_, data)| data.cluster_id);
     if let Some((member, data)) =
@@ -191,7 +194,9 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
             member.name, data.revision, vault.revision
         ));
     }
-    let survivor = best.filter(|(_, data)| continues_from(data, vault));
+    let lacks_users =
+        |data: &Data| data.revision == vault.revision && data.applied_index < vault.raft_index;
+    let survivor = best.filter(|(_, data)| continues_from(data, vault) && !lacks_users(data));
     let reached = survivor.map(|(_, data)| data.revision);
     let revision = reached.unwrap_or(vault.revision);
     if let Some((member, data)) = view.survivors().find(|(_, data)| data.revision > revision) {
@@ -202,15 +207,18 @@ fn choose<'a>(view: &'a View, vault: &VaultState) -> Checked<(&'a MemberState, S
         ));
     }
     if let Some((_, doubt)) = vault.doubt.as_ref().filter(|(enough, _)| reached < Some(*enough)) {
-        return ask(format!("the vault gives revision {}, but {doubt}. {CHOICES}", vault.revision));
+        return ask(match vault.has_data {
+            true => format!("the vault gives revision {}, but {doubt}. {CHOICES}", vault.revision),
+            false => format!("the vault has no data, but {doubt}. {FOUND}"),
+        });
     }
     let is_used = |member: &MemberState| member.record.cluster_id != 0 || member.data().is_some();
     match survivor {
         Some((member, _)) => Ok((member, Source::Survivor)),
-        None if !vault.has_data && view.members().any(is_used) => ask(
+        None if !vault.has_data && view.members().any(is_used) => ask(format!(
             "the members have lost their data, and the vault has never had any. Check vault.url. \
-             To found a new cluster, run `holdfast member recover --restore`",
-        ),
+             {FOUND}"
+        )),
         None => Ok((
             view.members().max_by_key(|member| rank(member)).unwrap_or(&view.own),
             Source::Vault,

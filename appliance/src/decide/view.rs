@@ -27,6 +27,8 @@ pub(crate) struct VaultState {
     pub(crate) cluster_id: u64,
     /// The revision of that state.
     pub(crate) revision: i64,
+    /// The raft index of its newest snapshot, which has its users.
+    pub(crate) raft_index: u64,
     /// Why that state cannot be found.
     pub(crate) damage: Option<String>,
     /// What speaks against that state, unless a survivor has this revision.

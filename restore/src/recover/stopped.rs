@@ -59,10 +59,11 @@ impl StoppedMember {
         &self.0.report
     }
 
-    /// The members that it knows; none if that list is damaged.
-    pub fn members(&self) -> Vec<Member> {
+    /// The members that it knows, and the index of its last entry. Both are empty if they are
+    /// damaged.
+    pub fn members_and_index(&self) -> (Vec<Member>, u64) {
         let facts = DatabaseFacts::of(&self.0.small, KeyFacts::default());
-        facts.map(|facts| facts.members).unwrap_or_default()
+        facts.map(|facts| (facts.members, facts.meta.consistent_index)).unwrap_or_default()
     }
 
     /// Whether it has the records of the vault's state, as far as both go.

@@ -167,23 +167,28 @@ impl World {
         let (own, old) = (self.nodes[index].state.clone(), self.vault.cluster_id);
         let (event, writes) = match (seeding.source, own.data()) {
             (Source::Survivor, Some(data)) if self.flaw != Some(Flaw::NoSurvivor) => {
-                ("continued a survivor", self.history(data.cluster_id, data.revision))
+                ("continued a survivor", self.history(data.cluster_id, data.applied_index))
             }
-            (Source::Revision(revision), _) => ("went back", self.history(old, revision)),
-            _ if self.vault.has_data => ("restored", self.history(old, seeding.vault.1)),
+            (Source::Revision(_), _) => ("went back", Vec::new()),
+            _ if self.vault.has_data => ("restored", self.history(old, self.vault.raft_index)),
             _ => ("founded", Vec::new()),
         };
         self.count(event);
+        let reached = own
+            .data()
+            .filter(|_| seeding.source == Source::Survivor)
+            .map_or(seeding.vault.1, |data| data.revision);
         let disks = self.nodes.iter().filter_map(|node| node.state.data());
         let newest = disks
-            .filter(|data| data.cluster_id == old)
-            .map(|data| data.revision)
-            .fold(self.vault.revision, i64::max);
+            .filter(|data| data.cluster_id == old && (!data.is_partial || data.revision > reached))
+            .map(|data| data.applied_index)
+            .fold(self.vault.raft_index, u64::max);
         if !seeding.is_chosen && !writes.starts_with(&self.history(old, newest)) {
-            return Err(format!("a write is lost: {event}, but revision {newest} exists"));
+            return Err(format!("a write is lost: {event}, but index {newest} exists"));
         }
         let (cluster_id, entry) = (self.new_id(), self.entry(index, false));
         let revision = seeding.highest_revision.max(seeding.vault.1) + 1_000;
+        let writes = writes.into_iter().map(|(_, value)| (0, value)).collect();
         let (member_id, members) = (entry.id, vec![entry]);
         self.clusters
             .insert(cluster_id, Cluster { writes, revision, index: 0, members: members.clone() });

@@ -35,8 +35,8 @@ pub(super) struct Node {
 /// What a cluster has committed.
 #[derive(Default)]
 pub(super) struct Cluster {
-    /// Each write with its revision and a unique value.
-    pub(super) writes: Vec<(i64, u64)>,
+    /// Each write with its raft index and a unique value.
+    pub(super) writes: Vec<(u64, u64)>,
     pub(super) revision: i64,
     pub(super) index: u64,
     pub(super) members: Vec<Peer>,
@@ -114,12 +114,14 @@ impl World {
         MemberState { server: if is_voter { Server::Serving } else { Server::Running }, ..state }
     }
 
-    /// Only this member learns that the write is committed.
+    /// Only this member learns that the write is committed. Half of all writes, like those of
+    /// users, raise no revision.
     pub(super) fn write(&mut self, index: usize) {
         let Some(cluster_id) = self.follows(index) else { return };
         let (value, cluster) = (self.new_id(), self.clusters.get_mut(&cluster_id).unwrap());
-        (cluster.revision, cluster.index) = (cluster.revision + 1, cluster.index + 1);
-        cluster.writes.push((cluster.revision, value));
+        (cluster.revision, cluster.index) =
+            (cluster.revision + i64::from(value % 2 == 0), cluster.index + 1);
+        cluster.writes.push((cluster.index, value));
         self.catch_up(index);
     }
 
@@ -147,14 +149,16 @@ impl World {
     pub(super) fn back_up(&mut self, index: usize) {
         let data = self.running(index).filter(|data| data.cluster_id == self.vault.cluster_id);
         if let Some(data) = data.filter(|_| self.nodes[index].reaches_store) {
-            self.vault.revision = self.vault.revision.max(data.revision);
+            (self.vault.revision, self.vault.raft_index) =
+                (self.vault.revision, self.vault.raft_index)
+                    .max((data.revision, data.applied_index));
         }
     }
 
-    /// The writes of a cluster up to a revision.
-    pub(super) fn history(&self, cluster_id: u64, revision: i64) -> Vec<(i64, u64)> {
+    /// The writes of a cluster up to a raft index.
+    pub(super) fn history(&self, cluster_id: u64, index: u64) -> Vec<(u64, u64)> {
         let all = self.clusters.get(&cluster_id).into_iter().flat_map(|cluster| &cluster.writes);
-        all.filter(|(written, _)| *written <= revision).copied().collect()
+        all.filter(|(written, _)| *written <= index).copied().collect()
     }
 
     /// Ends the node's process.
