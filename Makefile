@@ -158,6 +158,7 @@ salvage:
 	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --peers --cuts $(or $(CUTS),500) --seed $(or $(SEED),1)
 
 appliance: development-binary
+	tests/peers/build.sh docker-compose
 	SCHEDULES=$(or $(SCHEDULES),100000) $(CARGO) test --release --locked -p holdfast-appliance --lib -- --nocapture simulation
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/appliance.py
 	HOLDFAST_BIN=$(TARGET)/debug/holdfast tests/compose.py
