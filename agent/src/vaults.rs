@@ -180,7 +180,7 @@ impl KeyFileDigest {
 }
 
 /// Reads a key file. Its text may have any encoding that `document` supports.
-pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, OpenError> {
+pub fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, OpenError> {
     let wrong = |reason: String| OpenError::Keys { path: path.to_owned(), reason };
     let cannot = |error: std::io::Error| {
         wrong(match error.kind() {

@@ -41,7 +41,5 @@ pub(crate) fn now_ms() -> i64 {
 
 /// An error and its causes in one line. A cause whose text is already in the line is left out.
 pub fn describe(error: &anyhow::Error) -> String {
-    error.chain().skip(1).map(ToString::to_string).fold(error.to_string(), |line, cause| {
-        if line.contains(&cause) { line } else { format!("{line}: {cause}") }
-    })
+    holdfast_restore::text::causes(error.as_ref())
 }

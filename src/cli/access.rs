@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub(crate) const DEFAULT_CONFIG: &str = holdfast_restore::recover::installation::AGENT_CONFIG;
 
 /// Heading of these options in the help.
-const VAULT: &str = "Vault and keys";
+pub(super) const VAULT: &str = "Vault and keys";
 
 /// The vault's address and keys.
 #[derive(Args)]

@@ -95,7 +95,7 @@ impl FileArgument {
     }
 }
 
-fn summary(path: &Path, Import { vault, packing, has_checksum }: &Import) -> String {
+pub(super) fn summary(path: &Path, Import { vault, packing, has_checksum }: &Import) -> String {
     let entry = vault.chain().catalogue().latest().cloned().unwrap_or_default();
     let name = packing.name.as_ref().map(|name| format!("{name} in ")).unwrap_or_default();
     let checksum = match has_checksum {

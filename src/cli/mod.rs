@@ -12,6 +12,7 @@ mod agent;
 mod backup;
 mod browse;
 mod config;
+mod console;
 mod creation;
 mod deleted;
 mod diff;
@@ -20,6 +21,7 @@ mod documents;
 mod drill;
 mod etcdctl;
 mod files;
+mod fleet;
 mod generate;
 mod get;
 mod grow;
@@ -86,6 +88,10 @@ pub(crate) enum Command {
     Snapshots(snapshots::SnapshotsArguments),
     /// Show whether a recovery would work now, also by the exit code
     Status(status::StatusArguments),
+    /// Show all clusters below some addresses, worst first
+    Fleet(fleet::FleetArguments),
+    /// Serve read-only web pages and metrics for those clusters
+    Console(Box<console::ConsoleArguments>),
     /// Print the value of a key, without a restore
     Get(get::GetArguments),
     /// List the keys in a backup
@@ -158,6 +164,8 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Agent(arguments) => agent::run(&arguments, &log),
         Command::Snapshots(arguments) => snapshots::run(&arguments),
         Command::Status(arguments) => status::run(&arguments),
+        Command::Fleet(arguments) => fleet::run(&arguments),
+        Command::Console(arguments) => console::run(&arguments),
         Command::Get(arguments) => get::run(&arguments),
         Command::Ls(arguments) => ls::run(&arguments),
         Command::Deleted(arguments) => deleted::run(&arguments),

@@ -7,7 +7,7 @@ use super::{intervals, now_ms, replicas, runtime, terminal};
 use clap::Args;
 use futures::future::join_all;
 use holdfast_restore::control_plane::coverage::Coverage;
-use holdfast_restore::readiness::{Findings, Holdings, StorePoint};
+use holdfast_restore::readiness::{Findings, Holdings, StorePoint, verdict_name};
 use holdfast_restore::{evidence, text};
 use holdfast_vault::locks::WeakestLock;
 use holdfast_vault::log::Obstacle;
@@ -96,21 +96,12 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
     let status = findings.status.as_ref();
     let moment = |ms: i64| (ms > 0).then_some(ms);
     json!({
-        "verdict": match verdict.outcome() {
-            Outcome::Passed => "good",
-            Outcome::Failed => "bad",
-            Outcome::Unknown => "unknown",
-        },
+        "verdict": verdict_name(verdict.outcome()),
         "notes": notes(findings, verdict),
         "broken_snapshots": verdict.broken,
         "recoverable": verdict.recoverable != Outcome::Failed,
         "ok": verdict.outcome() != Outcome::Failed,
-        "problems": verdict.failures().map(|problem| json!({
-            "check": problem.check,
-            "subject": problem.subject.to_string(),
-            "text": problem.to_string(),
-            "since_ms": moment(problem.since_ms),
-        })).collect::<Vec<_>>(),
+        "problems": problems_as_json(verdict),
         "last_backup": findings.newest.as_ref().map(|newest| json!({
             "snapshot": newest.number,
             "revision": newest.revision,
@@ -153,6 +144,18 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
         "cluster": witness.cluster,
         "cluster_name": vault.cluster_name(),
     })
+}
+
+pub(super) fn problems_as_json(verdict: &Verdict) -> Value {
+    let problems = verdict.failures().map(|problem| {
+        json!({
+            "check": problem.check,
+            "subject": problem.subject.to_string(),
+            "text": problem.to_string(),
+            "since_ms": (problem.since_ms > 0).then_some(problem.since_ms),
+        })
+    });
+    problems.collect()
 }
 
 fn lock_as_json(weakest: &WeakestLock) -> Option<Value> {

@@ -22,6 +22,8 @@ const fn row(folder: &'static str, package: &'static str, may_use: &'static [&'s
 
 const API: &str = "holdfast-api";
 const BOLT: &str = "holdfast-bolt";
+const CONSOLE: &str = "holdfast-console";
+const FLEET: &str = "holdfast-fleet";
 const CORE: &str = "holdfast-core";
 const CTL: &str = "holdfast-ctl";
 const KMS: &str = "holdfast-kms";
@@ -35,11 +37,14 @@ const SERVER: &str = "holdfast-server";
 const PEERS: &str = "holdfast-peers";
 
 /// The same table as in docs/internals/architecture.md.
-pub(crate) const CRATES: [Row; 15] = [
+pub(crate) const CRATES: [Row; 17] = [
     row(
         "",
         "holdfast",
-        &[AGENT, API, APPLIANCE, BOLT, CORE, CTL, KMS, KUBE, POLICIES, RESTORE, SERVER, VAULT],
+        &[
+            AGENT, API, APPLIANCE, BOLT, CONSOLE, CORE, CTL, FLEET, KMS, KUBE, POLICIES, RESTORE,
+            SERVER, VAULT,
+        ],
     ),
     row("policies", POLICIES, &[]),
     row("vault", VAULT, &[POLICIES]),
@@ -53,6 +58,8 @@ pub(crate) const CRATES: [Row; 15] = [
     row("restore", RESTORE, &[API, BOLT, CORE, KUBE, POLICIES, VAULT]),
     row("agent", AGENT, &[API, BOLT, CORE, KUBE, POLICIES, RESTORE, VAULT]),
     row("appliance", APPLIANCE, &[AGENT, API, CORE, RESTORE, SERVER, VAULT]),
+    row("fleet", FLEET, &[AGENT, POLICIES, RESTORE, VAULT]),
+    row("console", CONSOLE, &[API, CORE, FLEET, KUBE, POLICIES, RESTORE, VAULT]),
     row(
         "tests",
         "holdfast-tests",

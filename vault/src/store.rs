@@ -194,6 +194,18 @@ impl Store {
         }
     }
 
+    /// The store at `address`, which must lie below this one. In a bucket, both share their
+    /// connections.
+    pub fn below(&self, address: &Address) -> Result<Store, StoreError> {
+        let Address::Bucket { prefix, .. } = address else {
+            return Store::at(address, &Environment::default(), (*self.options).clone());
+        };
+        let prefix = Path::parse(prefix)
+            .map_err(|error| StoreError::Configuration { detail: error.to_string() })?;
+        let address = address.to_string().into();
+        Ok(Store { prefix, address, small_objects: None, read: Arc::default(), ..self.clone() })
+    }
+
     /// A store with any back end, called `address` in messages. For tests and fault injection.
     pub fn with_backend(
         inner: Arc<dyn ObjectStore>,

@@ -63,6 +63,8 @@ pub struct Plan {
     pub is_standby: bool,
     /// How often a daemon renews its own problems.
     pub renewal: Duration,
+    /// The keys whose values readers should hide.
+    pub sensitive_prefixes: Vec<String>,
 }
 
 impl Plan {
@@ -79,6 +81,7 @@ impl Plan {
                 .lock_policy()
                 .map_or(0, |policy| lock_margin_ms(policy.period_ms)),
             renewal: config.timings.findings_poll,
+            sensitive_prefixes: config.vault.sensitive_prefixes.clone(),
             ..Plan::default()
         }
     }
@@ -127,6 +130,7 @@ pub fn status(current: &CurrentState, rounds: &Schedule, plan: Plan, now: Timest
         has_stopped: plan.has_stopped,
         refused_cluster: state.unrelated.clone().unwrap_or_default().cluster_id,
         locked_stores: plan.locked_stores,
+        sensitive_prefixes: plan.sensitive_prefixes,
         lock_margin_ms: plan.lock_margin_ms,
         last_round: last_round(current),
         problems,

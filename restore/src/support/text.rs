@@ -62,6 +62,14 @@ pub fn bytes(count: u64) -> String {
     }
 }
 
+/// An error and its causes in one line. A cause whose text is already in the line is left out.
+pub fn causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.map(ToString::to_string).fold(error.to_string(), |line, cause| {
+        if line.contains(&cause) { line } else { format!("{line}: {cause}") }
+    })
+}
+
 /// A number and its noun, which gets an `s` unless the number is 1: `1 snapshot`, `2 snapshots`.
 pub fn count<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     let ending = if number == N::from(1) { "" } else { "s" };

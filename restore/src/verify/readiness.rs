@@ -16,7 +16,7 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::locks::Locks;
-use holdfast_vault::log::Log;
+use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::{CatalogueEntry, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
@@ -33,6 +33,15 @@ pub const DEFAULT_AGE: Duration = Duration::from_secs(25 * 3600);
 
 /// The alarm for [`Vault::recovery_key_problem`].
 pub const RECOVERY_KEY: &str = "the recovery key does not open everything";
+
+/// What JSON and metrics call a verdict.
+pub fn verdict_name(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Passed => "good",
+        Outcome::Failed => "bad",
+        Outcome::Unknown => "unknown",
+    }
+}
 
 /// What was found in a vault.
 #[derive(Debug, Clone, Default)]
@@ -55,6 +64,8 @@ pub struct Findings {
     pub proven: Option<Report>,
     /// The newest drill that failed, unless a later one supersedes it.
     pub failed: Option<Report>,
+    /// The newest drill.
+    pub last_drill: Option<Report>,
     /// When a drill of the newest state last passed; 0: never.
     pub newest_passed_ms: i64,
     /// The agent's status; `None` if it cannot be read.
@@ -97,6 +108,8 @@ pub struct Holdings {
     pub intervals: Vec<Interval>,
     /// The bytes of the revision log.
     pub log_bytes: u64,
+    /// See [`Restorable::log_end`].
+    pub log_end: Option<Place>,
     /// The weakest object locks under its newest state.
     pub locks: Locks,
     /// The snapshots that need a lost object.
@@ -115,8 +128,8 @@ impl Holdings {
         let log_bytes = found.log.bytes() + packs.map(|one| one.object.size_bytes).sum::<u64>();
         let (point, intervals) = (found.recovery_point(), found.intervals());
         let locks = chain.weakest_locks(found.newest.as_ref().map(|span| &span.route)).await?;
-        let broken = found.broken.into_keys().collect();
-        Ok(Holdings { point, problem: found.problem, intervals, log_bytes, locks, broken })
+        let (log_end, broken) = (found.log_end(), found.broken.into_keys().collect());
+        Ok(Holdings { point, problem: found.problem, intervals, log_bytes, log_end, locks, broken })
     }
 }
 
@@ -151,8 +164,8 @@ impl StorePoint {
         })
     }
 
-    /// `limit_ms`: how old the state may be; 0: no limit.
-    fn problem(&self, now_ms: i64, limit_ms: i64) -> Option<String> {
+    /// What is wrong with it. `limit_ms`: how old the state may be; 0: no limit.
+    pub fn problem(&self, now_ms: i64, limit_ms: i64) -> Option<String> {
         let address = &self.address;
         match &self.holdings {
             Err(error) => {
@@ -285,6 +298,7 @@ impl Findings {
             verdict.failures().any(|found| found.at.time_ms == report.finished_ms)
         };
         self.failed = reports.iter().find(stands).cloned();
+        self.last_drill = reports.iter().next().cloned();
         self.proven = reports.iter().find(|report| report.passed).cloned();
         self.newest_passed_ms = reports.newest_passed().map_or(0, |report| report.finished_ms);
         (evidence, damaged_objects(chain, &verdict))

@@ -107,6 +107,32 @@ impl Access {
         }
     }
 
+    /// Access to the same cluster through `store`, with only the index seeds open. It takes little
+    /// memory, and is enough to read the status and the messages of the log.
+    #[must_use]
+    pub fn index_only(&self, store: Store) -> Access {
+        let keyring = self.keyring().index_only();
+        let mut wraps = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner).clone();
+        wraps.retain(|seed, _| keyring.index(seed).is_some());
+        let recovered = self.recovered.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Access {
+            keyring: keyring.into(),
+            known_wraps: wraps.into(),
+            recovered: recovered.into(),
+            ..Access::new(AccessParts {
+                store,
+                vault: self.vault,
+                cluster: self.cluster,
+                clock: self.clock.clone(),
+                entropy: Box::new(crate::format::SystemEntropy),
+                providers: self.providers.clone(),
+                unsealed: self.unsealed,
+                limits: self.limits,
+                agent_policy: None,
+            })
+        }
+    }
+
     /// The store.
     pub fn store(&self) -> &Store {
         &self.store

@@ -251,6 +251,26 @@ impl Restorable {
         open_seeds(chain, base, |listed| route.epochs().any(|epoch| epoch == listed.epoch)).await
     }
 
+    /// The last object of the log, if the newest state ends with it.
+    pub fn log_end(&self) -> Option<Place> {
+        let (run, newest) = self.log.runs().last().zip(self.newest.as_ref())?;
+        let leads_there = self.problem.is_none() && run.listed.lineage_id == newest.base.lineage_id;
+        leads_there.then(|| (run.epoch(), run.numbers.end - 1))
+    }
+
+    /// The first and the last time of each stretch in which the log gives every revision.
+    pub fn logged_times(&self) -> Vec<(i64, i64)> {
+        let mut logged: Vec<(i64, i64)> = Vec::new();
+        for span in &self.spans {
+            let (from, until) = (span.base.moment_ms(), span.end().time_ms);
+            match logged.last_mut() {
+                Some(last) if (last.0..=last.1).contains(&from) => last.1 = last.1.max(until),
+                _ => logged.extend((from < until).then_some((from, until))),
+            }
+        }
+        logged
+    }
+
     /// The intervals, oldest first.
     pub fn intervals(&self) -> Vec<Interval> {
         let mut intervals: Vec<Interval> = Vec::new();

@@ -105,6 +105,18 @@ impl Address {
         parse(text, context).map_err(|detail| StoreError::Configuration { detail })
     }
 
+    /// The address of a folder in it.
+    #[must_use]
+    pub fn join(&self, folder: &str) -> Address {
+        let mut joined = self.clone();
+        match &mut joined {
+            Address::Local(path) => path.push(folder),
+            Address::Bucket { prefix, .. } if prefix.is_empty() => prefix.push_str(folder),
+            Address::Bucket { prefix, .. } => *prefix = format!("{prefix}/{folder}"),
+        }
+        joined
+    }
+
     /// Whether this is a directory that does not exist. `vault init` creates it.
     pub fn is_missing_folder(&self) -> bool {
         matches!(self, Address::Local(path) if !path.exists())

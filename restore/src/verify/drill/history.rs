@@ -79,14 +79,7 @@ impl History {
             is_broken: found.broken.contains_key(&entry.number),
         };
         let snapshots = vault.chain().catalogue().entries().map(time).collect();
-        let mut logged: Vec<(i64, i64)> = Vec::new();
-        for span in &found.spans {
-            let (from, until) = (span.base.moment_ms(), span.end().time_ms);
-            match logged.last_mut() {
-                Some(last) if (last.0..=last.1).contains(&from) => last.1 = last.1.max(until),
-                _ => logged.extend((from < until).then_some((from, until))),
-            }
-        }
+        let logged = found.logged_times();
         History { snapshots, logged, problem: found.problem, ..known }
     }
 }

@@ -35,6 +35,11 @@ impl Keyring {
         }
     }
 
+    /// The same without the data seeds.
+    pub(crate) fn index_only(self) -> Keyring {
+        Keyring { data: BTreeMap::new(), ..self }
+    }
+
     /// The data seed of this id.
     pub fn data(&self, id: &SeedId) -> Option<&DataSeed> {
         self.data.get(id)

@@ -1,0 +1,121 @@
+//! What a view gives, and the frame around it.
+
+use askama::Template;
+use axum::http::{StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use holdfast_fleet::{Line, State, title};
+use holdfast_restore::readiness::verdict_name;
+use holdfast_restore::text;
+
+use crate::Level;
+
+/// The answer of a view.
+pub(crate) enum Page {
+    /// A rendered template, for the frame.
+    Content(StatusCode, String),
+    /// A whole HTML document to save. Its name must be plain ASCII without quotes.
+    Download { name: String, html: String },
+}
+
+#[derive(Template)]
+#[template(path = "error.html")]
+struct ErrorCard<'a> {
+    title: &'a str,
+    text: &'a str,
+}
+
+/// The header, and the cluster's name and verdict.
+#[derive(Template, Default)]
+#[template(path = "frame.html")]
+pub(crate) struct Frame {
+    pub(crate) title: String,
+    pub(crate) tabs: Vec<Link>,
+    pub(crate) heading: Option<Heading>,
+    pub(crate) shows_names: bool,
+    pub(crate) time: String,
+    pub(crate) content: String,
+}
+
+pub(crate) struct Link {
+    pub(crate) text: String,
+    pub(crate) href: String,
+    pub(crate) is_current: bool,
+}
+
+pub(crate) struct Heading {
+    pub(crate) name: String,
+    pub(crate) badge: Option<Badge>,
+    pub(crate) detail: String,
+}
+
+/// A state as colour, sign and words.
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"<span class="pill {{ class }}" data-verdict="{{ verdict }}">{{ label }}</span>"#
+)]
+pub(crate) struct Badge {
+    class: &'static str,
+    verdict: &'static str,
+    label: String,
+}
+
+impl Page {
+    pub(crate) fn of(template: &impl Template) -> anyhow::Result<Page> {
+        Ok(Page::Content(StatusCode::OK, template.render()?))
+    }
+
+    pub(crate) fn error(status: StatusCode, title: &str, text: &str) -> Page {
+        Page::Content(status, ErrorCard { title, text }.to_string())
+    }
+
+    pub(crate) fn failed(error: &anyhow::Error) -> Page {
+        let text = text::causes(error.as_ref());
+        Page::error(StatusCode::UNPROCESSABLE_ENTITY, "This page cannot be shown", &text)
+    }
+}
+
+impl Frame {
+    pub(crate) fn new(title: &str, level: Level, now_ms: i64) -> Frame {
+        let time = jiff::Timestamp::from_millisecond(now_ms).unwrap_or_default();
+        Frame {
+            title: title.to_owned(),
+            tabs: vec![Link { text: "Clusters".into(), href: "/".into(), is_current: false }],
+            shows_names: level == Level::Browse,
+            time: time.strftime("%a %-d %b %Y, %H:%M:%S UTC").to_string(),
+            ..Frame::default()
+        }
+    }
+
+    pub(crate) fn around(self, page: Page) -> Response {
+        match page {
+            Page::Content(status, content) => {
+                (status, Html(Frame { content, ..self }.to_string())).into_response()
+            }
+            Page::Download { name, html } => {
+                let disposition = format!("attachment; filename=\"{name}\"");
+                ([(header::CONTENT_DISPOSITION, disposition)], Html(html)).into_response()
+            }
+        }
+    }
+}
+
+impl Badge {
+    pub(crate) fn of(line: &Line) -> Badge {
+        let first = line.causes().next().map_or("", |cause| title(cause.check));
+        let (class, sign, words) = match line.state {
+            State::NotRecoverable => ("bad", '✕', "Not recoverable"),
+            State::Problem => ("bad", '✕', first),
+            State::Warning => ("warn", '▲', first),
+            State::Unreadable => ("unknown", '?', "Unknown"),
+            State::Reading => ("unknown", '…', "Reading"),
+            State::Unproven => ("unknown", '?', "Not proven"),
+            State::Protected => ("ok", '✓', "Protected"),
+        };
+        Badge {
+            class,
+            verdict: verdict_name(line.verdict.outcome()),
+            label: format!("{sign} {words}"),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Listens, and hands each connection to the routes.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use axum::{Extension, Router};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+use crate::guard::{self, Guard, LocalAddress};
+use crate::login::{Login, Token};
+use crate::tls::Tls;
+use crate::{Backups, Console, Settings, routes};
+
+const MAX_CONNECTIONS: usize = 512;
+const MAX_HEADER_BYTES: usize = 64 << 10;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where the console listens, and for whom.
+pub struct Listen {
+    /// The address.
+    pub address: SocketAddr,
+    /// The files of the certificate and of its key.
+    pub tls: Option<(PathBuf, PathBuf)>,
+    /// The token with which people log in.
+    pub token: Option<Token>,
+    /// The bearer token of `/metrics`; `None`: they are not served.
+    pub metrics_token: Option<Token>,
+}
+
+/// A console that has its port.
+pub struct Server {
+    listener: TcpListener,
+    address: SocketAddr,
+    guard: Arc<Guard>,
+}
+
+impl Server {
+    /// Takes the port, unless that would be unsafe.
+    pub async fn bind(listen: Listen) -> anyhow::Result<Server> {
+        let Listen { address, tls, token, metrics_token } = listen;
+        ensure!(
+            address.ip().is_loopback() || tls.is_some() && token.is_some(),
+            "other machines can reach {address}, so it needs --cert-file, --key-file and \
+             --token-file. Or leave out --listen, and use an SSH tunnel"
+        );
+        ensure!(
+            token.is_none() || token != metrics_token,
+            "--token-file and --metrics-token-file must hold different tokens, or Prometheus could \
+             log in"
+        );
+        let tls = tls.map(|(certificate, key)| Tls::read(&certificate, &key)).transpose()?;
+        let listener = TcpListener::bind(address).await;
+        let listener =
+            listener.with_context(|| format!("cannot listen on {address} (--listen)"))?;
+        let address = listener.local_addr()?;
+        let prefix = if tls.is_some() { "__Host-" } else { "" };
+        let cookie_name = format!("{prefix}holdfast-{}", address.port());
+        let guard = Guard { login: Arc::new(Login::new(token)), metrics_token, tls, cookie_name };
+        Ok(Server { listener, address, guard: Arc::new(guard) })
+    }
+
+    /// Its URL on this machine, without a path.
+    pub fn url(&self) -> String {
+        match self.address.ip().is_unspecified() {
+            true => format!("{}://localhost:{}", self.guard.scheme(), self.address.port()),
+            false => format!("{}://{}", self.guard.scheme(), self.address),
+        }
+    }
+
+    /// Makes the links that log in.
+    pub fn login(&self) -> Arc<Login> {
+        self.guard.login.clone()
+    }
+
+    /// Answers until the future is dropped.
+    pub async fn run(self, settings: Settings, backups: Backups) -> Infallible {
+        let admit = axum::middleware::from_fn_with_state(self.guard.clone(), guard::admit);
+        let router = routes::router(Console::new(settings, backups)).layer(admit);
+        let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        loop {
+            let place = places.clone().acquire_owned().await;
+            let Ok((connection, _)) = self.listener.accept().await else {
+                // Most likely no file descriptor is free.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            };
+            let served = accept(connection, self.guard.clone(), router.clone());
+            tokio::spawn(async move { drop((served.await, place)) });
+        }
+    }
+}
+
+async fn accept(connection: TcpStream, guard: Arc<Guard>, router: Router) -> anyhow::Result<()> {
+    connection.set_nodelay(true)?;
+    let router =
+        router.layer(Extension(LocalAddress(connection.local_addr()?.ip().to_canonical())));
+    let Some(tls) = &guard.tls else { return serve(connection, router).await };
+    serve(tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.acceptor.accept(connection)).await??, router)
+        .await
+}
+
+async fn serve(
+    connection: impl AsyncRead + AsyncWrite + Unpin,
+    router: Router,
+) -> anyhow::Result<()> {
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.timer(TokioTimer::new()).max_buf_size(MAX_HEADER_BYTES);
+    Ok(http.serve_connection(TokioIo::new(connection), TowerToHyperService::new(router)).await?)
+}

@@ -1,0 +1,154 @@
+//! What each copy can restore, and the commands for a chosen moment.
+
+mod axis;
+mod lane;
+
+use askama::Template;
+use futures::future::join_all;
+use holdfast_restore::text;
+
+use crate::cluster::Request;
+use crate::page::{Link, Page};
+use crate::point::{Point, past_time};
+use crate::query::Query;
+use axis::{Axis, DAY_MS, HOUR_MS};
+use lane::{Event, Lane};
+
+/// The values of the parameter `range`, with their names and lengths.
+const RANGES: [(&str, &str, i64); 4] = [
+    ("1h", "1 hour", HOUR_MS),
+    ("24h", "24 hours", DAY_MS),
+    ("30d", "30 days", 30 * DAY_MS),
+    ("all", "All", 0),
+];
+const MAX_EVENTS: usize = 50;
+
+#[derive(Template)]
+#[template(path = "timeline.html")]
+struct Timeline<'a> {
+    query: &'a Query,
+    shows_names: bool,
+    causes: Vec<String>,
+    ranges: Vec<Link>,
+    axis: Axis,
+    lanes: Vec<Lane>,
+    cursors: Vec<(&'static str, i64)>,
+    events: Vec<Event>,
+    older_events: usize,
+    choice: Result<Choice, String>,
+    /// The link to the first snapshot after the chosen time, if the log does not cover that time.
+    next_snapshot: Option<Link>,
+}
+
+struct Choice {
+    point: Point,
+    summary: String,
+    warnings: Vec<String>,
+    /// Each with its purpose.
+    commands: [(&'static str, String); 2],
+}
+
+impl Timeline<'_> {
+    /// The query that chooses another moment.
+    fn choosing(&self, word: &str) -> Query {
+        self.query.clone().with("at", word)
+    }
+}
+
+pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
+    let (query, now_ms, catalogue) = (request.query, request.now_ms, request.chain().catalogue());
+    let copies = request.line.iter().flat_map(|line| line.copies.iter().enumerate());
+    let compared = async {
+        query.bytes("from")?;
+        Point::select(request.chain(), query.text("from"), now_ms).await.ok()?.time_ms
+    };
+    let (lanes, choice, compared_ms) = futures::join!(
+        join_all(copies.map(|(place, copy)| Lane::read(request, copy, place == 0))),
+        Choice::of(request),
+        compared
+    );
+    let typed_ms = |name| typed_time(query.text(name), now_ms);
+    let chosen_ms = typed_ms("at").or(choice.as_ref().ok().and_then(|choice| choice.point.time_ms));
+    let first_ms = catalogue.entries().map(|entry| entry.moment_ms()).min().unwrap_or(now_ms);
+    let fits_a_day = first_ms < now_ms - DAY_MS && chosen_ms > Some(now_ms - DAY_MS);
+    let range = RANGES.iter().find(|(word, ..)| *word == query.text("range"));
+    let range = range.unwrap_or(&RANGES[if fits_a_day { 1 } else { 3 }]);
+    let axis = match range.2 {
+        0 => Axis::since(first_ms, now_ms),
+        length_ms => Axis::around(chosen_ms.unwrap_or(now_ms), length_ms, now_ms),
+    };
+    let own = lanes.iter().find(|lane| lane.is_chosen);
+    let mut events = own.map(|lane| lane.events.clone()).unwrap_or_default();
+    let uncovered_ms =
+        typed_ms("at").filter(|time_ms| own.is_some_and(|lane| !lane.has_log_at(*time_ms)));
+    let next = uncovered_ms.zip(own).and_then(|(time_ms, lane)| lane.snapshot_after(time_ms));
+    let cursors = [("A", typed_ms("from").or(compared_ms)), ("B", chosen_ms)];
+    Page::of(&Timeline {
+        query,
+        shows_names: request.shows_names(),
+        causes: causes(request),
+        ranges: Vec::from(RANGES.map(|(word, name, _)| Link {
+            text: name.to_owned(),
+            href: query.clone().with("range", word).to_string(),
+            is_current: word == range.0,
+        })),
+        cursors: cursors.into_iter().filter_map(|(name, time_ms)| Some((name, time_ms?))).collect(),
+        older_events: events.drain(MAX_EVENTS.min(events.len())..).count(),
+        events,
+        choice: choice.map_err(|error| text::causes(error.as_ref())),
+        next_snapshot: next.map(|snapshot| Link {
+            text: format!("snapshot {} of {}", snapshot.number, text::time(snapshot.taken_ms)),
+            href: query.clone().with("at", snapshot.number.to_string()).to_string(),
+            is_current: false,
+        }),
+        axis,
+        lanes,
+    })
+}
+
+/// `None`: the word names a state in another way.
+fn typed_time(word: &str, now_ms: i64) -> Option<i64> {
+    let is_numbered = word.contains('@') || word.trim().parse::<u64>().is_ok();
+    past_time(word, now_ms).ok().filter(|_| !is_numbered)
+}
+
+fn causes(request: &Request<'_>) -> Vec<String> {
+    let Some(line) = request.line else { return Vec::new() };
+    let mut causes = Vec::from_iter(line.causes().map(ToString::to_string));
+    if !request.shows_names() && !causes.is_empty() {
+        causes = vec![format!("For the causes, run: {}", request.command(&["status".to_owned()]))];
+    }
+    causes.extend((!line.error.is_empty()).then(|| format!("{}: {}", line.address, line.error)));
+    causes
+}
+
+impl Choice {
+    async fn of(request: &Request<'_>) -> anyhow::Result<Choice> {
+        let (chain, now_ms) = (request.chain(), request.now_ms);
+        let point = Point::select(chain, request.query.text("at"), now_ms).await?;
+        let command = |words: &[&str], last: &str| {
+            let words = words.iter().map(|word| (*word).to_owned()).chain(point.flags());
+            format!("{}{last}", request.command(&Vec::from_iter(words)))
+        };
+        let file = format!("revision-{}.db", point.revision);
+        let commands = [
+            (
+                "On a control-plane node, this shows the plan of a recovery.",
+                command(&["recover"], " --dry-run"),
+            ),
+            (
+                "This writes a snapshot file for etcdutl.",
+                command(&["vault", "export", "--to", &file], ""),
+            ),
+        ];
+        let mut warnings = Vec::from_iter(point.selected.warnings().map(str::to_owned));
+        if point.selected.is_from_earlier_history(chain) {
+            warnings
+                .push("this state is from before the cluster's history was replaced".to_owned());
+        }
+        let summary = point.time_ms.map(|time_ms| {
+            format!("It is from {}, {} ago.", text::time(time_ms), text::span(now_ms - time_ms))
+        });
+        Ok(Choice { summary: summary.unwrap_or_default(), warnings, commands, point })
+    }
+}

@@ -1,0 +1,207 @@
+//! The key files of a fleet, and the choice of one for each cluster.
+//!
+//! The files are not merged. A recovery takes one file, so the verdict must hold for one.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use holdfast_agent::vaults::{self, ConnectKms, KeyFiles};
+use holdfast_policies::document::read_text;
+use holdfast_vault::access::AccessError;
+use holdfast_vault::chain::ChainError;
+use holdfast_vault::keys::{KeyName, Providers, Sealing, WrapError};
+use holdfast_vault::{Vault, VaultError, VaultOptions};
+use zeroize::Zeroizing;
+
+use crate::Location;
+
+/// The most files in a folder of keys.
+const MAX_FILES: usize = 20_000;
+
+/// All keys that were given.
+#[derive(Debug, Default)]
+pub struct Keys {
+    files: Vec<KeyFile>,
+    /// What the user should know about the files.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug)]
+struct KeyFile {
+    providers: Providers,
+    names: Vec<KeyName>,
+    /// The flags that give it to another command.
+    flags: Vec<String>,
+    sheet: Option<Sheet>,
+}
+
+/// The cluster that a recovery sheet names in its comments.
+#[derive(Debug)]
+pub(crate) struct Sheet {
+    pub(crate) path: PathBuf,
+    pub(crate) address: String,
+    pub(crate) fingerprint: String,
+}
+
+/// An open copy of a cluster.
+#[derive(Debug)]
+pub struct OpenVault {
+    /// The vault.
+    pub vault: Vault,
+    /// The flags with which another command opens the same, in any working directory.
+    pub flags: Vec<String>,
+}
+
+impl Keys {
+    /// Adds a key file, or all in a folder. Other files in the folder give a warning.
+    pub fn add_path(&mut self, path: &Path, connect: &ConnectKms) -> anyhow::Result<()> {
+        let files = |path| KeyFiles { encryption_config: Some(path), ..KeyFiles::default() };
+        if !path.is_dir() {
+            return self.add(&files(path.to_owned()), connect);
+        }
+        let entries = path.read_dir().with_context(|| format!("cannot read {}", path.display()))?;
+        let paths = entries.take(MAX_FILES + 1).map(|entry| Ok(entry?.path()));
+        let mut paths = paths.collect::<std::io::Result<Vec<_>>>()?;
+        ensure!(paths.len() <= MAX_FILES, "{} has more than {MAX_FILES} files", path.display());
+        let is_hidden = |name: &std::ffi::OsStr| name.as_encoded_bytes().starts_with(b".");
+        paths.retain(|path| path.is_file() && !path.file_name().is_some_and(is_hidden));
+        paths.sort();
+        let before = self.files.len();
+        for path in paths {
+            if let Err(error) = self.add(&files(path), connect) {
+                self.warnings.push(format!("this file is left out: {error}"));
+            }
+        }
+        ensure!(self.files.len() > before, "{} has no key file that can be read", path.display());
+        Ok(())
+    }
+
+    /// Adds keys that are used together.
+    pub fn add(&mut self, files: &KeyFiles, connect: &ConnectKms) -> anyhow::Result<()> {
+        let providers = files.providers(connect)?;
+        self.warnings.extend(files.exposures());
+        let mut flags = Vec::new();
+        let paths =
+            [("--keys", &files.encryption_config), ("--recovery-key-file", &files.recovery_key)];
+        for (flag, path) in paths {
+            if let Some(path) = path {
+                flags.extend([flag.to_owned(), std::path::absolute(path)?.display().to_string()]);
+            }
+        }
+        flags.extend((files.sealing == Sealing::None).then(|| "--unsealed".to_owned()));
+        let sheet = files.encryption_config.as_deref().and_then(Sheet::read);
+        self.files.push(KeyFile { names: providers.names(), providers, flags, sheet });
+        Ok(())
+    }
+
+    /// Whether none was added.
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty()
+    }
+
+    pub(crate) fn sheets(&self) -> impl Iterator<Item = &Sheet> {
+        self.files.iter().filter_map(|file| file.sheet.as_ref())
+    }
+
+    /// Opens a cluster with the file that opens most of it. A refusal names the key that is needed,
+    /// so only files with that key are tried.
+    pub(crate) async fn open(&self, location: &Location) -> anyhow::Result<OpenVault> {
+        let is_own = |file: &&KeyFile| {
+            file.sheet.as_ref().is_some_and(|sheet| sheet.address == location.address())
+        };
+        let mut file = self.files.iter().find(is_own).or(self.files.first()).context("no keys")?;
+        let mut tried: Vec<&KeyFile> = Vec::new();
+        let opened = loop {
+            let errors = match file.open(location).await {
+                Ok(opened) => break opened,
+                Err(VaultError::Chain(ChainError::Keys(AccessError::Locked {
+                    errors, ..
+                }))) => errors,
+                Err(error) => return Err(error.into()),
+            };
+            tried.push(file);
+            let next = self.files.iter().find(|other| {
+                errors.iter().any(|(_, error)| other.may_open(error))
+                    && !tried.iter().any(|known| std::ptr::eq(*known, *other))
+            });
+            file = next.ok_or_else(|| locked(&errors))?;
+        };
+        let lacking = file.lacking_seeds(&opened.vault);
+        let others = self.files.iter().filter(|_| lacking > 0);
+        let best = others.min_by_key(|other| other.lacking_seeds(&opened.vault));
+        match best.filter(|best| best.lacking_seeds(&opened.vault) < lacking) {
+            Some(best) => Ok(best.open(location).await.unwrap_or(opened)),
+            None => Ok(opened),
+        }
+    }
+}
+
+fn locked(errors: &[(String, WrapError)]) -> anyhow::Error {
+    let mut keys = Vec::new();
+    for (_, error) in errors {
+        keys.push(match error {
+            WrapError::NoProvider { needed, .. } | WrapError::WrongKey { needed, .. } => {
+                needed.to_string()
+            }
+            WrapError::UnencryptedSeed { .. } => "--unsealed".to_owned(),
+            other => return anyhow!("{other}"),
+        });
+    }
+    anyhow!("none of the given keys opens it; it needs {}", keys.join(", or "))
+}
+
+impl KeyFile {
+    async fn open(&self, location: &Location) -> Result<OpenVault, VaultError> {
+        let cluster = Some(location.cluster);
+        let options = VaultOptions { cluster, ..VaultOptions::new(self.providers.clone()) };
+        let vault = Vault::open(location.store.clone().keeping_small_objects(), options).await?;
+        let own = ["--from", location.address(), "--cluster", &location.cluster.to_string()]
+            .map(str::to_owned);
+        Ok(OpenVault { vault, flags: [&own[..], &self.flags, &location.flags].concat() })
+    }
+
+    fn may_open(&self, refusal: &WrapError) -> bool {
+        match refusal {
+            WrapError::NoProvider { needed, .. }
+            | WrapError::WrongKey { needed, .. }
+            | WrapError::Service { needed, .. } => {
+                let id = needed.key_id.as_deref().unwrap_or_default();
+                self.has(needed.kind.as_str(), &needed.name, id)
+            }
+            WrapError::UnencryptedSeed { .. } => self.providers.unsealed(),
+            _ => false,
+        }
+    }
+
+    /// A KMS plugin is known only by its name.
+    fn has(&self, kind: &str, name: &str, key_id: &str) -> bool {
+        self.names.iter().any(|own| {
+            own.kind.as_str() == kind
+                && own.key_id.as_ref().map_or(own.name == name, |own| own == key_id)
+        })
+    }
+
+    fn lacking_seeds(&self, vault: &Vault) -> usize {
+        let lacking = vault.head().seeds.iter().filter(|seed| {
+            let mut wraps = seed.wraps.iter();
+            !wraps.any(|wrap| self.has(&wrap.provider_kind, &wrap.provider_name, &wrap.key_id))
+        });
+        lacking.count()
+    }
+}
+
+impl Sheet {
+    /// `None`: it is a plain key file, or a pipe, which can be read only once.
+    fn read(path: &Path) -> Option<Sheet> {
+        let bytes = path.is_file().then(|| vaults::read(path).ok())??;
+        let text = Zeroizing::new(read_text(&bytes).ok()?.into_owned());
+        let field = |name: &str| {
+            text.lines().find_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
+                ["#", own, value] if own == name => Some(value.to_owned()),
+                _ => None,
+            })
+        };
+        let (address, fingerprint) = (field("Vault")?, field("Fingerprint")?);
+        Some(Sheet { path: path.to_owned(), address, fingerprint })
+    }
+}

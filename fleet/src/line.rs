@@ -1,0 +1,286 @@
+//! Sums up the copies of a cluster. The verdict is that of `holdfast status` on the primary copy,
+//! with the replicas beside it.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict};
+use holdfast_restore::readiness::{Findings, StorePoint};
+use holdfast_restore::text;
+use holdfast_vault::format::ClusterId;
+use holdfast_vault::restorable::RecoveryPoint;
+
+use crate::monitor::{ClusterCopy, Location};
+use crate::reading::Reading;
+
+/// How a cluster is doing, worst first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    /// Its newest data cannot be restored.
+    NotRecoverable,
+    /// It is not protected.
+    Problem,
+    /// There is no verdict.
+    #[default]
+    Unreadable,
+    /// Something should be corrected, but endangers no backup yet.
+    Warning,
+    /// The first reading is under way.
+    Reading,
+    /// Nothing has failed, but something is not known.
+    Unproven,
+    /// A recovery would work, and nothing needs attention.
+    Protected,
+}
+
+/// A cluster, or an address at which clusters may be missed.
+#[derive(Debug, Clone, Default)]
+pub struct Line {
+    /// `None`: the line is about an address.
+    pub cluster: Option<ClusterId>,
+    /// The cluster's name. Without one, the vault's folder and the beginning of its id.
+    pub name: String,
+    /// The address of the primary copy.
+    pub address: String,
+    /// How it is doing.
+    pub state: State,
+    /// Why there is no verdict.
+    pub error: String,
+    /// Empty if the cluster was not read.
+    pub verdict: Verdict,
+    /// What the last check has found in the primary copy.
+    pub findings: Option<Arc<Findings>>,
+    /// When that check began.
+    pub checked_ms: Option<i64>,
+    /// The age of the primary copy's newest state when it was last read.
+    pub at_risk_ms: Option<i64>,
+    /// The primary copy, and then the others.
+    pub copies: Vec<CopySummary>,
+}
+
+/// One copy of a cluster.
+#[derive(Debug, Clone)]
+pub struct CopySummary {
+    /// Where it is.
+    pub location: Location,
+    /// Whether an agent has marked it as a replica. Other further copies do not affect the verdict.
+    pub is_replica: bool,
+    /// Why it is not known what it holds.
+    pub error: Option<String>,
+    /// Its newest state.
+    pub point: Option<RecoveryPoint>,
+    /// Whether that state is sound and recent, and keeps up with the primary copy.
+    pub is_current: bool,
+}
+
+impl State {
+    fn of(verdict: &Verdict) -> State {
+        match verdict.outcome() {
+            Outcome::Passed => State::Protected,
+            Outcome::Unknown => State::Unproven,
+            Outcome::Failed if verdict.recoverable == Outcome::Failed => State::NotRecoverable,
+            Outcome::Failed if verdict.problems.is_empty() => State::Warning,
+            Outcome::Failed => State::Problem,
+        }
+    }
+
+    /// Whether `holdfast status` would exit with 0.
+    pub fn is_ok(self) -> bool {
+        self >= State::Unproven
+    }
+}
+
+impl Line {
+    pub(crate) fn without_verdict(address: &str, state: State, error: &str) -> Line {
+        let (name, address) = (address.to_owned(), address.to_owned());
+        Line { name, address, state, error: error.to_owned(), ..Line::default() }
+    }
+
+    /// A reading that is older than `limit_ms` does not count.
+    pub(crate) fn of<'a>(
+        copies: impl Iterator<Item = &'a ClusterCopy>,
+        now_ms: i64,
+        limit_ms: i64,
+    ) -> Line {
+        let mut copies = Vec::from_iter(copies.map(|copy| (copy, recent(copy, now_ms, limit_ms))));
+        // A copy that was not read may be the newest one.
+        copies.sort_by_key(|(copy, reading)| {
+            let newest =
+                |read: &&Reading| (read.head.number, read.point.map(|point| point.time_ms));
+            (copy.is_replica, reading.as_ref().ok().map(newest).map(Reverse))
+        });
+        let (primary, reading) = &copies[0];
+        let named = copies.iter().find(|(copy, _)| !copy.name.is_empty());
+        let newest = copies.iter().find_map(|(_, reading)| reading.as_ref().ok().copied());
+        let line = Line {
+            cluster: Some(primary.location.cluster),
+            name: named.map_or_else(|| unnamed(&primary.location), |(copy, _)| copy.name.clone()),
+            address: primary.location.address().to_owned(),
+            copies: copies.iter().map(|(copy, own)| summary(copy, own, newest)).collect(),
+            ..Line::default()
+        };
+        let reading = match reading {
+            _ if primary.reading.is_none() => return Line { state: State::Reading, ..line },
+            Err(error) => return Line { error: error.clone(), ..line },
+            Ok(reading) => reading,
+        };
+        let mut findings = Findings::clone(&reading.findings);
+        for (copy, own) in copies[1..].iter().filter(|(copy, _)| copy.is_replica) {
+            let address = copy.location.address().to_owned();
+            findings.stores.push(match own {
+                Ok(own) => as_of(own, reading.checked_ms),
+                Err(error) => StorePoint { address, holdings: Err(error.clone()) },
+            });
+        }
+        if primary.is_replica {
+            let text = "only a replica was found, and not the vault that the agents write to";
+            findings.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
+        }
+        let verdict = findings.verdict(reading.checked_ms, None);
+        Line {
+            state: State::of(&verdict),
+            verdict,
+            findings: Some(reading.findings.clone()),
+            checked_ms: Some(reading.checked_ms),
+            at_risk_ms: reading.point.map(|point| (reading.refreshed_ms - point.time_ms).max(0)),
+            ..line
+        }
+    }
+
+    /// What keeps it from being good, most serious first.
+    pub fn causes(&self) -> impl Iterator<Item = &Observation> {
+        let has_failed = self.verdict.outcome() == Outcome::Failed;
+        let is_cause = move |note: &&Observation| !has_failed && note.outcome == Outcome::Unknown;
+        self.verdict.failures().chain(self.verdict.notes.iter().filter(is_cause))
+    }
+
+    /// The first of those, or why there is no verdict.
+    pub fn cause(&self) -> String {
+        let mut causes = self.causes();
+        match (causes.next(), causes.count()) {
+            (None, _) => self.error.clone(),
+            (Some(first), 0) => first.to_string(),
+            (Some(first), more) => format!("{first} (and {more} more)"),
+        }
+    }
+
+    /// Such as `passed 10h 2m ago`; `None`: the cluster was not read.
+    pub fn last_drill(&self, now_ms: i64) -> Option<String> {
+        let (time_ms, has_passed) = match self.last_drill_result() {
+            Some(result) => result,
+            None => return self.findings.as_ref().map(|_| "never".to_owned()),
+        };
+        let result = if has_passed { "passed" } else { "failed" };
+        Some(format!("{result} {} ago", text::span(now_ms - time_ms)))
+    }
+
+    /// When the last drill ended, and whether it passed. One that failed may have left no report.
+    pub fn last_drill_result(&self) -> Option<(i64, bool)> {
+        let findings = self.findings.as_ref()?;
+        let reported =
+            findings.last_drill.as_ref().map(|report| (report.finished_ms, report.passed));
+        let failed = findings.status.as_ref().and_then(|status| status.failed_drill.as_ref());
+        reported.max(failed.map(|drill| (drill.ended_ms, false)))
+    }
+
+    /// The number of copies that are current.
+    pub fn current_copies(&self) -> usize {
+        self.copies.iter().filter(|copy| copy.is_current).count()
+    }
+}
+
+fn recent(copy: &ClusterCopy, now_ms: i64, limit_ms: i64) -> Result<&Reading, String> {
+    let reading = copy.reading.as_ref().ok_or("it is still being read")?.as_ref()?;
+    match now_ms - reading.refreshed_ms {
+        age_ms if age_ms > limit_ms => Err(format!("it was last read {} ago", text::span(age_ms))),
+        _ => Ok(reading),
+    }
+}
+
+/// A replica for a verdict of another time. Its state keeps the age that it had when it was read.
+fn as_of(replica: &Reading, time_ms: i64) -> StorePoint {
+    let mut store = replica.store();
+    for point in store.holdings.iter_mut().flat_map(|holdings| &mut holdings.point) {
+        point.time_ms += time_ms - replica.refreshed_ms;
+    }
+    store
+}
+
+fn summary(
+    copy: &ClusterCopy,
+    reading: &Result<&Reading, String>,
+    newest: Option<&Reading>,
+) -> CopySummary {
+    let own = reading.as_ref().ok();
+    let is_current = own.zip(newest).is_some_and(|(own, newest)| {
+        let snapshot = |read: &Reading| read.findings.newest.as_ref().map(|entry| entry.number);
+        let is_recent = newest.log_limit_ms() > 0
+            || snapshot(own) >= snapshot(newest)
+                && newest.findings.overdue_ms(None) >= Some(newest.refreshed_ms);
+        let problem = own.store().problem(own.refreshed_ms, newest.log_limit_ms());
+        own.point.is_some() && is_recent && problem.is_none()
+    });
+    CopySummary {
+        location: copy.location.clone(),
+        is_replica: copy.is_replica,
+        error: reading.as_ref().err().cloned(),
+        point: own.and_then(|own| own.point),
+        is_current,
+    }
+}
+
+fn unnamed(location: &Location) -> String {
+    let folder = location.address().rsplit('/').next().unwrap_or_default();
+    let folder = percent_encoding::percent_decode_str(folder).decode_utf8_lossy();
+    format!("{folder} ({})", &location.cluster.to_string()[..8])
+}
+
+/// One sentence about all lines, without a full stop.
+pub fn headline(lines: &[Line]) -> String {
+    let (clusters, places): (Vec<_>, Vec<_>) =
+        lines.iter().partition(|line| line.cluster.is_some());
+    let failing = |lines: &[&Line]| lines.iter().filter(|line| line.state < State::Reading).count();
+    let unproven = clusters.iter().filter(|line| line.state == State::Unproven).count();
+    let all = text::count(clusters.len(), "cluster");
+    let of_clusters = match (failing(&clusters), unproven) {
+        (1, _) => format!("1 of {all} needs attention"),
+        (count @ 2.., _) => format!("{count} of {all} need attention"),
+        _ if lines.iter().any(|line| line.state == State::Reading) => {
+            format!("Reading, {all} so far")
+        }
+        _ if clusters.is_empty() => "No cluster was found".to_owned(),
+        (_, 1) => format!("1 of {all} is not known to be protected"),
+        (_, 2..) => format!("{unproven} of {all} are not known to be protected"),
+        _ if clusters.len() == 1 => "1 cluster is protected".to_owned(),
+        _ => format!("{all} are protected"),
+    };
+    match failing(&places) {
+        0 => of_clusters,
+        1 => format!("1 address needs attention. {of_clusters}"),
+        count => format!("{count} addresses need attention. {of_clusters}"),
+    }
+}
+
+/// A few words for a failed check. Unlike an observation's text, they never name a key or an object.
+pub fn title(check: Check) -> &'static str {
+    match check {
+        Check::NewestState | Check::Integrity | Check::Rebuild => "Backup damaged",
+        Check::Stores => "Backups late or incomplete",
+        Check::Round => "Alarm from a backup",
+        Check::History => "Other history",
+        Check::Backup | Check::LastRound => "Backup failed",
+        Check::Service => "Alarm from an agent",
+        Check::Replica => "Replica behind",
+        Check::Locks => "Locks not extended",
+        Check::Files | Check::ControlPlane => "Node files incomplete",
+        Check::Drill
+        | Check::Decryption
+        | Check::KeyFile
+        | Check::ApiServer
+        | Check::Server
+        | Check::ScheduledDrill
+        | Check::LastDrill => "Drill failed",
+        Check::Schedule => "Backups late",
+        Check::Certificates | Check::Upkeep => "Needs upkeep",
+    }
+}

@@ -1,0 +1,315 @@
+//! The tasks that search the addresses and read the clusters, and what they have found.
+//!
+//! A copy that was found once is never forgotten, so one that vanishes stays as unreadable.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::bail;
+use holdfast_agent::config::credentials::Credentials;
+use holdfast_policies::duration::millis;
+use holdfast_restore::text;
+use holdfast_vault::chain::{ChainError, Names, Witness};
+use holdfast_vault::format::ClusterId;
+use holdfast_vault::store::Address;
+use holdfast_vault::{Store, StoreOptions};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::keys::{Keys, OpenVault};
+use crate::line::{Line, State};
+use crate::now_ms;
+use crate::reading::Reading;
+use crate::search::{Failure, search};
+
+/// The clusters below one address that are read at the same time.
+const AT_ONCE_IN_BUCKET: usize = 96;
+const AT_ONCE_IN_DIRECTORY: usize = 8;
+
+/// An address to search.
+#[derive(Debug, Clone)]
+pub struct Source {
+    /// The address.
+    pub address: Address,
+    /// Where its credentials come from.
+    pub credentials: Credentials,
+    /// From 1 for the replicas of a configuration, which can have credentials of their own.
+    pub store_number: usize,
+    /// The flags that give the same credentials to another command.
+    pub flags: Vec<String>,
+}
+
+/// How long and how often a fleet reads.
+#[derive(Debug, Clone, Copy)]
+pub struct Timings {
+    /// The time limit for one folder or one cluster.
+    pub timeout: Duration,
+    /// The time between two refreshes; `None`: everything is read once.
+    pub refresh: Option<Duration>,
+    /// The time between two checks, and between two searches.
+    pub check: Duration,
+}
+
+/// Where one copy of a cluster is.
+#[derive(Debug, Clone)]
+pub struct Location {
+    /// The cluster.
+    pub cluster: ClusterId,
+    pub(crate) store: Store,
+    pub(crate) flags: Vec<String>,
+}
+
+/// One copy of a cluster. All but `reading` is from the last time that it could be read.
+#[derive(Debug, Clone)]
+pub(crate) struct ClusterCopy {
+    pub(crate) location: Location,
+    pub(crate) name: String,
+    pub(crate) is_replica: bool,
+    fingerprint: Option<String>,
+    witness: Option<Witness>,
+    /// `None`: the first one is under way.
+    pub(crate) reading: Option<Result<Reading, String>>,
+}
+
+#[derive(Debug, Default)]
+struct Found {
+    /// The last search below each address; `None`: the first one is under way.
+    searches: BTreeMap<String, Option<Vec<Failure>>>,
+    /// The copies of each cluster, by address.
+    clusters: BTreeMap<ClusterId, BTreeMap<String, ClusterCopy>>,
+}
+
+/// The clusters below some addresses.
+#[derive(Debug)]
+pub struct Fleet {
+    keys: Keys,
+    timings: Timings,
+    found: watch::Sender<Found>,
+}
+
+impl Location {
+    /// The vault's address.
+    pub fn address(&self) -> &str {
+        self.store.address()
+    }
+}
+
+impl Fleet {
+    /// Begins to read. The tasks end with the runtime.
+    pub fn start(sources: Vec<Source>, keys: Keys, timings: Timings) -> Arc<Fleet> {
+        let searches = sources.iter().map(|source| (source.address.to_string(), None)).collect();
+        let found = watch::Sender::new(Found { searches, ..Found::default() });
+        let fleet = Arc::new(Fleet { keys, timings, found });
+        for source in sources {
+            tokio::spawn(fleet.clone().keep_searching(source));
+        }
+        fleet
+    }
+
+    /// The addresses that it searches.
+    pub fn addresses(&self) -> Vec<String> {
+        self.found.borrow().searches.keys().cloned().collect()
+    }
+
+    /// Waits until everything has been read once, or nothing has arrived for `pause`. Says whether
+    /// everything has been read.
+    pub async fn wait(&self, pause: Duration) -> bool {
+        let mut found = self.found.subscribe();
+        while !found.borrow_and_update().is_complete() {
+            if tokio::time::timeout(pause, found.changed()).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// A line for each cluster, and for each place at which clusters may be missed. Worst first.
+    pub fn lines(&self, now_ms: i64) -> Vec<Line> {
+        let found = self.found.borrow();
+        let line = |copies| self.line_of(copies, now_ms);
+        let mut lines = Vec::from_iter(found.clusters.values().map(line));
+        let mut failures = self.missing(&found);
+        for (address, search) in &found.searches {
+            match search {
+                Some(own) => failures.extend(own.iter().cloned()),
+                None => lines.push(Line::without_verdict(address, State::Reading, "")),
+            }
+        }
+        let unreadable =
+            |at: &Failure| Line::without_verdict(&at.address, State::Unreadable, &at.reason);
+        lines.extend(failures.iter().map(unreadable));
+        lines.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
+        lines
+    }
+
+    /// The line of one cluster.
+    pub fn line(&self, cluster: ClusterId, now_ms: i64) -> Option<Line> {
+        Some(self.line_of(self.found.borrow().clusters.get(&cluster)?, now_ms))
+    }
+
+    /// Opens a copy.
+    pub async fn open(&self, location: &Location) -> anyhow::Result<OpenVault> {
+        within(self.timings.timeout, self.keys.open(location)).await.map_err(anyhow::Error::msg)
+    }
+
+    fn line_of(&self, copies: &BTreeMap<String, ClusterCopy>, now_ms: i64) -> Line {
+        let Timings { timeout, refresh, .. } = self.timings;
+        let limit_ms = |refresh| millis(refresh).saturating_mul(2).saturating_add(millis(timeout));
+        Line::of(copies.values(), now_ms, refresh.map_or(i64::MAX, limit_ms))
+    }
+
+    /// The clusters that a recovery sheet places below an address, but that are not there.
+    fn missing(&self, found: &Found) -> Vec<Failure> {
+        let present = std::collections::BTreeSet::from_iter(
+            found.copies().map(|copy| (copy.location.address(), copy.fingerprint.as_deref())),
+        );
+        let missing = self.keys.sheets().filter(|sheet| {
+            let is_above = |address: &str| {
+                let rest = sheet.address.strip_prefix(address);
+                rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            };
+            let was_searched = found.searches.iter().any(|(address, search)| {
+                let has_line =
+                    |failures: &Vec<Failure>| failures.iter().any(|at| is_above(&at.address));
+                is_above(address) && search.as_ref().is_some_and(|failures| !has_line(failures))
+            });
+            let has = |fingerprint| present.contains(&(&sheet.address, fingerprint));
+            was_searched && !has(None) && !has(Some(&sheet.fingerprint))
+        });
+        let failures = missing.map(|sheet| Failure {
+            address: sheet.address.clone(),
+            reason: format!(
+                "the cluster of the recovery sheet {} is not there",
+                sheet.path.display()
+            ),
+        });
+        failures.collect()
+    }
+
+    async fn keep_searching(self: Arc<Fleet>, source: Source) {
+        let turns = Arc::new(Semaphore::new(match source.address {
+            Address::Local(_) => AT_ONCE_IN_DIRECTORY,
+            Address::Bucket { .. } => AT_ONCE_IN_BUCKET,
+        }));
+        let (Timings { timeout, refresh, check }, address) =
+            (self.timings, source.address.to_string());
+        let add = |store: &Store, cluster| {
+            self.add(
+                Location { cluster, store: store.clone(), flags: source.flags.clone() },
+                &turns,
+            );
+        };
+        let mut root = Err(String::new());
+        loop {
+            if root.is_err() {
+                root = within(timeout, source.clone().open()).await;
+            }
+            let failures = match &root {
+                Ok(root) => search(root, &source.address, timeout, add).await,
+                Err(reason) => vec![Failure { address: address.clone(), reason: reason.clone() }],
+            };
+            let is_away = failures.iter().any(|failure| failure.address == address);
+            self.found
+                .send_modify(|found| _ = found.searches.insert(address.clone(), Some(failures)));
+            let Some(refresh) = refresh else { return };
+            sleep(if is_away { refresh } else { check }).await;
+        }
+    }
+
+    fn add(self: &Arc<Fleet>, location: Location, turns: &Arc<Semaphore>) {
+        self.found.send_modify(|found| {
+            let copies = found.clusters.entry(location.cluster).or_default();
+            if let Entry::Vacant(entry) = copies.entry(location.address().to_owned()) {
+                let copy = entry.insert(ClusterCopy {
+                    location,
+                    name: String::new(),
+                    is_replica: false,
+                    fingerprint: None,
+                    witness: None,
+                    reading: None,
+                });
+                tokio::spawn(self.clone().keep_reading(copy.clone(), turns.clone()));
+            }
+        });
+    }
+
+    async fn keep_reading(self: Arc<Fleet>, mut copy: ClusterCopy, turns: Arc<Semaphore>) {
+        loop {
+            let (turn, began) = (turns.acquire().await, Instant::now());
+            // On the heap, so that a waiting task is small.
+            copy.reading = Some(within(self.timings.timeout, Box::pin(self.read(&mut copy))).await);
+            drop(turn);
+            self.found.send_modify(|found| {
+                let copies = found.clusters.entry(copy.location.cluster).or_default();
+                copies.insert(copy.location.address().to_owned(), copy.clone());
+            });
+            let Some(refresh) = self.timings.refresh else { return };
+            sleep_until(began + refresh).await;
+        }
+    }
+
+    async fn read(&self, copy: &mut ClusterCopy) -> anyhow::Result<Reading> {
+        let now_ms = now_ms();
+        if let Some(Ok(last)) = &copy.reading
+            && (0..millis(self.timings.check)).contains(&(now_ms - last.checked_ms))
+            && let Some(next) = last.refresh(now_ms).await
+        {
+            return Ok(next);
+        }
+        let (store, marker) = (&copy.location.store, Names::new(copy.location.cluster).replica());
+        let (opened, is_replica) =
+            futures::join!(self.keys.open(&copy.location), store.exists(&marker));
+        // The marker of a replica that has vanished is gone too.
+        copy.is_replica = is_replica? || opened.is_err() && copy.is_replica;
+        let vault = opened?.vault;
+        if let Some(witness) = &copy.witness {
+            match vault.chain().check_witness(witness).await {
+                Err(ChainError::RolledBack { .. } | ChainError::Replaced { .. }) => bail!(
+                    "commit {} was seen here before, and is gone or replaced. Compare the vault \
+                     with another copy; a restart of the console accepts it as it is",
+                    witness.number
+                ),
+                // The check below reports what else is wrong with the chain.
+                Ok(()) | Err(_) => {}
+            }
+        }
+        vault.cluster_name().clone_into(&mut copy.name);
+        (copy.fingerprint, copy.witness) = (Some(vault.fingerprint()), Some(vault.witness()));
+        Ok(Reading::check(&vault, store.clone(), now_ms).await)
+    }
+}
+
+impl Found {
+    fn copies(&self) -> impl Iterator<Item = &ClusterCopy> {
+        self.clusters.values().flat_map(BTreeMap::values)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.searches.values().all(Option::is_some)
+            && self.copies().all(|copy| copy.reading.is_some())
+    }
+}
+
+impl Source {
+    async fn open(self) -> anyhow::Result<Store> {
+        let Source { address, credentials, store_number, .. } = self;
+        let settings = Box::new(move || credentials.environment().for_replica(store_number));
+        let open = move || Store::following(&address, settings, StoreOptions::default());
+        Ok(tokio::task::spawn_blocking(open).await??)
+    }
+}
+
+/// The result of `work`, or why there is none.
+pub(crate) async fn within<T>(
+    timeout: Duration,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> Result<T, String> {
+    // A defect that one vault triggers must not leave its line waiting for ever.
+    let work = futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(work));
+    match tokio::time::timeout(timeout, work).await {
+        Ok(Ok(result)) => result.map_err(|error| text::causes(error.as_ref())),
+        Ok(Err(_)) => Err("an internal error has ended the reading; see standard error".to_owned()),
+        Err(_) => Err(format!("it could not be read within {}", text::span(millis(timeout)))),
+    }
+}

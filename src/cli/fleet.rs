@@ -1,0 +1,130 @@
+//! `holdfast fleet`: one line for each cluster.
+
+pub(super) mod sources;
+
+use super::status::problems_as_json;
+use super::store::Output;
+use super::table::Table;
+use super::{now_ms, runtime};
+use clap::Args;
+use holdfast_fleet::{Fleet, Line, State, headline};
+use holdfast_policies::health::Outcome;
+use holdfast_restore::readiness::verdict_name;
+use holdfast_restore::text;
+use serde_json::{Value, json};
+use sources::FleetSources;
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// After this time without an answer, the lines that are ready are printed.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// Arguments of `holdfast fleet`.
+#[derive(Args)]
+#[command(
+    after_help = "Exit code 0: every cluster was read, and none needs attention. 1: otherwise."
+)]
+pub(crate) struct FleetArguments {
+    #[command(flatten)]
+    sources: FleetSources,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+pub(crate) fn run(arguments: &FleetArguments) -> anyhow::Result<ExitCode> {
+    let runtime = runtime()?;
+    let result = runtime.block_on(async {
+        let fleet = arguments.sources.start(None)?;
+        match arguments.output {
+            Output::Table => print_as_read(&fleet).await,
+            Output::Json => while !fleet.wait(PAUSE).await {},
+        }
+        let lines = fleet.lines(now_ms());
+        let is_ok = lines.iter().all(|line| line.state.is_ok());
+        match arguments.output {
+            Output::Table => outln!("{}.", headline(&lines)),
+            Output::Json => {
+                let clusters = Vec::from_iter(lines.iter().map(as_json));
+                println!("{:#}", json!({"ok": is_ok, "clusters": clusters}));
+            }
+        }
+        Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    });
+    // A thread may still wait for a file server.
+    runtime.shutdown_background();
+    result
+}
+
+/// Prints one table. The lines of a slow store follow in another.
+async fn print_as_read(fleet: &Fleet) {
+    let mut printed = BTreeSet::new();
+    loop {
+        let (is_complete, now) = (fleet.wait(PAUSE).await, now_ms());
+        let (waiting, mut ready): (Vec<_>, Vec<_>) =
+            fleet.lines(now).into_iter().partition(|line| line.state == State::Reading);
+        ready.retain(|line| printed.insert((line.cluster, cells(line, 0))));
+        if !ready.is_empty() {
+            let header =
+                ["Cluster", "Verdict", "At risk", "Last drill", "Copies", "Cause", "Vault"];
+            let mut table = Table::new(&header).with_optional(&["Vault"]);
+            ready.iter().for_each(|line| table.add_row(cells(line, now)));
+            println!("{table}");
+            match &waiting[..] {
+                [] => {}
+                [only] => errln!("Still reading {}.", only.address),
+                [first, rest @ ..] => {
+                    errln!("Still reading {} and {} more.", first.address, rest.len())
+                }
+            }
+        }
+        if is_complete {
+            return;
+        }
+    }
+}
+
+fn cells(line: &Line, now_ms: i64) -> [String; 7] {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let copies = format!("{} of {}", line.current_copies(), line.copies.len());
+    let prefix = if line.state == State::NotRecoverable { "NOT RECOVERABLE: " } else { "" };
+    [
+        line.name.clone(),
+        verdict_name(line.verdict.outcome()).to_owned(),
+        or_dash(line.at_risk_ms.map(text::span)),
+        or_dash(line.last_drill(now_ms)),
+        or_dash(line.cluster.map(|_| copies)),
+        format!("{prefix}{}", line.cause()),
+        line.address.clone(),
+    ]
+}
+
+fn as_json(line: &Line) -> Value {
+    let was_read = line.findings.is_some();
+    json!({
+        "name": line.name,
+        "cluster": line.cluster.map(|id| id.to_string()),
+        "address": line.address,
+        "verdict": verdict_name(line.verdict.outcome()),
+        "ok": line.state.is_ok(),
+        "recoverable": was_read.then(|| line.verdict.recoverable != Outcome::Failed),
+        "error": (!was_read).then_some(&line.error),
+        "problems": problems_as_json(&line.verdict),
+        "notes": Vec::from_iter(line.verdict.notes.iter().map(ToString::to_string)),
+        "checked_ms": line.checked_ms,
+        "at_risk_seconds": line.at_risk_ms.map(|ms| ms / 1000),
+        "last_drill": line.last_drill_result().map(|(finished_ms, passed)| json!({
+            "finished_ms": finished_ms,
+            "passed": passed,
+        })),
+        "copies": Vec::from_iter(line.copies.iter().map(|copy| json!({
+            "address": copy.location.address(),
+            "replica": copy.is_replica,
+            "current": copy.is_current,
+            "revision": copy.point.map(|point| point.revision),
+            "recovery_point_ms": copy.point.map(|point| point.time_ms),
+            "error": copy.error,
+        }))),
+    })
+}
