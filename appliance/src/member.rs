@@ -12,6 +12,8 @@ use crate::status::{Phase, Status};
 use crate::{authentication, commands, seed, survey, volume};
 use anyhow::{Context as _, anyhow, ensure};
 use holdfast_agent::log::upload_spool;
+use holdfast_agent::stop::Stop;
+use holdfast_agent::vaults::verify::verify;
 use holdfast_restore::grow::GrowError;
 use holdfast_server::run::supervised::{self, Standby, Supervisor};
 use holdfast_vault::snapshot::SnapshotOptions;
@@ -167,11 +169,17 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     };
     if is_behind(&backups) {
         let ids = (data.cluster_id, data.member_id);
+        let known = backups.vault.head().number;
         let outcome =
             backups.store(settings, &settings.dirs().db(), ids, SnapshotOptions::default()).await;
-        // Another member may have been faster.
-        if outcome.is_err() && is_behind(&Backups::of(backups.vault).await) {
-            return outcome;
+        if outcome.is_err() {
+            // Another member may have been faster. But what is new may also be this member's own
+            // damaged snapshot, or that of a recovery.
+            let mut now = Backups::of(backups.vault).await;
+            if is_behind(&now) || now.state().await?.cluster_id != data.cluster_id {
+                return outcome;
+            }
+            verify(&mut now.vault, known + 1, &Stop::default()).await?;
         }
     }
     tracing::info!(revision = data.revision, "The vault has this member's last write.");
