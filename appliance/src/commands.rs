@@ -228,10 +228,11 @@ async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
         others().count() * 2 > cluster.voters().filter(|voter| !own.is_at(voter)).count(),
         "the others would have no quorum; see `holdfast member status`"
     );
-    context.save(Record { has_left: true, ..own.record.clone() })?;
+    let mark = |has_left| context.save(Record { has_left, ..context.status.get().state.record });
+    mark(true)?;
     if let Some(entry) = cluster.members.iter().find(|entry| own.is_at(entry)) {
         let removed = join::remove(context, view, entry.id).await;
-        removed.or_else(|error| context.save(own.record.clone()).and(Err(error)))?;
+        removed.or_else(|error| mark(own.record.has_left).and(Err(error)))?;
     }
     Ok(format!("{} has left the cluster. Stop it, and take it out of --initial-cluster.", own.name))
 }

@@ -17,7 +17,6 @@ use holdfast_agent::vaults::verify::verify;
 use holdfast_restore::grow::GrowError;
 use holdfast_server::run::supervised::{self, Standby, Supervisor};
 use holdfast_vault::snapshot::SnapshotOptions;
-use std::cell::OnceCell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,8 +47,6 @@ struct Member {
     confirmation: Confirmation,
     /// The step of the last survey.
     step: Option<Step>,
-    /// Set if the join has found that the members have different data.
-    difference: Rc<OnceCell<String>>,
     /// Whether `run.rootPasswordFile` has had its effect.
     has_checked_auth: bool,
 }
@@ -87,7 +84,6 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         server_end,
         confirmation: Confirmation::default(),
         step: None,
-        difference: Rc::default(),
         has_checked_auth: false,
     };
     let end = tokio::select! {
@@ -314,11 +310,15 @@ impl Member {
 
     async fn serve(&mut self) -> anyhow::Result<()> {
         let Context { settings, status, .. } = &*self.context;
-        if let Some(difference) = self.difference.get() {
-            status.announce(Phase::Asking, format!("needs a person: {difference}"));
+        let current = status.get();
+        if let Some(difference) = &current.state.record.difference {
+            let text = format!(
+                "needs a person: {difference}. Run `holdfast member join` on that one, and then \
+                 here if it was another"
+            );
+            status.announce(Phase::Asking, text);
             return Ok(());
         }
-        let current = status.get();
         let Some(server) = current.server else { return Ok(()) };
         if let Some(file) = &settings.agent.run.root_password_file
             && !self.has_checked_auth
@@ -354,12 +354,17 @@ impl Member {
             end.send(supervised::serve(&flags, status, stop.notified()).await).await
         });
         let Some(learner) = learner else { return };
-        let difference = self.difference.clone();
         spawn_local(async move {
             match learner.finish(&context).await {
                 Ok(()) => {}
                 Err(error @ GrowError::HashDiffers { .. }) => {
-                    drop(difference.set(error.to_string()));
+                    // It counts in this process even if the disk does not take it.
+                    let difference = Some(error.to_string());
+                    context.status.update(|current| current.state.record.difference = difference);
+                    if let Err(error) = context.save(context.status.get().state.record) {
+                        let error = describe(&error);
+                        tracing::error!(error, "A restart will forget that the data differs.");
+                    }
                 }
                 Err(error) => tracing::warn!(%error, "The join is not complete."),
             }

@@ -26,6 +26,8 @@ pub(crate) struct Record {
     pub(crate) promise: Option<Promise>,
     /// Whether a person has taken the member out, so that it does not join by itself.
     pub(crate) has_left: bool,
+    /// What its join has found, if the members had different data. It is not ready on this data.
+    pub(crate) difference: Option<String>,
     pub(crate) last_recovery: Option<LastRecovery>,
 }
 
