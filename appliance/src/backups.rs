@@ -43,8 +43,11 @@ pub(crate) async fn open_vault(settings: &Settings) -> anyhow::Result<Vault> {
 async fn used_replica(settings: &Settings) -> anyhow::Result<Option<String>> {
     let config = &settings.agent.vault;
     let replicas = VaultPlace::configured(config, &settings.connect_kms)?.replicas(config)?;
-    for replica in replicas.iter().filter(|replica| !replica.is_unused_folder()) {
+    for replica in &replicas {
         let finding = match replica.open(replica.options()).await {
+            Err(_) if replica.is_unused_folder() => {
+                format!("may have backups on a missing disk ({})", replica.first_copy_advice())
+            }
             Err(OpenError::Vault(VaultError::NoVault { .. })) => continue,
             Ok(copy) if copy.chain().catalogue().is_empty() => continue,
             Ok(_) => "has backups; to restore those, name it as vault.url".to_owned(),
