@@ -47,6 +47,8 @@ pub(crate) async fn seed(
     announce("builds the new cluster");
     let mut backups = Backups::open(settings).await?;
     check_no_rival(settings, &mut backups).await?;
+    // Meanwhile the log may have got an object that was late.
+    let mut backups = Backups::of(backups.vault).await;
     ensure!(backups.position() == seeding.vault, "the vault has changed since the decision");
 
     let (place, member) = (volume::place(settings)?, settings.member());
