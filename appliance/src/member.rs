@@ -7,7 +7,7 @@ use crate::join::{self, Learner};
 use crate::process::{RESTART_PAUSE, termination};
 use crate::settings::Settings;
 use crate::sidecar::{Sidecar, report_alarm};
-use crate::state::{Disk, MemberState, Promise, Server, Source, VERSION};
+use crate::state::{Disk, MemberState, Promise, Record, Server, Source, VERSION};
 use crate::status::{Phase, Status};
 use crate::{authentication, commands, seed, survey, volume};
 use anyhow::{Context as _, anyhow, ensure};
@@ -311,6 +311,10 @@ impl Member {
     async fn serve(&mut self) -> anyhow::Result<()> {
         let Context { settings, status, .. } = &*self.context;
         let current = status.get();
+        if current.state.record.has_left {
+            // `holdfast member leave` was interrupted before the entry was removed.
+            self.context.save(Record { has_left: false, ..current.state.record.clone() })?;
+        }
         if let Some(difference) = &current.state.record.difference {
             let text = format!(
                 "needs a person: {difference}. Run `holdfast member join` on that one, and then \
