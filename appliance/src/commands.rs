@@ -100,7 +100,7 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
     let text = match request {
         Request::Status => return Ok(json!(Report::of(context, &view))),
         Request::Clean => clean(context)?,
-        Request::ForgetVault => forget_vault(context)?,
+        Request::ForgetVault => forget_vault(context).await?,
         // Its record may not have been read.
         _ if view.own.disk == Disk::Unknown && view.own.server == Server::Stopped => {
             bail!("this member {}", view.own.activity)
@@ -237,11 +237,11 @@ async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
     Ok(format!("{} has left the cluster. Stop it, and take it out of --initial-cluster.", own.name))
 }
 
-fn forget_vault(context: &Context) -> anyhow::Result<String> {
-    match Lock::take(&context.settings.agent.state_directory) {
-        Ok(_lock) => sidecar::forget_state(context)?,
-        Err(_) => context.forget_state.notify_one(),
-    }
+async fn forget_vault(context: &Context) -> anyhow::Result<String> {
+    context.restart_agent.notify_waiters();
+    let _state = context.agent_state.lock().await;
+    let _lock = Lock::take(&context.settings.agent.state_directory)?;
+    sidecar::forget_state(context).context("cannot move the agent's state aside")?;
     context.wake.notify_one();
     Ok("This member accepts the vault as it is. Run this on the others too.".to_owned())
 }

@@ -21,8 +21,10 @@ pub(crate) struct Context {
     pub(crate) turn: Mutex<()>,
     /// Ends the pause before the next survey.
     pub(crate) wake: Notify,
-    /// Has the agent started again without its state.
-    pub(crate) forget_state: Notify,
+    /// Held while the agent runs, or something else uses its state.
+    pub(crate) agent_state: Mutex<()>,
+    /// Ends the agent without an alarm. It starts again after those that wait for its state.
+    pub(crate) restart_agent: Notify,
 }
 
 impl Context {

@@ -13,6 +13,7 @@ use holdfast_agent::report::hooks;
 use holdfast_agent::report::state::{AgentState, STATE_FILE, StateError};
 use holdfast_vault::Vault;
 use rustix::process::{Pid, Signal, kill_process};
+use std::process::ExitStatus;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::process::{Child, Command};
@@ -68,28 +69,36 @@ impl Sidecar {
     }
 }
 
+/// Gives `None` if a command has ended the agent.
+async fn run_agent(
+    context: &Context,
+    running: &mut Option<Child>,
+) -> std::io::Result<Option<ExitStatus>> {
+    let restart = context.restart_agent.notified();
+    let _state = context.agent_state.lock().await;
+    let mut command = Command::from(child()?);
+    command.arg("agent").arg("--config").arg(&context.settings.agent.path);
+    let agent = running.insert(command.env_remove("NOTIFY_SOCKET").spawn()?);
+    if let Some(id) = agent.id() {
+        // If memory runs out, the kernel should choose the agent. A sandbox may refuse.
+        let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), "1000");
+    }
+    let end = async {
+        if timeout(AGENT_START_TIME, agent.wait()).await.is_err() {
+            context.status.update(|current| current.agent_failure = None);
+        }
+        agent.wait().await
+    };
+    tokio::select! {
+        status = end => status.map(Some),
+        () = restart => agent.kill().await.map(|()| None),
+    }
+}
+
 async fn keep_agent(context: &Context, running: &mut Option<Child>) {
     loop {
-        let run = async {
-            let mut command = Command::from(child()?);
-            command.arg("agent").arg("--config").arg(&context.settings.agent.path);
-            let agent = running.insert(command.env_remove("NOTIFY_SOCKET").spawn()?);
-            if let Some(id) = agent.id() {
-                // If memory runs out, the kernel should choose the agent. A sandbox may refuse.
-                let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), "1000");
-            }
-            if timeout(AGENT_START_TIME, agent.wait()).await.is_err() {
-                context.status.update(|current| current.agent_failure = None);
-            }
-            tokio::select! {
-                status = agent.wait() => return status,
-                () = context.forget_state.notified() => {}
-            }
-            agent.kill().await?;
-            forget_state(context)?;
-            agent.wait().await
-        };
-        let cause = run.await.map_or_else(|error| error.to_string(), |status| status.to_string());
+        let Some(end) = run_agent(context, running).await.transpose() else { continue };
+        let cause = end.map_or_else(|error| error.to_string(), |status| status.to_string());
         tracing::error!(cause, "The agent has ended; starting it again.");
         let text = format!("its agent has ended ({cause}); the log says why");
         context.status.update(|current| current.agent_failure = Some(text.clone()));
@@ -203,6 +212,7 @@ async fn report_waiting(context: &Context) {
 /// Calls the hooks while no agent runs. A damaged state file would stop both them and the agent for
 /// good, so it is moved aside. That loses no more than a lost volume does.
 pub(crate) async fn report_alarm(context: &Context, text: String) {
+    let _state = context.agent_state.lock().await;
     if let Err(StateError::Unreadable { reason, .. }) =
         AgentState::load(&context.settings.agent.state_directory)
     {
