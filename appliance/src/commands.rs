@@ -201,9 +201,9 @@ async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::R
 
 /// Fails unless the others have a quorum without this member.
 fn check_dispensable(view: &View) -> anyhow::Result<()> {
-    let others = || view.serving().filter(|(member, _)| member.name != view.own.name);
-    let has_quorum = others().any(|(_, cluster)| {
-        let serving = others().filter(|(_, data)| data.cluster_id == cluster.cluster_id);
+    let has_quorum = view.others_serving().any(|(_, cluster)| {
+        let serving =
+            view.others_serving().filter(|(_, data)| data.cluster_id == cluster.cluster_id);
         serving.count() * 2 > cluster.voters().count()
     });
     ensure!(
@@ -222,10 +222,10 @@ fn rejoin(context: &Context, view: &View) -> anyhow::Result<String> {
 /// The server runs until the entry is removed, because two voters need it for that.
 async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
     let own = &view.own;
-    let others = || view.serving().filter(|(member, _)| member.name != own.name);
-    let (_, cluster) = others().next().context("no other member serves")?;
+    let (_, cluster) = view.others_serving().next().context("no other member serves")?;
     ensure!(
-        others().count() * 2 > cluster.voters().filter(|voter| !own.is_at(voter)).count(),
+        view.others_serving().count() * 2
+            > cluster.voters().filter(|voter| !own.is_at(voter)).count(),
         "the others would have no quorum; see `holdfast member status`"
     );
     let mark = |has_left| context.save(Record { has_left, ..context.status.get().state.record });

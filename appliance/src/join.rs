@@ -26,7 +26,7 @@ pub(crate) struct Learner {
 
 /// The agent's login, for the other members that serve.
 fn connection(context: &Context, view: &View) -> anyhow::Result<ClientConfig> {
-    let others = view.serving().filter(|(member, _)| member.name != view.own.name);
+    let others = view.others_serving();
     let endpoints = others.flat_map(|(member, _)| member.client_urls.clone()).collect();
     Ok(client_config(&EtcdConfig { endpoints, ..context.settings.agent.etcd.clone() })?)
 }

@@ -73,6 +73,11 @@ impl View {
         serving.filter(|(_, data)| !self.has_successor(data))
     }
 
+    /// The same, without this member.
+    pub(crate) fn others_serving(&self) -> impl Iterator<Item = (&MemberState, &Data)> {
+        self.serving().filter(|(member, _)| member.name != self.own.name)
+    }
+
     /// Everyone that the vault, a member's data or a member's flags name. The own flags have the
     /// last word on a URL.
     pub(crate) fn roster(&self) -> BTreeMap<&String, &String> {
