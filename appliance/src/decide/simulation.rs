@@ -7,7 +7,7 @@ mod steps;
 mod world;
 
 use super::Step;
-use crate::state::{Disk, Server, Source};
+use crate::state::{Disk, Order, Promise, Server, Source};
 use std::collections::BTreeMap;
 use steps::Progress;
 use world::{Flaw, World};
@@ -109,6 +109,45 @@ fn one_cluster_serves_no_stored_write_is_lost_and_it_heals() {
     for event in ["founded", "restored", "continued a survivor", "joined", "went back"] {
         assert!(totals.contains_key(event), "no schedule has {event}");
     }
+}
+
+/// A person calls a majority lost that is only cut off. Later it reaches the store, and then all.
+fn simulate_mistaken_loss(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
+    let mut random = Random(seed);
+    let size = [3, 5][random.below(2)];
+    let mut run_until = |world: &mut World, goal: &str, is_reached: &dyn Fn(&mut World) -> bool| {
+        for _ in 0..5_000 {
+            world.advance(random.below(size))?;
+            if is_reached(world) {
+                return Ok(());
+            }
+        }
+        Err(format!("no {goal}"))
+    };
+    let world = &mut World::new(size, false, flaw);
+    run_until(world, "founding", &World::is_healed)?;
+    world.mistaken_id = Some(world.vault.cluster_id);
+    world.nodes[1..].iter_mut().for_each(|node| (node.partition, node.reaches_store) = (1, false));
+    let lost = world.nodes[1..].iter().map(|node| node.state.name.clone()).collect();
+    let order = Some(Order { number: 0, source: Source::Survivor, lost });
+    let promise = Promise { lineage: world.vault.lineage.clone(), nonce: 0, order };
+    world.stop(0);
+    world.nodes[0].state.record = world.nodes[0].state.retired(Some(promise));
+    run_until(world, "two clusters", &|world| (0..size).all(|node| world.follows(node).is_some()))?;
+    world.nodes.iter_mut().for_each(|node| node.reaches_store = true);
+    run_until(world, "end", &|world| (1..size).all(|node| world.follows(node).is_none()))?;
+    world.mistaken_id = None;
+    let new_id = world.vault.cluster_id;
+    world.reconnect();
+    run_until(world, "healing", &|world| world.is_healed() && world.vault.cluster_id == new_id)
+}
+
+#[test]
+fn a_cluster_that_was_declared_lost_ends_when_it_reaches_the_vault() {
+    for seed in 0..20 {
+        assert_eq!(simulate_mistaken_loss(seed, None), Ok(()), "seed {seed}");
+    }
+    assert_eq!(simulate_mistaken_loss(0, Some(Flaw::LostServesOn)), Err("no end".to_owned()));
 }
 
 #[test]

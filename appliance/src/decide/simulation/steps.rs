@@ -27,6 +27,7 @@ impl World {
         self.nodes[index].progress = match std::mem::take(&mut node.progress) {
             Progress::Idle => {
                 self.promote(index);
+                self.keep_claim(index);
                 let (own, others) = (self.answer(index), BTreeMap::new());
                 Progress::Surveying(View { own, others, vault: None, asks_first: false }.into())
             }
@@ -50,7 +51,7 @@ impl World {
         // Even while the vault's cluster is down, no other one may take a write.
         match (0..self.nodes.len())
             .filter_map(|index| self.follows(index))
-            .find(|id| *id != self.vault.cluster_id)
+            .find(|id| *id != self.vault.cluster_id && Some(*id) != self.mistaken_id)
         {
             Some(id) => {
                 Err(format!("two clusters: {id} takes writes beside {}", self.vault.cluster_id))
@@ -159,6 +160,17 @@ impl World {
         }
     }
 
+    /// The leader, here the first member that follows, ends a cluster that was declared lost.
+    fn keep_claim(&mut self, index: usize) {
+        if let Some(id) = self.follows(index).filter(|id| self.lost_ids.contains(id))
+            && (0..index).all(|other| self.follows(other) != Some(id))
+            && self.nodes[index].reaches_store
+            && self.flaw != Some(Flaw::LostServesOn)
+        {
+            self.nodes[index].state.record.replaced_ids = vec![id];
+        }
+    }
+
     fn seed(&mut self, index: usize, seeding: &Seeding) -> Result<Progress, String> {
         if seeding.vault.0 != self.vault.lineage && self.flaw != Some(Flaw::NoClaim) {
             self.count("lost the race for the claim");
@@ -192,6 +204,7 @@ impl World {
         let (member_id, members) = (entry.id, vec![entry]);
         self.clusters
             .insert(cluster_id, Cluster { writes, revision, index: 0, members: members.clone() });
+        self.lost_ids.extend(seeding.has_lost_members.then_some(old));
         self.vault = VaultState {
             lineage: cluster_id.to_string(),
             has_data: true,

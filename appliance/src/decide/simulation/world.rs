@@ -19,6 +19,8 @@ pub(super) enum Flaw {
     SilenceIsEmptiness,
     /// The vault is restored in place of a survivor.
     NoSurvivor,
+    /// A cluster does not look whether the claim calls it lost.
+    LostServesOn,
 }
 
 #[derive(Default)]
@@ -49,6 +51,10 @@ pub(super) struct World {
     pub(super) nodes: Vec<Node>,
     pub(super) clusters: BTreeMap<u64, Cluster>,
     pub(super) vault: VaultState,
+    /// The clusters that the claim calls lost.
+    pub(super) lost_ids: Vec<u64>,
+    /// A cluster whose members a person has called lost although they run. It may take writes.
+    pub(super) mistaken_id: Option<u64>,
     pub(super) flaw: Option<Flaw>,
     pub(super) events: BTreeMap<&'static str, u64>,
     last_id: u64,
