@@ -1,11 +1,13 @@
 """Each function is a scenario. Those in ROWS are the rows of the manual's table."""
 
+import fcntl
 import json
 import os
 import re
 import shutil
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 from members import Cluster, Member, children, holdfast, start, stop, wait_for, wipe
@@ -302,6 +304,9 @@ def rolled_back_follower() -> None:
     last, before = cluster.begin()[-1], cluster.id()
     stop(last)
     shutil.copytree(last.files, "earlier")
+    # The mark of an interrupted `member leave` must not keep it from joining later.
+    record = last.files.parent / "holdfast-run.json"
+    record.write_text(json.dumps(json.loads(record.read_text()) | {"hasLeft": True}))
     last.start()
     cluster.heals(set())
     stop(last)
@@ -389,8 +394,14 @@ def new_vault() -> None:
     only.start()
     cluster.heals(set())
     assert only.command("backup").returncode == 1
+    aside = only.volume / "agent/agent.json.old"
+    aside.mkdir()
+    only.refuses("cannot move", "member", "forget-vault")
+    aside.rmdir()
     only.must("member", "forget-vault")
+    assert aside.exists()
     cluster.stored()
+    assert "its agent has ended" not in cluster.hooks.read_text()
 
 
 def vault_created_again() -> None:
@@ -403,7 +414,98 @@ def vault_created_again() -> None:
     again.members[0].start()
     again.members[0].says("has backups")
     only.start()
+    fresh = Cluster(1)
+    (founder,), replica = fresh.members, Path("unmounted").resolve()
+    fresh.replicas = [str(replica)]
+    replica.mkdir()
+    founder.start()
+    founder.says("mount its disk")
+    founder.must("vault", "copy", "--to", replica)
+    wait_for("the founding", founder.is_ready)
     cluster.heals(keys)
+
+
+def damaged_last_snapshot() -> None:
+    cluster = Cluster(1)
+    cluster.recovery_point = "10m"
+    (only,) = cluster.begin()
+    only.retries("backup")
+    cluster.takes_writes()
+    assert only.call("auth/user/add", name="not in the log", password="secret")
+    assert only.process
+    (server,), sound = children(only.process.pid), set(cluster.vault.glob("c/*/seg/*"))
+    # The kernel holds the member when it writes the body, which comes after the segments.
+    bodies = os.open(next(cluster.vault.glob("c/*/body")), os.O_RDONLY)
+    fcntl.fcntl(bodies, fcntl.F_SETOWN, server)
+    fcntl.fcntl(bodies, fcntl.F_SETSIG, signal.SIGSTOP)
+    fcntl.fcntl(bodies, fcntl.F_NOTIFY, fcntl.DN_CREATE)
+    only.process.terminate()
+    wait_for("the body", lambda: "T (stopped)" in Path(f"/proc/{server}/status").read_text())
+    for segment in set(cluster.vault.glob("c/*/seg/*")) - sound:
+        segment.write_bytes(bytes(segment.stat().st_size))
+    os.kill(server, signal.SIGCONT)
+    assert stop(only, how=signal.SIGTERM) == [1]
+    assert "only on the disk: snapshot" in only.log.read_text()
+
+
+def late_log_object(recovery_point: int = 2) -> None:
+    """It arrives at the end of the seed's watch for a rival, so it is no sign of one."""
+    cluster = Cluster(1)
+    (only,) = cluster.members
+
+    def store(key: str) -> set[Path]:
+        wait_for("the write", lambda: only.call("kv/put", key=key.encode()))
+        only.retries("get", key)
+        return set(cluster.vault.glob("c/*/log/*/*"))
+
+    only.start()
+    wait_for("the member", only.is_ready)
+    only.retries("backup")
+    # The watch ends this long after the last object that the seed can see.
+    watch, began = recovery_point + 4, time.monotonic()
+    early = store("early")
+    first_end, last_end = began + watch, time.monotonic() + watch
+    store("late")
+    wipe(only)
+    late = {path: path.read_bytes() for path in set(cluster.vault.glob("c/*/log/*/*")) - early}
+    for path in [*late, *cluster.vault.glob("c/*/status"), only.log]:
+        path.unlink()
+    only.log.touch()
+    cluster.recovery_point = f"{recovery_point}s"
+    only.start()
+    wait_for("the watch", lambda: "Watching" in only.log.read_text() or only.is_ready())
+    assert only.process
+    (server,) = children(only.process.pid)
+    os.kill(server, signal.SIGSTOP)
+    if time.monotonic() > first_end:
+        # The machine is too slow for so short a watch.
+        stop(only)
+        late_log_object(recovery_point * 4)
+        return
+    for path, content in late.items():
+        path.write_bytes(content)
+    wait_for("the end of the watch", lambda: time.monotonic() > last_end)
+    os.kill(server, signal.SIGCONT)
+    assert {"early", "late"} <= only.keys()
+
+
+def different_data() -> None:
+    cluster = Cluster(1)
+    (first,), second, third = cluster.begin(), Member(cluster, 1), Member(cluster, 2)
+    assert first.call("kv/put", key=b"key", value=b"right value")
+    cluster.members = [first, second, third]
+    second.start()
+    wait_for("the second member", second.is_ready)
+    stop(second, how=signal.SIGTERM)
+    database = second.files / "snap/db"
+    database.write_bytes(database.read_bytes().replace(b"right value", b"wrong value"))
+    start(second, third)
+    third.says("members have different data")
+    stop(third)
+    third.start()
+    third.says("needs a person: members have different data")
+    second.retries("member", "join")
+    third.retries("member", "join")
 
 
 def full_volume_and_quota() -> None:
@@ -471,4 +573,5 @@ ROWS = [one_lost, all_lost, newer_survivor, older_survivor, sound_data, founding
         foreign_vault, other_history]
 OTHERS = [growing_and_shrinking, declared_lost, last_writes_and_going_back, moving_in,
           rolled_back_alone, rolled_back_follower, wrong_volume, same_installation,
-          vault_created_again, full_volume_and_quota, damaged_vault, new_vault, same_revision]
+          vault_created_again, full_volume_and_quota, damaged_vault, new_vault, same_revision,
+          damaged_last_snapshot, late_log_object, different_data]
