@@ -28,6 +28,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    pub(crate) fn new(settings: Settings, status: Arc<Status>, peers: Peers) -> Context {
+        let (silent, turn, wake, agent_state, restart_agent) = Default::default();
+        Context { settings, status, peers, silent, turn, wake, agent_state, restart_agent }
+    }
+
     /// Other members see the record only when it is on the disk.
     pub(crate) fn save(&self, record: Record) -> anyhow::Result<()> {
         volume::write_record(&self.settings, &record)?;

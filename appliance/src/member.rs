@@ -73,18 +73,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let status = Arc::new(Status::new(state));
     let supervisor: Arc<dyn Supervisor> = status.clone();
     let standby = Standby::open(&settings.server, &supervisor).await?;
-    let peers = standby.peers();
-    let (silent, turn, wake, agent_state, restart_agent) = Default::default();
-    let context = Rc::new(Context {
-        settings,
-        status,
-        peers,
-        silent,
-        turn,
-        wake,
-        agent_state,
-        restart_agent,
-    });
+    let context = Rc::new(Context::new(settings, status, standby.peers()));
     commands::listen(&context);
     let (sidecar, (server_end, mut ended)) = (Sidecar::start(context.clone()), mpsc::channel(1));
     let mut member = Member {
