@@ -499,7 +499,10 @@ def different_data() -> None:
     stop(second, how=signal.SIGTERM)
     database = second.files / "snap/db"
     database.write_bytes(database.read_bytes().replace(b"right value", b"wrong value"))
-    start(second, third)
+    second.start()
+    # A join compares only the voters that serve when it begins.
+    cluster.heals(set())
+    third.start()
     third.says("members have different data")
     stop(third)
     third.start()
