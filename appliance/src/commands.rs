@@ -100,7 +100,7 @@ async fn carry_out(context: &Context, request: Request) -> anyhow::Result<Value>
     let text = match request {
         Request::Status => return Ok(json!(Report::of(context, &view))),
         Request::Clean => clean(context)?,
-        Request::ForgetVault => forget_vault(context)?,
+        Request::ForgetVault => forget_vault(context).await?,
         // Its record may not have been read.
         _ if view.own.disk == Disk::Unknown && view.own.server == Server::Stopped => {
             bail!("this member {}", view.own.activity)
@@ -201,9 +201,9 @@ async fn origin(view: &View, backups: &mut Backups, source: Source) -> anyhow::R
 
 /// Fails unless the others have a quorum without this member.
 fn check_dispensable(view: &View) -> anyhow::Result<()> {
-    let others = || view.serving().filter(|(member, _)| member.name != view.own.name);
-    let has_quorum = others().any(|(_, cluster)| {
-        let serving = others().filter(|(_, data)| data.cluster_id == cluster.cluster_id);
+    let has_quorum = view.others_serving().any(|(_, cluster)| {
+        let serving =
+            view.others_serving().filter(|(_, data)| data.cluster_id == cluster.cluster_id);
         serving.count() * 2 > cluster.voters().count()
     });
     ensure!(
@@ -222,25 +222,26 @@ fn rejoin(context: &Context, view: &View) -> anyhow::Result<String> {
 /// The server runs until the entry is removed, because two voters need it for that.
 async fn leave(context: &Context, view: &View) -> anyhow::Result<String> {
     let own = &view.own;
-    let others = || view.serving().filter(|(member, _)| member.name != own.name);
-    let (_, cluster) = others().next().context("no other member serves")?;
+    let (_, cluster) = view.others_serving().next().context("no other member serves")?;
     ensure!(
-        others().count() * 2 > cluster.voters().filter(|voter| !own.is_at(voter)).count(),
+        view.others_serving().count() * 2
+            > cluster.voters().filter(|voter| !own.is_at(voter)).count(),
         "the others would have no quorum; see `holdfast member status`"
     );
-    context.save(Record { has_left: true, ..own.record.clone() })?;
+    let mark = |has_left| context.save(Record { has_left, ..context.status.get().state.record });
+    mark(true)?;
     if let Some(entry) = cluster.members.iter().find(|entry| own.is_at(entry)) {
         let removed = join::remove(context, view, entry.id).await;
-        removed.or_else(|error| context.save(own.record.clone()).and(Err(error)))?;
+        removed.or_else(|error| mark(own.record.has_left).and(Err(error)))?;
     }
     Ok(format!("{} has left the cluster. Stop it, and take it out of --initial-cluster.", own.name))
 }
 
-fn forget_vault(context: &Context) -> anyhow::Result<String> {
-    match Lock::take(&context.settings.agent.state_directory) {
-        Ok(_lock) => sidecar::forget_state(context)?,
-        Err(_) => context.forget_state.notify_one(),
-    }
+async fn forget_vault(context: &Context) -> anyhow::Result<String> {
+    context.restart_agent.notify_waiters();
+    let _state = context.agent_state.lock().await;
+    let _lock = Lock::take(&context.settings.agent.state_directory)?;
+    sidecar::forget_state(context).context("cannot move the agent's state aside")?;
     context.wake.notify_one();
     Ok("This member accepts the vault as it is. Run this on the others too.".to_owned())
 }

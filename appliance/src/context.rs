@@ -21,11 +21,18 @@ pub(crate) struct Context {
     pub(crate) turn: Mutex<()>,
     /// Ends the pause before the next survey.
     pub(crate) wake: Notify,
-    /// Has the agent started again without its state.
-    pub(crate) forget_state: Notify,
+    /// Held while the agent runs, or something else uses its state.
+    pub(crate) agent_state: Mutex<()>,
+    /// Ends the agent without an alarm. It starts again after those that wait for its state.
+    pub(crate) restart_agent: Notify,
 }
 
 impl Context {
+    pub(crate) fn new(settings: Settings, status: Arc<Status>, peers: Peers) -> Context {
+        let (silent, turn, wake, agent_state, restart_agent) = Default::default();
+        Context { settings, status, peers, silent, turn, wake, agent_state, restart_agent }
+    }
+
     /// Other members see the record only when it is on the disk.
     pub(crate) fn save(&self, record: Record) -> anyhow::Result<()> {
         volume::write_record(&self.settings, &record)?;

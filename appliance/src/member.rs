@@ -7,15 +7,16 @@ use crate::join::{self, Learner};
 use crate::process::{RESTART_PAUSE, termination};
 use crate::settings::Settings;
 use crate::sidecar::{Sidecar, report_alarm};
-use crate::state::{Disk, MemberState, Promise, Server, Source, VERSION};
+use crate::state::{Disk, MemberState, Promise, Record, Server, Source, VERSION};
 use crate::status::{Phase, Status};
 use crate::{authentication, commands, seed, survey, volume};
 use anyhow::{Context as _, anyhow, ensure};
 use holdfast_agent::log::upload_spool;
+use holdfast_agent::stop::Stop;
+use holdfast_agent::vaults::verify::verify;
 use holdfast_restore::grow::GrowError;
 use holdfast_server::run::supervised::{self, Standby, Supervisor};
 use holdfast_vault::snapshot::SnapshotOptions;
-use std::cell::OnceCell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,8 +47,6 @@ struct Member {
     confirmation: Confirmation,
     /// The step of the last survey.
     step: Option<Step>,
-    /// Set if the join has found that the members have different data.
-    difference: Rc<OnceCell<String>>,
     /// Whether `run.rootPasswordFile` has had its effect.
     has_checked_auth: bool,
 }
@@ -74,8 +73,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let status = Arc::new(Status::new(state));
     let supervisor: Arc<dyn Supervisor> = status.clone();
     let standby = Standby::open(&settings.server, &supervisor).await?;
-    let (peers, (silent, turn, wake, forget_state)) = (standby.peers(), Default::default());
-    let context = Rc::new(Context { settings, status, peers, silent, turn, wake, forget_state });
+    let context = Rc::new(Context::new(settings, status, standby.peers()));
     commands::listen(&context);
     let (sidecar, (server_end, mut ended)) = (Sidecar::start(context.clone()), mpsc::channel(1));
     let mut member = Member {
@@ -85,7 +83,6 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         server_end,
         confirmation: Confirmation::default(),
         step: None,
-        difference: Rc::default(),
         has_checked_auth: false,
     };
     let end = tokio::select! {
@@ -167,11 +164,17 @@ async fn store_last_writes(context: &Context) -> anyhow::Result<()> {
     };
     if is_behind(&backups) {
         let ids = (data.cluster_id, data.member_id);
+        let known = backups.vault.head().number;
         let outcome =
             backups.store(settings, &settings.dirs().db(), ids, SnapshotOptions::default()).await;
-        // Another member may have been faster.
-        if outcome.is_err() && is_behind(&Backups::of(backups.vault).await) {
-            return outcome;
+        if outcome.is_err() {
+            // Another member may have been faster. But what is new may also be this member's own
+            // damaged snapshot, or that of a recovery.
+            let mut now = Backups::of(backups.vault).await;
+            if is_behind(&now) || now.state().await?.cluster_id != data.cluster_id {
+                return outcome;
+            }
+            verify(&mut now.vault, known + 1, &Stop::default()).await?;
         }
     }
     tracing::info!(revision = data.revision, "The vault has this member's last write.");
@@ -306,11 +309,19 @@ impl Member {
 
     async fn serve(&mut self) -> anyhow::Result<()> {
         let Context { settings, status, .. } = &*self.context;
-        if let Some(difference) = self.difference.get() {
-            status.announce(Phase::Asking, format!("needs a person: {difference}"));
+        let current = status.get();
+        if current.state.record.has_left {
+            // `holdfast member leave` was interrupted before the entry was removed.
+            self.context.save(Record { has_left: false, ..current.state.record.clone() })?;
+        }
+        if let Some(difference) = &current.state.record.difference {
+            let text = format!(
+                "needs a person: {difference}. Run `holdfast member join` on that one, and then \
+                 here if it was another"
+            );
+            status.announce(Phase::Asking, text);
             return Ok(());
         }
-        let current = status.get();
         let Some(server) = current.server else { return Ok(()) };
         if let Some(file) = &settings.agent.run.root_password_file
             && !self.has_checked_auth
@@ -346,12 +357,17 @@ impl Member {
             end.send(supervised::serve(&flags, status, stop.notified()).await).await
         });
         let Some(learner) = learner else { return };
-        let difference = self.difference.clone();
         spawn_local(async move {
             match learner.finish(&context).await {
                 Ok(()) => {}
                 Err(error @ GrowError::HashDiffers { .. }) => {
-                    drop(difference.set(error.to_string()));
+                    // It counts in this process even if the disk does not take it.
+                    let difference = Some(error.to_string());
+                    context.status.update(|current| current.state.record.difference = difference);
+                    if let Err(error) = context.save(context.status.get().state.record) {
+                        let error = describe(&error);
+                        tracing::error!(error, "A restart will forget that the data differs.");
+                    }
                 }
                 Err(error) => tracing::warn!(%error, "The join is not complete."),
             }
