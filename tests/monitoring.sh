@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks etc/prometheus and etc/grafana: promtool's own tests, and then every query against a real Prometheus that
-# scrapes a real agent and etcd 3.6. Takes less than a minute.
+# scrapes a real agent, a console and etcd 3.6. Takes less than a minute.
 #
 #   HOLDFAST_BIN     the binary; default target/debug/holdfast
 #   HOLDFAST_PEERS   where etcd-3.6 is; default ${XDG_CACHE_HOME:-~/.cache}/holdfast/peers
@@ -11,7 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 holdfast=$(realpath "${HOLDFAST_BIN:-target/debug/holdfast}")
 etcd=${HOLDFAST_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/peers}/etcd-3.6
-rules=$PWD/etc/prometheus/holdfast.rules.yaml
+rules=$PWD/etc/prometheus
 
 say() { printf 'monitoring: %s\n' "$*" >&2; }
 
@@ -59,12 +59,12 @@ answers() { # url
   python3 -c 'import sys, urllib.request as r; r.build_opener(r.ProxyHandler({})).open(sys.argv[1], timeout=5)' "$1"
 }
 
-promtool check rules "$rules"
+promtool check rules "$rules"/*.rules.yaml
 
 # All at once, so that no port is given twice.
-read -r client peer agent web < <(python3 - <<'PYTHON'
+read -r client peer agent console web < <(python3 - <<'PYTHON'
 import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(4)]
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(5)]
 print(*[one.getsockname()[1] for one in sockets])
 PYTHON
 )
@@ -86,12 +86,14 @@ drill: {schedule: "@daily", directory: drills}
 stateDirectory: state
 listen: 127.0.0.1:$agent
 EOF
-chmod 600 "$work"/*.yaml
+head -c 32 /dev/urandom | base64 >"$work/token"
+chmod 600 "$work"/*.yaml "$work/token"
 cat >"$work/prometheus.yaml" <<EOF
 global: {scrape_interval: 1s, evaluation_interval: 1s}
-rule_files: ["$rules"]
+rule_files: ["$rules/*.rules.yaml"]
 scrape_configs:
   - {job_name: holdfast, static_configs: [{targets: ["127.0.0.1:$agent"]}]}
+  - {job_name: backup-console, authorization: {credentials_file: token}, static_configs: [{targets: ["127.0.0.1:$console"]}]}
   - {job_name: etcd, static_configs: [{targets: ["127.0.0.1:$client"]}]}
 EOF
 
@@ -102,11 +104,13 @@ start etcd "$etcd" --data-dir "$work/etcd" \
 wait_for etcd answers "http://127.0.0.1:$client/health"
 "$holdfast" vault init --config "$work/agent.yaml" >"$work/init.log" 2>&1
 start agent "$holdfast" agent --config "$work/agent.yaml"
+start console "$holdfast" console --config "$work/agent.yaml" --listen "127.0.0.1:$console" --refresh 1s \
+  --metrics-token-file "$work/token"
 start prometheus prometheus --config.file "$work/prometheus.yaml" --storage.tsdb.path "$work/data" \
   --web.listen-address "127.0.0.1:$web" --log.level warn
 
 # Beside the others, which gather samples meanwhile.
-promtool test rules etc/prometheus/holdfast.rules.test.yaml
+promtool test rules "$rules"/*.rules.test.yaml
 
 wait_for Prometheus answers "http://127.0.0.1:$web/-/ready"
 python3 - "http://127.0.0.1:$web" "http://127.0.0.1:$agent" "http://127.0.0.1:$client" <<'PYTHON'
@@ -121,6 +125,7 @@ QUIET = {
     "holdfast_jobs_failed_total",
     "holdfast_certificate_expiry_seconds",
     "holdfast_object_lock_overdue_timestamp_seconds",
+    "holdfast_fleet_address_failed",
     # Of `holdfast run`; tests/appliance/scenarios.py reads them.
     "holdfast_member_phase",
     "holdfast_member_recovery_timestamp_seconds",
@@ -174,15 +179,16 @@ def check(name, query, names):
         time.sleep(0.2)
 
 
-while not numbers('holdfast_jobs_completed_total{exported_job="drill"}'):
+DRILLED = 'holdfast_jobs_completed_total{exported_job="drill"} and on () holdfast_fleet_verdict{verdict="good"} == 1'
+while not numbers(DRILLED):
     if time.monotonic() > deadline:
-        sys.exit("monitoring: the agent has not completed a snapshot and a drill:\n" + read(f"{agent}/metrics"))
+        sys.exit("monitoring: agent and console do not show a snapshot and a drill:\n" + read(f"{agent}/metrics"))
     time.sleep(0.2)
 
 # Most names stand on the pages also where there is no sample.
 pages = read(f"{agent}/metrics") + read(f"{etcd}/metrics")
 types = re.findall(r"^# TYPE (\S+) (\S+)", pages, re.M)
-known = {"up"}
+known = {"up"} | {one["metric"]["__name__"] for one in numbers('{job="backup-console"}')}
 for name, kind in types:
     endings = {"histogram": ["_bucket", "_sum", "_count"], "counter": ["", "_total"], "info": ["_info"]}
     known |= {name + ending for ending in endings.get(kind, [""])}
@@ -214,6 +220,10 @@ for title, query in queries:
     check(f"panel {title!r}", query, re.findall(NAME, query))
 
 # The agent is well: it has a backup, proven a moment ago.
+# Alerts of the console are pending from before that, until the next evaluation.
+settled = time.monotonic() + 15
+while any("Holdfast" in one["labels"]["alertname"] for one in ask("alerts")["alerts"]) and time.monotonic() < settled:
+    time.sleep(0.2)
 for alert in ask("alerts")["alerts"]:
     if alert["labels"]["alertname"].startswith("Holdfast"):
         failures.append(f"rule {alert['labels']['alertname']}: {alert['state']} though all is well")

@@ -10,6 +10,7 @@
 #   ip                joins the machines of tests/system/operator.rs and tests/runbooks.py
 #   openssl, pkill    used on the machines of tests/runbooks.py
 #   npm               fetches Azurite, the emulator of Azure's storage
+#   chromedriver      drives Chromium through the console's pages
 #   debootstrap       makes the clean Debian of tests/installing.sh
 #   buildah           makes the container image
 #   prometheus        runs the rules and the queries of tests/monitoring.sh
@@ -20,12 +21,13 @@ set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 
 [ $# -gt 0 ] || set -- restic systemd-analyze ip openssl pkill debootstrap buildah prometheus prometheus-alertmanager \
-  nft dnsmasq faketime xfs_io mkfs.ext4 npm
+  nft dnsmasq faketime xfs_io mkfs.ext4 npm chromedriver
 missing=()
 for program in "$@"; do
   command -v "$program" >/dev/null && continue
   case $program in
     ip) missing+=(iproute2) ;;
+    chromedriver) missing+=(chromium-driver) ;;
     nft) missing+=(nftables) ;;
     dnsmasq) missing+=(dnsmasq-base) ;;
     xfs_io) missing+=(xfsprogs) ;;

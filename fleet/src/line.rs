@@ -136,7 +136,7 @@ impl Line {
             let text = "only a replica was found, and not the vault that the agents write to";
             findings.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
         }
-        let verdict = findings.verdict(reading.checked_ms, None);
+        let verdict = findings.verdict(reading.checked_ms, reading.max_age);
         Line {
             state: State::of(&verdict),
             verdict,
@@ -200,6 +200,9 @@ fn recent(copy: &ClusterCopy, now_ms: i64, limit_ms: i64) -> Result<&Reading, St
 /// A replica for a verdict of another time. Its state keeps the age that it had when it was read.
 fn as_of(replica: &Reading, time_ms: i64) -> StorePoint {
     let mut store = replica.store();
+    if let Some(error) = &replica.findings.unreadable_record {
+        store.holdings = Err(format!("cannot read what checks have found in it: {error}"));
+    }
     for point in store.holdings.iter_mut().flat_map(|holdings| &mut holdings.point) {
         point.time_ms += time_ms - replica.refreshed_ms;
     }
@@ -216,7 +219,7 @@ fn summary(
         let snapshot = |read: &Reading| read.findings.newest.as_ref().map(|entry| entry.number);
         let is_recent = newest.log_limit_ms() > 0
             || snapshot(own) >= snapshot(newest)
-                && newest.findings.overdue_ms(None) >= Some(newest.refreshed_ms);
+                && newest.findings.overdue_ms(newest.max_age) >= Some(newest.refreshed_ms);
         let problem = own.store().problem(own.refreshed_ms, newest.log_limit_ms());
         own.point.is_some() && is_recent && problem.is_none()
     });

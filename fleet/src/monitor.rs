@@ -49,6 +49,8 @@ pub struct Timings {
     pub refresh: Option<Duration>,
     /// The time between two checks, and between two searches.
     pub check: Duration,
+    /// The greatest allowed age of the newest snapshot; `None`: as the schedule says.
+    pub max_age: Option<Duration>,
 }
 
 /// Where one copy of a cluster is.
@@ -192,7 +194,7 @@ impl Fleet {
             Address::Local(_) => AT_ONCE_IN_DIRECTORY,
             Address::Bucket { .. } => AT_ONCE_IN_BUCKET,
         }));
-        let (Timings { timeout, refresh, check }, address) =
+        let (Timings { timeout, refresh, check, .. }, address) =
             (self.timings, source.address.to_string());
         let add = |store: &Store, cluster| {
             self.add(
@@ -276,7 +278,7 @@ impl Fleet {
         }
         vault.cluster_name().clone_into(&mut copy.name);
         (copy.fingerprint, copy.witness) = (Some(vault.fingerprint()), Some(vault.witness()));
-        Ok(Reading::check(&vault, store.clone(), now_ms).await)
+        Ok(Reading::check(&vault, store.clone(), now_ms, self.timings.max_age).await)
     }
 }
 

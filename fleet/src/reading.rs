@@ -4,6 +4,7 @@
 //! and the end of the log. It only moves the recovery point; anything else calls for a check.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_restore::readiness::{Findings, StorePoint};
 use holdfast_vault::access::Access;
@@ -25,13 +26,19 @@ pub(crate) struct Reading {
     /// The newest state at that time.
     pub(crate) point: Option<RecoveryPoint>,
     pub(crate) head: Witness,
+    pub(crate) max_age: Option<Duration>,
     log_end: Option<Place>,
     access: Arc<Access>,
 }
 
 impl Reading {
     /// `store` is the vault's own without a cache.
-    pub(crate) async fn check(vault: &Vault, store: Store, now_ms: i64) -> Reading {
+    pub(crate) async fn check(
+        vault: &Vault,
+        store: Store,
+        now_ms: i64,
+        max_age: Option<Duration>,
+    ) -> Reading {
         let findings = Findings::gather(vault, &[], now_ms).await;
         let holdings = findings.stores[0].holdings.as_ref().ok();
         Reading {
@@ -40,6 +47,7 @@ impl Reading {
             point: holdings.and_then(|holdings| holdings.point),
             log_end: holdings.and_then(|holdings| holdings.log_end),
             head: vault.witness(),
+            max_age,
             access: Arc::new(vault.access().index_only(store)),
             findings: Arc::new(findings),
         }
@@ -59,6 +67,8 @@ impl Reading {
 
     /// `None`: the verdict may have changed, so a check is due.
     pub(crate) async fn refresh(&self, now_ms: i64) -> Option<Reading> {
+        // The store may have been away only for a moment.
+        self.findings.stores[0].holdings.as_ref().ok()?;
         let (has_same_head, status, next) =
             futures::join!(self.has_same_head(), status::read(&self.access), self.follow_log());
         let next = Reading { refreshed_ms: now_ms, ..next? };
@@ -75,7 +85,7 @@ impl Reading {
     /// Whether the newest snapshot is too old, and whether the end of the log is.
     fn overdue(&self) -> (bool, bool) {
         (
-            self.findings.overdue_ms(None).is_some_and(|due_ms| due_ms < self.refreshed_ms),
+            self.findings.overdue_ms(self.max_age).is_some_and(|due_ms| due_ms < self.refreshed_ms),
             self.store().problem(self.refreshed_ms, self.log_limit_ms()).is_some(),
         )
     }

@@ -2,6 +2,8 @@
 
 pub mod accounts;
 pub mod azure;
+pub mod browser;
+pub mod console;
 pub mod contents;
 pub mod crowd;
 pub mod delay;

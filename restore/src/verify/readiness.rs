@@ -84,6 +84,8 @@ pub struct Findings {
     pub control_plane: Option<Coverage>,
     /// What agents and drills have observed.
     pub observations: Vec<Observation>,
+    /// Why the findings of an agent or a check cannot be opened.
+    pub unreadable_record: Option<String>,
     /// The subjects of those observations.
     pub inventory: Inventory,
 }
@@ -278,6 +280,8 @@ impl Findings {
         });
         self.observations = evidence.observations(chain, now_ms);
         self.inventory = inventory(chain, &self.observations);
+        let mut errors = evidence.records.iter().filter_map(|record| record.content.as_ref().err());
+        self.unreadable_record = errors.next().cloned();
         self.status.clone_from(&evidence.status);
         if let Some(status) = &self.status {
             for seen in &mut self.observations {

@@ -44,6 +44,10 @@ pub(crate) struct FleetSources {
     /// /etc/holdfast/agent.yaml, if it exists]
     #[arg(long, help_heading = VAULT, value_name = "FILE", env = "HOLDFAST_CONFIG")]
     config: Option<PathBuf>,
+    /// Greatest allowed age of the newest snapshot, such as 90m [default: from each agent's
+    /// schedule, or 25h if that is unknown]
+    #[arg(long, value_name = "DURATION", value_parser = holdfast_policies::duration::parse)]
+    max_age: Option<Duration>,
     /// Time limit for reading one cluster; after it, the cluster is unknown
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = holdfast_policies::duration::parse)]
     timeout: Duration,
@@ -58,7 +62,8 @@ impl FleetSources {
         // Each request has a connection, and the usual limit of 1,024 files is too low for them.
         let limit = getrlimit(Resource::Nofile);
         _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-        let timings = Timings { timeout: self.timeout, refresh, check: CHECK_EVERY };
+        let timings =
+            Timings { timeout: self.timeout, refresh, check: CHECK_EVERY, max_age: self.max_age };
         Ok(Fleet::start(sources?, keys, timings))
     }
 

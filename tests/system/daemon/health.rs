@@ -5,6 +5,7 @@ use super::logged::*;
 use super::node_files::{save, save_control_plane, switch_on};
 use super::recorded::*;
 use super::running::{Agent, configure};
+use crate::fleet::assert_agrees_with_status;
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::{Provider, Site, encryption_config};
@@ -139,6 +140,7 @@ async fn every_output_shows(fault: Fault, finder: Finder) {
             .ok_or(format!("{case}: {shown:?}"))
     })
     .await;
+    assert_agrees_with_status(&site).await;
     until(&case, || fails() > fails_before).await;
     assert_eq!((beats(), writer.page("/healthz").unwrap().0), (beats_before, 503), "{case}");
 
@@ -157,6 +159,7 @@ async fn every_output_shows(fault: Fault, finder: Finder) {
         agent.until(metric, |value| value == good).await;
     }
     until(&case, || beats() > beats_before).await;
+    assert_agrees_with_status(&site).await;
 }
 
 #[tokio::test]
@@ -194,6 +197,7 @@ async fn damage_that_was_found_elsewhere_spares_the_sound_snapshot_and_is_stored
             assert!(!on_vault(&site, finder).await.succeeded);
             assert_eq!(json(&site, "status").await["recoverable"], false, "{finder}");
         }
+        assert_agrees_with_status(&site).await;
         let restores = async |which: &str| {
             on_vault(&site, &format!("drill --no-record --snapshot {which}")).await.succeeded
         };
@@ -269,6 +273,7 @@ async fn damage_that_was_found_in_a_replica_shows_until_an_agent_has_healed_it()
             std::fs::write(findings, "").unwrap();
         }
         assert!(!configured(&site, "status").await.succeeded, "{finder}");
+        assert!(!configured(&site, "fleet").await.succeeded, "{finder}");
         site.back_up().await;
         assert!(on_vault(&replica, finder).await.succeeded, "{finder}");
         assert!(configured(&site, "status").await.succeeded, "{finder}");
@@ -307,6 +312,7 @@ async fn the_bundled_server_proves_nothing_about_another_one() {
     ] {
         on_vault(&site, &drill).await;
         assert_eq!(json(&site, "status").await["verdict"], verdict);
+        assert_agrees_with_status(&site).await;
     }
 }
 
@@ -334,6 +340,7 @@ async fn a_gap_in_the_chain_shows_before_a_restart_fails_on_it() {
     assert!(std::fs::read_to_string(page).unwrap().contains("verdict bad"));
     back_up().await;
     agent.says(503, "has lost a part of its chain").await;
+    assert_agrees_with_status(&site).await;
     drop(damaged);
     back_up().await;
     agent.says(200, "ok").await;

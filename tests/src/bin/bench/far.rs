@@ -89,7 +89,7 @@ pub(crate) async fn compare(setup: &Setup, window: Window, runs: usize) -> Resul
         }
         source.write(window.objects_per_hour).await?;
         if hour == 1 || hour == window.hours {
-            upload(&vault, &s3, &mut uploaded).await?;
+            upload("vault", &vault, &s3, &mut uploaded).await?;
             let rows = CASES.map(|case| row(&vault, (&s3, &proxy), case, hour > 1, runs));
             let title = format!(
                 "{hour} h of log ({} objects of {WRITES} revisions) in MinIO, {DELAY:?} away",
@@ -119,6 +119,7 @@ impl Source {
 
 /// Uploads the files that have changed since they were last uploaded.
 pub(crate) async fn upload(
+    prefix: &str,
     vault: &Vault,
     s3: &S3,
     uploaded: &mut BTreeMap<PathBuf, SystemTime>,
@@ -137,7 +138,7 @@ pub(crate) async fn upload(
         }
     }
     let put = async |path: PathBuf| -> Result<()> {
-        let name = format!("vault/{}", path.strip_prefix(&root)?.display());
+        let name = format!("{prefix}/{}", path.strip_prefix(&root)?.display());
         bucket.put(&name.into(), std::fs::read(path)?.into()).await?;
         Ok(())
     };

@@ -4,8 +4,8 @@
 //! restores (compared with etcdutl), the growth of the vault (compared with the new records alone
 //! and with restic), a day of hourly backups, the bundled server under load (compared with etcd
 //! 3.6), incremental backups (compared with whole streams), restores with a long revision log, and
-//! the cost of an hour of protection. The parts `far`, `kubernetes`, `objects` and `year` have
-//! data of their own.
+//! the cost of an hour of protection. The parts `far`, `fleet`, `kubernetes`, `objects` and `year`
+//! have data of their own.
 //!
 //! The benchmark prints results and their bounds. A result outside its bound is no failure; a
 //! program that fails is. Compared programs run alternately, and the medians count. All processes
@@ -17,6 +17,7 @@ mod cluster;
 mod day;
 mod far;
 mod figures;
+mod fleet;
 mod growth;
 mod idle;
 mod kubernetes;
@@ -94,6 +95,9 @@ struct Arguments {
     /// The numbers of Kubernetes objects for the commands that read them
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "15000,150000")]
     objects: Vec<u64>,
+    /// The number of clusters in the part `fleet`
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(2..))]
+    clusters: u64,
     /// Working folder, removed at the end; a folder of an earlier run is replaced
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
@@ -126,6 +130,8 @@ enum Part {
     Log,
     /// Commands on a store that is far away, with an hour of log and with --hours of it.
     Far,
+    /// `holdfast fleet` and the console on --clusters in a store that is far away.
+    Fleet,
     /// `holdfast kube` and a drill on Kubernetes objects, against etcdutl, etcd and kube-apiserver.
     Objects,
     /// Restores with one hour of log and with --replay-hours, against etcdutl.
@@ -185,6 +191,9 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     if !arguments.huge && wanted(Part::Far) {
         far::compare(&setup, window, arguments.runs).await?;
     }
+    if !arguments.huge && wanted(Part::Fleet) {
+        fleet::compare(&setup, arguments.clusters, arguments.runs).await?;
+    }
     if !arguments.huge && wanted(Part::Objects) {
         objects::compare(&setup, &arguments.objects, window, arguments.runs).await?;
     }
@@ -200,7 +209,10 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         salvage::compare(&setup, size_mb, arguments.runs).await?;
     }
     let needs_no_store = |part: &Part| {
-        matches!(part, Part::Far | Part::Kubernetes | Part::Objects | Part::Year | Part::Salvage)
+        matches!(
+            part,
+            Part::Far | Part::Fleet | Part::Kubernetes | Part::Objects | Part::Year | Part::Salvage
+        )
     };
     if !arguments.only.is_empty() && arguments.only.iter().all(needs_no_store) {
         return Ok(std::fs::remove_dir_all(&setup.dir)?);

@@ -12,11 +12,12 @@ use crate::Setup;
 use crate::cluster::{self, FLAGS};
 use crate::far::{self, BUCKET, Window};
 use crate::figures::{self, Result, against, mebibytes, median, median_ratio, seconds};
-use crate::process::{Run, measure, measure_over_time};
+use crate::process::{MemoryPeak, Run, measure, measure_over_time, processor_time_of};
 use crate::proxy::{DELAY, Proxy};
 use crate::vault::Vault;
 use activity::{Activity, QUIET_NAMESPACES};
 use holdfast_peers::peer;
+use holdfast_tests::console::Console;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::{Etcd, Options, run};
 use holdfast_tests::pki::Pki;
@@ -26,7 +27,7 @@ use holdfast_vault::log::Bundler;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use templates::{APPLICATIONS, Id, Kind, PER_NAMESPACE, PODS, Templates};
 use upstream::Upstream;
 
@@ -34,6 +35,8 @@ use upstream::Upstream;
 const OBJECT: f64 = 1.0;
 const NAMESPACE: f64 = 3.0;
 const DELETED: f64 = 3.0;
+/// The bound in seconds for a page of the console, after the first.
+const PAGE: f64 = 1.0;
 /// The bound for the first answer of `kube serve`, as a ratio to upstream's programs.
 const SERVE: f64 = 0.2;
 /// The bound for the memory of each command.
@@ -99,7 +102,7 @@ impl Bench<'_> {
                 cluster::save(&etcd, &vault.path("plain.db"));
                 let stored = contents::read(&client).await?.records.into_keys();
                 let objects = stored.filter(|key| is_object(key)).count();
-                let rows = [self.read().await?, self.drill(objects)?].concat();
+                let rows = [self.read().await?, self.pages().await?, self.drill(objects)?].concat();
                 let title = format!(
                     "{} objects: a snapshot file of {}; with 1 h of log, a vault of {}",
                     self.namespaces * PER_NAMESPACE,
@@ -170,6 +173,45 @@ impl Bench<'_> {
         ])
     }
 
+    /// Pages of the console. Each run has a new process, so no page is asked for twice.
+    async fn pages(&self) -> Result<Vec<Row>> {
+        let id =
+            Id::of(Kind::Deployment, self.namespaces.midpoint(QUIET_NAMESPACES) * APPLICATIONS);
+        let (namespace, name) = (id.namespace(), id.name());
+        let key = format!("/registry/deployments/{namespace}/{name}");
+        let pages = [
+            ("the first page", "browse".to_owned(), "▸"),
+            ("a namespace", format!("browse?ns={namespace}"), &name),
+            ("an object and its history", format!("browse?key={key}"), "replicas"),
+            ("a search", format!("browse?q={namespace}+{name}"), &key),
+            ("raw keys", "browse?raw=1&prefix=/registry/pods/".to_owned(), "▸"),
+            ("another moment", format!("browse?at=latest&ns={namespace}"), &name),
+            ("a diff of two moments", "browse?from=latest&changed=1".to_owned(), "▸"),
+            ("deletions", "deletions".to_owned(), "undelete"),
+            ("timeline", "timeline".to_owned(), "holdfast recover"),
+        ];
+        let mut runs = vec![Vec::new(); pages.len()];
+        for _ in 0..self.runs {
+            let console = Console::logged_in(self.command(&["console"])).await;
+            let (cluster, peak) =
+                (console.first_cluster().await, MemoryPeak::watch(console.process()));
+            for ((_, path, expected), runs) in pages.iter().zip(&mut runs) {
+                let (began, before) = (Instant::now(), processor_time_of(console.process())?);
+                let (_, page) = console.get(&format!("{cluster}{path}")).await;
+                let run = peak.run(began)?;
+                runs.push(Run { processor: run.processor.saturating_sub(before), ..run });
+                if !page.contains(expected) {
+                    return Err(format!("the page {path} lacks {expected}: {page}").into());
+                }
+            }
+        }
+        let rows = pages.iter().zip(&runs).enumerate().map(|(at, ((name, ..), runs))| {
+            let time = against(median(&times(runs)).as_secs_f64(), (at > 0).then_some(PAGE));
+            bounded(&format!("console, {name}"), runs, time)
+        });
+        Ok(rows.collect())
+    }
+
     /// A drill, and its step that decodes the objects.
     fn drill(&self, objects: usize) -> Result<Vec<Row>> {
         let (mut drills, mut steps) = (Vec::new(), Vec::new());
@@ -194,7 +236,7 @@ impl Bench<'_> {
     /// `deleted` from the store that is far away.
     async fn deleted(&self, activity: &Activity<'_>, window: Window) -> Result<()> {
         let s3 = S3::start(s3::Kind::Minio, &[BUCKET]).await;
-        far::upload(&self.vault, &s3, &mut BTreeMap::new()).await?;
+        far::upload("vault", &self.vault, &s3, &mut BTreeMap::new()).await?;
         let (proxy, mut runs, mut requests) = (Proxy::start(&s3.endpoint())?, Vec::new(), 0);
         for _ in 0..self.runs {
             let arguments = ["kube", "deleted", "--since", "1d", "--all", "-o", "json"];

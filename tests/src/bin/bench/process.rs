@@ -8,6 +8,8 @@ use crate::figures::Result;
 use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The time between two reads of a process's state; also the accuracy of its duration.
@@ -123,6 +125,34 @@ fn measured(
         return Err(format!("{command:?}: {status}\n{tail}").into());
     }
     Ok(run)
+}
+
+/// The highest anonymous memory of a process that keeps running.
+pub(crate) struct MemoryPeak {
+    process: u32,
+    bytes: Arc<AtomicU64>,
+}
+
+impl MemoryPeak {
+    /// Watches until it is dropped.
+    pub(crate) fn watch(process: u32) -> MemoryPeak {
+        let bytes = Arc::<AtomicU64>::default();
+        let (shared, file) = (Arc::downgrade(&bytes), format!("/proc/{process}/status"));
+        std::thread::spawn(move || {
+            while let (Some(bytes), Ok(status)) = (shared.upgrade(), std::fs::read_to_string(&file))
+            {
+                bytes.fetch_max(anonymous(&status), Ordering::Relaxed);
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        });
+        MemoryPeak { process, bytes }
+    }
+
+    /// What the process has used so far, with the time since `began`.
+    pub(crate) fn run(&self, began: Instant) -> Result<Run> {
+        let (took, peak_anonymous) = (began.elapsed(), self.bytes.load(Ordering::Relaxed));
+        Ok(Run { took, processor: processor_time_of(self.process)?, peak_anonymous, read_bytes: 0 })
+    }
 }
 
 /// Processor time of a process so far, user and system.

@@ -2,9 +2,10 @@
 
 use crate::figures::Result;
 use http::{Method, Request, Response, header};
-use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,6 +19,10 @@ pub(crate) const DELAY: Duration = Duration::from_millis(100);
 /// The method and the target of each request, with the bytes of its answer's body so far.
 type Requests = Arc<Mutex<Vec<(Method, String, Arc<AtomicU64>)>>>;
 
+/// Answers by method, target and range.
+type Cache = Arc<Mutex<HashMap<String, Response<Full<Bytes>>>>>;
+type Answer<B> = std::result::Result<Response<B>, Box<dyn std::error::Error + Send + Sync>>;
+
 /// A running proxy. Dropping it ends it.
 pub(crate) struct Proxy {
     address: SocketAddr,
@@ -28,6 +33,15 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Starts it in front of the server at this URL.
     pub(crate) fn start(server: &str) -> Result<Proxy> {
+        Proxy::with_cache(server, None)
+    }
+
+    /// The same, but it asks the server only once for the same thing.
+    pub(crate) fn caching(server: &str) -> Result<Proxy> {
+        Proxy::with_cache(server, Some(Cache::default()))
+    }
+
+    fn with_cache(server: &str, cache: Option<Cache>) -> Result<Proxy> {
         let server: SocketAddr = server.trim_start_matches("http://").parse()?;
         let socket = TcpSocket::new_v4()?;
         socket.bind(([127, 0, 0, 1], 0).into())?;
@@ -35,7 +49,7 @@ impl Proxy {
         let (listener, requests, mut task) =
             (socket.listen(1024)?, Requests::default(), JoinSet::new());
         let address = listener.local_addr()?;
-        task.spawn(serve(listener, server, requests.clone()));
+        task.spawn(serve(listener, server, requests.clone(), cache));
         Ok(Proxy { address, requests, _task: task })
     }
 
@@ -56,14 +70,33 @@ impl Proxy {
     }
 }
 
-async fn serve(listener: TcpListener, server: SocketAddr, requests: Requests) {
+async fn serve(
+    listener: TcpListener,
+    server: SocketAddr,
+    requests: Requests,
+    cache: Option<Cache>,
+) {
     while let Ok((client, _)) = listener.accept().await {
-        let requests = requests.clone();
+        let (requests, cache) = (requests.clone(), cache.clone());
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let downloaded = Arc::<AtomicU64>::default();
             let line = (request.method().clone(), request.uri().to_string(), downloaded.clone());
             requests.lock().expect("no panic while it is held").push(line);
-            forward(request, server, downloaded)
+            let cache = cache.clone();
+            async move {
+                let response = match cache {
+                    Some(cache) => recall(&cache, request, server).await?.map(Either::Left),
+                    None => forward(request, server).await?.map(Either::Right),
+                };
+                tokio::time::sleep(DELAY).await;
+                Answer::Ok(response.map(|body| {
+                    body.map_frame(move |frame| {
+                        let bytes = frame.data_ref().map_or(0, Bytes::len);
+                        downloaded.fetch_add(bytes as u64, Ordering::Relaxed);
+                        frame
+                    })
+                }))
+            }
         });
         _ = client.set_nodelay(true);
         let builder = hyper::server::conn::http1::Builder::new();
@@ -72,14 +105,7 @@ async fn serve(listener: TcpListener, server: SocketAddr, requests: Requests) {
 }
 
 /// The request goes on unchanged, so its signature stays valid.
-async fn forward(
-    request: Request<Incoming>,
-    server: SocketAddr,
-    downloaded: Arc<AtomicU64>,
-) -> std::result::Result<
-    Response<impl Body<Data = bytes::Bytes, Error = hyper::Error>>,
-    Box<dyn std::error::Error + Send + Sync>,
-> {
+async fn forward(request: Request<Incoming>, server: SocketAddr) -> Answer<Incoming> {
     let stream = TcpStream::connect(server).await?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) =
@@ -88,12 +114,22 @@ async fn forward(
     let mut response = sender.send_request(request).await?;
     // The client keeps its connection, as it does with S3.
     response.headers_mut().remove(header::CONNECTION);
-    tokio::time::sleep(DELAY).await;
-    Ok(response.map(|body| {
-        body.map_frame(move |frame| {
-            let bytes = frame.data_ref().map_or(0, bytes::Bytes::len);
-            downloaded.fetch_add(bytes as u64, Ordering::Relaxed);
-            frame
-        })
-    }))
+    Ok(response)
+}
+
+async fn recall(
+    cache: &Cache,
+    request: Request<Incoming>,
+    server: SocketAddr,
+) -> Answer<Full<Bytes>> {
+    let cache = || cache.lock().expect("no panic while it is held");
+    let range = request.headers().get(header::RANGE);
+    let key = format!("{} {} {range:?}", request.method(), request.uri());
+    if let Some(known) = cache().get(&key) {
+        return Ok(known.clone());
+    }
+    let (head, body) = forward(request, server).await?.into_parts();
+    let response = Response::from_parts(head, Full::new(body.collect().await?.to_bytes()));
+    cache().extend((!response.status().is_server_error()).then(|| (key, response.clone())));
+    Ok(response)
 }

@@ -17,7 +17,7 @@ const READY: Duration = Duration::from_secs(60);
 /// The working folder and the programs.
 pub(crate) struct Stage {
     pub(crate) dir: PathBuf,
-    holdfast: PathBuf,
+    pub(crate) holdfast: PathBuf,
     etcd: Option<PathBuf>,
 }
 

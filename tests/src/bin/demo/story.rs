@@ -5,6 +5,7 @@ use crate::{Arguments, appliance, objects};
 use comfy_table::{Cell, Table, presets};
 use holdfast_api::client::{Client, ClientConfig};
 use holdfast_api::etcdserverpb::DeleteRangeRequest;
+use holdfast_restore::plan::shell_line;
 use holdfast_restore::server::Ports;
 use holdfast_tests::contents::{self, Contents};
 use holdfast_tests::etcd::free_ports;
@@ -101,6 +102,11 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let healed = appliance::run(&stage).await?;
     results.add("three volumes lost", seconds(healed), "three voters again, without a command");
     print_results(&results);
+
+    print_heading("To look at this vault in a browser, run");
+    let [program, keys] =
+        [&stage.holdfast, &stage.dir.join("keys.yaml")].map(|path| path.display().to_string());
+    println!("{}", shell_line(&[program, "console".into(), vault(&stage), "--keys".into(), keys]));
     Ok(())
 }
 

@@ -1,0 +1,182 @@
+//! Headless Chromium, through the WebDriver protocol of `chromedriver`. Elements are named by XPath.
+//! Every method panics if it fails.
+
+use crate::etcd::free_ports;
+use crate::workload::eventually;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
+
+/// The key Enter, for [`Browser::keys`].
+pub const ENTER: &str = "\u{e007}";
+const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-sync \
+    --disable-background-networking --disable-component-update --disable-dev-shm-usage \
+    --no-proxy-server --hide-scrollbars";
+
+/// A browser with one tab. Killed when dropped.
+pub struct Browser {
+    driver: Child,
+    client: reqwest::Client,
+    url: String,
+    _folder: TempDir,
+}
+
+impl Browser {
+    /// Starts it with an empty profile.
+    pub async fn start() -> Browser {
+        let (folder, port) = (TempDir::new().expect("a folder"), free_ports().client);
+        let mut command = Command::new("chromedriver");
+        command
+            .arg(format!("--port={port}"))
+            .env("TMPDIR", folder.path())
+            .env("HOME", folder.path());
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut flags = Vec::from_iter(FLAGS.split(' '));
+        flags.push("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1");
+        let is_root = folder.path().metadata().is_ok_and(|own| own.uid() == 0);
+        flags.extend(is_root.then_some("--no-sandbox"));
+        let mut browser = Browser {
+            driver: command.spawn().expect("chromedriver is installed: run `make packages`"),
+            client: crate::console::client().build().expect("a client"),
+            url: format!("http://127.0.0.1:{port}"),
+            _folder: folder,
+        };
+        let wanted = json!({"capabilities": {"alwaysMatch": {
+            "goog:chromeOptions": {"args": flags},
+            "goog:loggingPrefs": {"browser": "ALL"},
+        }}});
+        let session = eventually(async || browser.attempt("session", &wanted).await).await;
+        browser.url += &format!("/session/{}", session["sessionId"].as_str().expect("its id"));
+        browser.resize(1280, "light").await;
+        browser
+    }
+
+    async fn attempt(&self, path: &str, body: &Value) -> Result<Value, String> {
+        let request = self.client.post(format!("{}/{path}", self.url)).body(body.to_string());
+        let answer = request.send().await.map_err(|error| error.to_string())?;
+        let (status, text) = (answer.status(), answer.text().await.expect("a body"));
+        let value = serde_json::from_str::<Value>(&text).expect("JSON")["value"].take();
+        if status.is_success() { Ok(value) } else { Err(format!("{body}: {}", value["message"])) }
+    }
+
+    async fn call(&self, path: &str, body: Value) -> Value {
+        self.attempt(path, &body).await.unwrap_or_else(|error| panic!("{path} {error}"))
+    }
+
+    async fn devtools(&self, command: &str, parameters: Value) -> Value {
+        self.call("goog/cdp/execute", json!({"cmd": command, "params": parameters})).await
+    }
+
+    async fn evaluate(&self, expression: &str) -> Value {
+        let script = json!({"script": format!("return {expression}"), "args": []});
+        eventually(async || self.attempt("execute/sync", &script).await).await
+    }
+
+    /// A page may replace the element meanwhile, so this tries again.
+    async fn on_element(&self, xpath: &str, action: &str, body: Value) {
+        eventually(async || {
+            let found = self.attempt("element", &json!({"using": "xpath", "value": xpath})).await?;
+            let id = found.as_object().and_then(|fields| fields.values().next()?.as_str());
+            self.attempt(&format!("element/{}/{action}", id.expect("its id")), &body).await
+        })
+        .await;
+    }
+
+    /// Loads a page.
+    pub async fn open(&self, url: &str) {
+        self.call("url", json!({"url": url})).await;
+    }
+
+    /// Clicks with the mouse.
+    pub async fn click(&self, xpath: &str) {
+        self.on_element(xpath, "click", json!({})).await;
+    }
+
+    /// Gives an element the focus, and types.
+    pub async fn keys(&self, xpath: &str, text: &str) {
+        self.on_element(xpath, "value", json!({"text": text})).await;
+    }
+
+    /// Types what leads to another page, and waits for that.
+    pub async fn submit(&self, xpath: &str, text: &str) {
+        self.evaluate("window.isOld = true").await;
+        self.keys(xpath, &format!("{text}{ENTER}")).await;
+        let is_new = "!window.isOld && document.readyState == 'complete'";
+        eventually(async || (self.evaluate(is_new).await == true).then_some(()).ok_or(xpath)).await;
+    }
+
+    /// Follows the first link with this text, by keyboard.
+    pub async fn follow(&self, text: &str) {
+        self.submit(&format!("//a[contains(., '{text}')]"), "").await;
+    }
+
+    /// Waits until the page shows all these texts.
+    pub async fn shows(&self, texts: &[&str]) {
+        eventually(async || {
+            let page =
+                self.evaluate("document.readyState == 'complete' && document.body.innerText").await;
+            let missing = texts.iter().find(|text| !page.as_str().unwrap_or("").contains(**text));
+            missing.map_or(Ok(()), |text| Err(format!("no {text:?} in {page}")))
+        })
+        .await;
+    }
+
+    /// Presses the button beside the command with this text, and gives the clipboard.
+    pub async fn copy(&self, text: &str) -> String {
+        let permissions = ["clipboardReadWrite", "clipboardSanitizedWrite"];
+        self.devtools("Browser.grantPermissions", json!({"permissions": permissions})).await;
+        self.evaluate("navigator.clipboard.writeText('')").await;
+        self.keys(&format!("//code[contains(., '{text}')]/../button"), ENTER).await;
+        eventually(async || {
+            let copied = self.evaluate("navigator.clipboard.readText()").await;
+            copied
+                .as_str()
+                .filter(|line| !line.is_empty())
+                .map(str::to_owned)
+                .ok_or("nothing was copied")
+        })
+        .await
+    }
+
+    async fn resize(&self, width: u32, scheme: &str) {
+        let size = json!({"width": width, "height": 600, "deviceScaleFactor": 1, "mobile": false});
+        self.devtools("Emulation.setDeviceMetricsOverride", size).await;
+        let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+        self.devtools("Emulation.setEmulatedMedia", media).await;
+    }
+
+    /// Checks that the page fits 400 and 1,280 pixels, and that no script has failed and no policy
+    /// was violated. Saves pictures if `HOLDFAST_SCREENSHOTS` names a folder.
+    pub async fn inspect(&self, name: &str) {
+        for (width, scheme) in [(400, "dark"), (1280, "light")] {
+            self.resize(width, scheme).await;
+            if let Ok(folder) = std::env::var("HOLDFAST_SCREENSHOTS") {
+                let whole = json!({"captureBeyondViewport": true});
+                let picture = self.devtools("Page.captureScreenshot", whole).await;
+                let bytes = BASE64_STANDARD.decode(picture["data"].as_str().expect("a picture"));
+                let file = format!("{folder}/{name}-{width}.png");
+                std::fs::write(file, bytes.expect("base64")).expect("the folder exists");
+            }
+            assert_eq!(
+                self.evaluate("document.documentElement.scrollWidth").await,
+                width,
+                "{name}"
+            );
+        }
+        let log = self.call("se/log", json!({"type": "browser"})).await;
+        for entry in log.as_array().expect("a list") {
+            assert!(entry["level"] != "SEVERE" || entry["source"] == "network", "{name}: {entry}");
+        }
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        let group = format!("kill -KILL -{}", self.driver.id());
+        drop(Command::new("sh").args(["-c", &group]).status());
+        drop(self.driver.wait());
+    }
+}

@@ -1,0 +1,114 @@
+//! Every view in Chromium, by keyboard, on the vault of a real kube-apiserver.
+
+use super::pasted;
+use crate::daemon::logged::{active, prepare, put};
+use crate::daemon::recorded::{Recorded, on_vault};
+use crate::fleet::console_command;
+use holdfast_tests::browser::Browser;
+use holdfast_tests::console::Console;
+use holdfast_tests::contents;
+use holdfast_tests::etcd::{BUNDLED, Etcd, free_ports, run};
+use holdfast_tests::kubernetes::ApiServer;
+use holdfast_tests::pki::Pki;
+use holdfast_tests::site::{Provider, Site};
+
+#[tokio::test]
+#[ignore = "needs Chromium and kube-apiserver"]
+async fn a_deleted_deployment_is_found_and_brought_back() {
+    let (etcd, site, pki) = (Etcd::start(BUNDLED).await, Site::on_disk(), Pki::new());
+    let api = ApiServer::start(&etcd.endpoint(), &pki, free_ports().client, &[]);
+    let kubectl = |line: &str| run(&mut api.kubectl(&Vec::from_iter(line.split(' '))));
+    kubectl("create namespace shop");
+    kubectl("create deployment checkout -n shop --image example/checkout:4.11");
+    prepare(&site, &etcd).await;
+    assert!(on_vault(&site, "drill").await.succeeded);
+    let mut agent = active(&site).await;
+    let before = contents::revision(&etcd.client()).await.unwrap();
+    kubectl("set image deploy/checkout -n shop checkout=example/checkout:4.12");
+    kubectl("delete deploy/checkout -n shop");
+    agent.stored(contents::revision(&etcd.client()).await.unwrap()).await;
+
+    let console = Console::start(console_command(&site, &site.on_vault(&["console"]))).await;
+    let browser = Browser::start().await;
+    browser.open(&console.link).await;
+    browser.shows(&["1 of 1 current"]).await;
+    browser.follow("Passed").await;
+    browser.shows(&["Recovery times", "✓ Passed"]).await;
+    browser.inspect("drills").await;
+
+    browser.follow("Timeline").await;
+    browser.submit("//input[@name='at']", &format!("@{before}")).await;
+    browser.shows(&[&format!("B is revision {before}.")]).await;
+    browser.inspect("timeline").await;
+    run(&mut pasted(&site, &browser.copy("vault export").await));
+    let exported =
+        format!("holdfast kube get deploy/checkout -n shop -o yaml --file revision-{before}.db");
+    assert!(run(&mut pasted(&site, &exported)).contains("checkout:4.11"));
+    browser.follow("What has changed since").await;
+    browser.follow("shop").await;
+    browser.shows(&["checkout", "deleted"]).await;
+
+    browser.follow("Browse").await;
+    browser.submit("//input[@type='search']", "checkout").await;
+    browser.follow("checkout").await;
+    browser.follow("field manager: kubectl-set").await;
+    browser
+        .shows(&["image: example/checkout:4.11", "image: example/checkout:4.12", "Deleted"])
+        .await;
+    browser.inspect("browse").await;
+
+    browser.follow("Deletions").await;
+    browser.inspect("deletions").await;
+    let undo = browser.copy("undelete deployment/checkout").await;
+    run(pasted(&site, &format!("{undo} --yes")).env("KUBECONFIG", api.kubeconfig()));
+    assert!(kubectl("get deploy/checkout -n shop -o yaml").contains("checkout:4.12"));
+}
+
+#[tokio::test]
+#[ignore = "needs Chromium"]
+async fn empty_failing_and_stale_pages_say_so() {
+    let (mut log, home) = (Recorded::start().await, Site::on_disk());
+    log.write([put("a", "", 0)]).await;
+    let lacking = log.make_gap().await;
+    log.write([put("b", "", 0)]).await;
+    for (name, fill) in [("empty", 0x11), ("keyless", 2)] {
+        let site = Site::in_store(&format!("{}/{name}", home.url()), Vec::new());
+        site.write_keys(&[Provider::Local("aesgcm", vec![("first", fill)])]);
+        site.init().await;
+    }
+    let console = Console::start(console_command(
+        &home,
+        &home.on_vault(&["console", "--from", log.site.url()]),
+    ))
+    .await;
+    let browser = Browser::start().await;
+    browser.open(&console.url).await;
+    browser.shows(&["Log in"]).await;
+    browser.inspect("login").await;
+    browser.open(&console.link).await;
+    browser.shows(&["✕ Not recoverable", "none of the given keys", "? Not proven"]).await;
+    assert!(on_vault(&log.site, "drill").await.succeeded);
+    browser.shows(&["✓ Protected", "2 of 3 clusters need attention"]).await;
+    browser.inspect("clusters").await;
+
+    browser.follow("vault (").await;
+    browser.click("//*[@class='snapshot']").await;
+    browser.shows(&["Gap in the log after revision 3", "B is revision 2."]).await;
+    browser.inspect("gap").await;
+    browser.follow("Timeline").await;
+    browser.submit("//input[@name='at']", &format!("@{lacking}")).await;
+    browser.shows(&["No state was chosen"]).await;
+    browser.follow("Clusters").await;
+    browser.follow("empty (").await;
+    for view in ["Timeline", "Deletions", "Drills", "Browse"] {
+        browser.follow(view).await;
+        browser
+            .shows(&[if view == "Drills" { "Nothing shows that" } else { "no snapshot yet" }])
+            .await;
+        browser.inspect(&format!("empty-{view}")).await;
+    }
+    browser.follow("Clusters").await;
+    drop(console);
+    browser.shows(&["Out of date", "The console does not answer"]).await;
+    browser.inspect("stale").await;
+}

@@ -1,0 +1,233 @@
+//! `holdfast fleet`, and the console's list of clusters, which keeps its lines up to date.
+
+use crate::daemon::logged::{prepare, put, write};
+use crate::daemon::recorded::{Damage, Recorded, configured, files, json, on_vault};
+use crate::daemon::running::configure;
+use holdfast_tests::console::Console;
+use holdfast_tests::etcd::{BUNDLED, Etcd};
+use holdfast_tests::s3::{Kind, S3};
+use holdfast_tests::site::{Provider, Site};
+use holdfast_tests::workload::eventually;
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+pub(crate) const METRICS_TOKEN: &str = "the-token-of-prometheus";
+
+/// A console with metrics that refreshes every second.
+pub(crate) fn console_command(site: &Site, arguments: &[impl AsRef<str>]) -> std::process::Command {
+    std::fs::write(site.path("metrics-token"), format!("\u{feff}{METRICS_TOKEN}\r\n")).unwrap();
+    let mut command = site.command(arguments);
+    command.args(["--refresh", "1s", "--metrics-token-file"]).arg(site.path("metrics-token"));
+    command
+}
+
+async fn metric(console: &Console, name: &str) -> Option<i64> {
+    let answer = console.request("/metrics").bearer_auth(METRICS_TOKEN).send().await.unwrap();
+    let text = answer.text().await.unwrap();
+    let line = text.lines().find(|line| line.starts_with(&format!("holdfast_fleet_{name}{{")))?;
+    line.rsplit(' ').next()?.parse().ok()
+}
+
+/// `fleet` and the console say what `status` says. Agents may change that meanwhile.
+pub(crate) async fn assert_agrees_with_status(site: &Site) {
+    let essence = |found: &Value| {
+        let problems = found["problems"].as_array().unwrap().iter();
+        let problems =
+            problems.map(|problem| format!("{} {}", problem["check"], problem["subject"]));
+        (["verdict", "ok", "recoverable"].map(|name| found[name].clone()), Vec::from_iter(problems))
+    };
+    eventually(async || {
+        let console = Console::logged_in(site.command(&site.on_vault(&["console"]))).await;
+        let (status, fleet) = (json(site, "status").await, json(site, "fleet").await);
+        let page = console.shows("/", "/drills\"").await;
+        let is_same = essence(&status) == essence(&fleet["clusters"][0])
+            && fleet["ok"] == status["ok"]
+            && page.contains(&format!("data-verdict={}", status["verdict"]));
+        is_same.then_some(()).ok_or(format!("{status}\n{fleet}\n{page}"))
+    })
+    .await;
+}
+
+/// The folder and the verdict of each line, with the reason if there is no verdict.
+async fn lines(home: &Site, arguments: &[&str]) -> Vec<String> {
+    let output = home.run(&[&["fleet", "-o", "json"], arguments].concat()).await;
+    let found: Value = serde_json::from_str(&output.out).unwrap();
+    let lines = found["clusters"].as_array().unwrap();
+    assert_eq!(output.succeeded, lines.iter().all(|line| line["ok"] == true));
+    let lines = lines.iter().map(|line| {
+        let [address, verdict, error] =
+            ["address", "verdict", "error"].map(|name| line[name].as_str().unwrap_or(""));
+        assert_eq!(line["ok"], verdict != "bad" && error.is_empty());
+        let reason = error.split([';', '/']).next().unwrap();
+        format!("{} {verdict} {reason}", address.strip_prefix(home.url()).unwrap())
+            .trim()
+            .to_owned()
+    });
+    lines.collect()
+}
+
+async fn finds_each_cluster_and_its_keys(root: &str, variables: &[(&'static str, String)]) {
+    let (etcd, home) = (Etcd::start(BUNDLED).await, Site::in_store(root, variables.to_vec()));
+    let sheets = home.path("sheets");
+    std::fs::create_dir(&sheets).unwrap();
+    std::fs::write(sheets.join("README"), "No keys.").unwrap();
+    for (fill, folder) in (1..).zip(["eu/zürich%201", "new", "new/c2", "keyless", "empty"]) {
+        let site = Site::in_store(&format!("{root}/{folder}"), variables.to_vec());
+        site.write_keys(&[Provider::Local("aesgcm", vec![("key", fill)])]);
+        match folder {
+            "empty" => drop(site.init().await),
+            _ => prepare(&site, &etcd).await,
+        }
+        if folder != "keyless" {
+            std::fs::copy(site.keys(), sheets.join(format!("{fill}.yaml"))).unwrap();
+        }
+        if fill == 1 {
+            // The file from before this rotation still opens the chain, but not the newest data.
+            site.write_keys(&[Provider::Local("aesgcm", vec![("key", 9), ("key", 1)])]);
+            std::fs::copy(site.keys(), sheets.join("9.yaml")).unwrap();
+            write(&etcd.client(), [put("rotated", "", 0)]).await;
+            site.back_up().await;
+            assert!(on_vault(&site, "drill").await.succeeded);
+        }
+    }
+    let keys = std::fs::read_to_string(home.keys()).unwrap();
+    for folder in ["gone", "empty"] {
+        let sheet = format!("\u{feff}# Vault  {root}/{folder}\n# Fingerprint\t00\n{keys}");
+        std::fs::write(sheets.join(folder), sheet.replace('\n', "\r\n")).unwrap();
+    }
+    let (sheets, eu) = (sheets.to_str().unwrap(), format!("{root}/eu"));
+    let mut found = lines(&home, &[root, &eu, "--keys", sheets]).await;
+    found[1..4].sort();
+    let expected = [
+        "/empty bad",
+        "/empty unknown the cluster of the recovery sheet",
+        "/gone unknown the cluster of the recovery sheet",
+        "/keyless unknown none of the given keys opens it",
+        "/new/c2 unknown",
+        "/new unknown",
+        "/eu/zürich%201 good",
+    ];
+    assert_eq!(found, expected);
+    assert_eq!(lines(&home, &[&eu, "--keys", sheets]).await, ["/eu/zürich%201 good"]);
+    assert_eq!(
+        lines(&home, &[&eu, "--keys", sheets, "--max-age", "1ms"]).await,
+        ["/eu/zürich%201 bad"]
+    );
+    assert!(!home.run(&["fleet", &format!("{root}/typo"), "--keys", sheets]).await.succeeded);
+}
+
+#[tokio::test]
+async fn finds_each_cluster_and_its_keys_in_a_folder() {
+    finds_each_cluster_and_its_keys(Site::on_disk().url(), &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn finds_each_cluster_and_its_keys_in_a_bucket() {
+    let s3 = S3::start(Kind::Minio, &["fleet"]).await;
+    finds_each_cluster_and_its_keys("s3://fleet", &s3.environment()).await;
+}
+
+#[tokio::test]
+async fn a_silent_store_delays_only_its_own_line() {
+    let (etcd, mut site) = (Etcd::start(BUNDLED).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    site.set_environment(&[
+        ("AWS_ENDPOINT_URL", format!("http://{}", silent.local_addr().unwrap())),
+        ("AWS_ACCESS_KEY_ID", "id".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
+    ]);
+    let mut command = site.command(&site.on_vault(&["fleet", "--from", "s3://slow"]));
+    command.env("HOLDFAST_LOG", "off").stdout(std::process::Stdio::piped());
+    let mut process = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
+    let mut printed = BufReader::new(process.stdout.take().unwrap()).lines();
+    while let line = printed.next_line().await.unwrap().unwrap()
+        && !line.contains(site.url())
+    {
+        assert!(!line.contains("s3://slow"), "{line}");
+    }
+    let late = on_vault(&site, "fleet --from s3://slow --timeout 1s").await;
+    assert!(!late.succeeded && late.out.contains("could not be read within 1s"), "{}", late.out);
+}
+
+#[tokio::test]
+async fn a_replica_counts_for_the_verdict_and_an_old_copy_does_not() {
+    let (etcd, [site, replica, old]) =
+        (Etcd::start(BUNDLED).await, [(); 3].map(|()| Site::on_disk()));
+    prepare(&site, &etcd).await;
+    for copy in [&replica, &old] {
+        site.succeed(&site.on_vault(&["vault", "copy", "--to", copy.url()])).await;
+    }
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    assert!(on_vault(&site, "drill").await.succeeded);
+    write(&etcd.client(), [put("later", "", 0)]).await;
+    site.back_up().await;
+    let all = format!("fleet --from {} --from {}", old.url(), replica.url());
+    let line = async || {
+        let line = json(&site, &all).await["clusters"][0].take();
+        let current = line["copies"].as_array().unwrap().iter().map(|copy| copy["current"] == true);
+        assert_eq!(line["address"], site.url());
+        (line["verdict"].clone(), Vec::from_iter(current))
+    };
+    assert_eq!(line().await, ("good".into(), vec![true, false, true]));
+    let console = Console::logged_in(console_command(
+        &site,
+        &site.on_vault(&["console", "--from", replica.url()]),
+    ))
+    .await;
+    console.shows("/", "2 of 2 current").await;
+    let lost = Vec::from_iter(
+        files(&replica.path("vault"), "/seg/").keys().map(|file| Damage::Lost.to(file)),
+    );
+    assert_eq!(line().await, ("bad".into(), vec![true, false, false]));
+    assert!(!configured(&site, "fleet").await.succeeded);
+    drop(lost);
+    assert!(configured(&site, "fleet").await.succeeded);
+    // The replica serves the pages of a vault that is gone, but does not hide the loss.
+    let cluster = console.first_cluster().await;
+    std::fs::remove_dir_all(site.path("vault")).unwrap();
+    console.shows("/", "? Unknown").await;
+    console.shows(&format!("{cluster}timeline"), &format!("--from {}", replica.url())).await;
+}
+
+#[tokio::test]
+async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_vault() {
+    let mut log = Recorded::start().await;
+    log.write([put("a", "", 0)]).await;
+    assert!(on_vault(&log.site, "drill").await.succeeded);
+    let console =
+        Console::logged_in(console_command(&log.site, &log.site.on_vault(&["console"]))).await;
+    console.shows("/", "✓ Protected").await;
+    let checked = metric(&console, "checked_timestamp_seconds").await.unwrap();
+    // The recorder does not write its files in one step.
+    let signal = |name| holdfast_peers::signal(name, console.process());
+    signal("STOP");
+    let revision = write(&log.client, [put("b", "", 0)]).await;
+    log.recorder.record_at(revision, (checked + 20) * 1000).await;
+    signal("CONT");
+    eventually(async || {
+        let point = metric(&console, "recovery_point_timestamp_seconds").await;
+        (point == Some(checked + 20)).then_some(()).ok_or(point)
+    })
+    .await;
+    assert_eq!(metric(&console, "checked_timestamp_seconds").await, Some(checked));
+
+    signal("STOP");
+    let hole = Damage::Lost.to(&log.write([put("c", "", 0)]).await.1);
+    log.write([put("d", "", 0)]).await;
+    signal("CONT");
+    console.shows("/", &format!("leads only to revision {revision}")).await;
+    drop(hole);
+    assert!(on_vault(&log.site, "drill").await.succeeded);
+    console.shows("/", "✓ Protected").await;
+
+    let vault = log.site.path("vault");
+    let lost = Damage::Lost.to(&files(&vault, "/commit/").pop_last().unwrap().0);
+    console.shows("/", "was seen here before").await;
+    drop(lost);
+    console.shows("/", "✓ Protected").await;
+    std::fs::remove_dir_all(&vault).unwrap();
+    console.shows("/", "? Unknown").await;
+    assert_eq!(metric(&console, "readable").await, Some(0));
+}
