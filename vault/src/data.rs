@@ -5,6 +5,7 @@ pub(crate) mod agent_policy;
 pub mod agents;
 pub mod files;
 pub mod log;
+pub mod reports;
 pub mod restorable;
 pub mod snapshot;
 pub mod status;

@@ -40,7 +40,7 @@ mod open;
 pub mod store;
 
 pub use chain::access;
-pub use data::{agents, files, log, restorable, snapshot, status, vault};
+pub use data::{agents, files, log, reports, restorable, snapshot, status, vault};
 pub use format::keys;
 pub use maintain::{check, copy, hidden, locks, prune, rewrap, stats};
 pub use open::{init, relief};

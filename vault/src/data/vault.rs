@@ -10,6 +10,7 @@ use crate::proto::{
 };
 
 use crate::chain::writer::WriterKeys;
+use crate::data::reports;
 use crate::data::snapshot::{
     Outcome, SnapshotError, SnapshotOptions, SnapshotReader, Source, take,
 };
@@ -32,8 +33,6 @@ pub struct Vault {
 
 /// How often a small commit is attempted while other writers win.
 const COMMIT_ATTEMPTS: u32 = 16;
-/// Reports that are kept; each new report removes older ones beyond this number.
-const KEPT_REPORTS: usize = 64;
 
 impl Vault {
     pub(crate) fn from_chain(chain: Chain, root: VaultIdentity) -> Vault {
@@ -153,12 +152,16 @@ impl Vault {
     ) -> Result<u64, SnapshotError> {
         let created_ms = self.access().clock().now_ms();
         let pin = Pin { snapshot, reason: reason.to_owned(), created_ms, expires_ms };
-        self.commit_for_snapshot(self.round(), (snapshot, Kind::Pin, reason), move |draft, head| {
-            let mut pins = head.pins.clone();
-            pins.retain(|old| old.snapshot != snapshot);
-            pins.push(pin.clone());
-            draft.pins = Some(pins);
-        })
+        self.commit_for_snapshot(
+            self.round(),
+            (snapshot, Kind::Pin, reason),
+            move |draft, chain| {
+                let mut pins = chain.head().pins.clone();
+                pins.retain(|old| old.snapshot != snapshot);
+                pins.push(pin.clone());
+                draft.pins = Some(pins);
+            },
+        )
         .await
     }
 
@@ -167,8 +170,8 @@ impl Vault {
         self.commit_for_snapshot(
             self.round(),
             (snapshot, Kind::Pin, "removed"),
-            move |draft, head| {
-                let mut pins = head.pins.clone();
+            move |draft, chain| {
+                let mut pins = chain.head().pins.clone();
                 pins.retain(|old| old.snapshot != snapshot);
                 draft.pins = Some(pins);
             },
@@ -189,8 +192,8 @@ impl Vault {
         self.commit_for_snapshot(
             self.round(),
             (snapshot, Kind::Hold, reason),
-            move |draft, head| {
-                let mut holds = head.holds.clone();
+            move |draft, chain| {
+                let mut holds = chain.head().holds.clone();
                 let (hold_id, reason) = (id.to_bytes(), reason_text.clone());
                 holds.push(Hold { hold_id, snapshot, expires_ms, reason });
                 draft.holds = Some(holds);
@@ -210,8 +213,14 @@ impl Vault {
         let object = self.access().put_message(ObjectKind::Report, report).await?;
         let (snapshot, level, when) = (report.snapshot, report.level + 1, report.finished_ms);
         let passed = report.passed;
+        let expired_before = reports::expired_before(&self.chain, &object).await;
         let reason = if passed { String::new() } else { report.failure.clone() };
-        self.commit_for_snapshot(round, (snapshot, Kind::Proven, &reason), move |draft, _| {
+        self.commit_for_snapshot(round, (snapshot, Kind::Proven, &reason), move |draft, chain| {
+            let kept = Vec::from_iter(chain.reports().into_keys());
+            for (_, id) in reports::leaving(&kept, expired_before) {
+                draft.removed.push(*id);
+                draft.condemned.push(*id);
+            }
             draft.added.push(object.clone());
             if passed {
                 draft.catalogue.proven.insert(snapshot, (level, when));
@@ -246,7 +255,7 @@ impl Vault {
         &mut self,
         round: Round,
         (snapshot, kind, reason): (u64, Kind, &str),
-        change: impl Fn(&mut Draft, &Commit),
+        change: impl Fn(&mut Draft, &Chain),
     ) -> Result<u64, SnapshotError> {
         let outcome = self
             .small_commit_in_round(round, |chain| {
@@ -254,8 +263,7 @@ impl Vault {
                     return Ok(None);
                 }
                 let mut draft = Draft::of(kind, snapshot, reason);
-                change(&mut draft, chain.head());
-                remove_old_reports(&mut draft, chain);
+                change(&mut draft, chain);
                 Ok(Some(draft))
             })
             .await?;
@@ -324,22 +332,6 @@ fn objects_without_seed(chain: &Chain, gone: &BTreeSet<Bytes>) -> impl Iterator<
             && (gone.contains(&object.data_seed_id) || gone.contains(&object.index_seed_id))
     };
     chain.state().live().filter(move |(_, one)| lost(&one.object)).map(|(id, _)| *id)
-}
-
-/// Removes the oldest reports from the live set.
-fn remove_old_reports(draft: &mut Draft, chain: &Chain) {
-    let mut reports: Vec<_> = chain
-        .state()
-        .live()
-        .filter(|(_, extant)| extant.object.kind() == ObjectKind::Report)
-        .map(|(id, extant)| (extant.added, *id))
-        .collect();
-    reports.sort();
-    let excess = reports.len().saturating_sub(KEPT_REPORTS);
-    for (_, id) in reports.into_iter().take(excess) {
-        draft.removed.push(id);
-        draft.condemned.push(id);
-    }
 }
 
 #[cfg(test)]

@@ -206,6 +206,10 @@ pub async fn newest_may_need(chain: &Chain, lost: &[String]) -> bool {
                 .parse_object(name)
                 .is_some_and(|(kind, _)| KINDS.contains(&kind) || kind == ObjectKind::Pack)
     };
+    // No verdict depends on these, and their loss would hold up a replica for over a year.
+    let older = chain.reports().into_keys().rev().skip(crate::data::reports::RECENT);
+    let older = Vec::from_iter(older.map(|(_, id)| names.object(ObjectKind::Report, id)));
+    let lost = &Vec::from_iter(lost.iter().filter(|name| !older.contains(name)).cloned());
     if lost.is_empty() {
         return false;
     }

@@ -15,7 +15,7 @@ pub struct History {
     pub source: String,
     /// The cluster's id in the vault, after its name if it has one.
     pub cluster: String,
-    /// The reports that the vault keeps.
+    /// The recent reports.
     pub drills: Vec<Report>,
     /// The time of each snapshot.
     pub snapshots: Vec<SnapshotTime>,
@@ -91,7 +91,7 @@ impl History {
     }
 }
 
-/// Reads all reports; the vault keeps a few dozen. A report that cannot be read is skipped.
+/// Reads the recent reports. A report that cannot be read is skipped.
 pub async fn stored_reports(vault: &Vault) -> Vec<Report> {
     Reports::default().update(vault.chain()).await.unwrap_or_default().iter().cloned().collect()
 }

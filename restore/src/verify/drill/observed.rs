@@ -6,8 +6,8 @@ use futures::StreamExt;
 use holdfast_policies::health::{Check, Observation, Stamp, Subject, standing};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
-use holdfast_vault::format::ObjectId;
-use holdfast_vault::proto::{self, ObjectKind, ObjectRef, Report};
+use holdfast_vault::proto::{self, Report};
+use holdfast_vault::reports::{RECENT, ReportKey};
 
 use super::report::API_SERVER_STEP;
 use super::{DrillReport, DrillRequest, Level};
@@ -21,14 +21,14 @@ const UNSEARCHED: &str =
 const UNSERVED: &str = "it is not known whether your own etcd binary serves the data: its last \
                         drill failed; run `holdfast drill --server FILE`";
 
-/// The reports that a vault keeps, by their commits; `None`: it cannot be opened.
+/// The newest reports of a vault, by their commits; `None`: it cannot be opened.
 #[derive(Debug, Clone, Default)]
-pub struct Reports(BTreeMap<(u64, ObjectId), Option<Report>>);
+pub struct Reports(BTreeMap<ReportKey, Option<Report>>);
 
 impl Reports {
-    /// Reads those that it does not have yet.
+    /// Reads those that verdicts depend on, unless it has them. They repeat older failures.
     pub async fn update(self, chain: &Chain) -> Result<Reports, ChainError> {
-        self.with_newest(chain, usize::MAX).await
+        self.with_newest(chain, RECENT).await
     }
 
     /// Reads those of the last scheduled drill.
@@ -40,13 +40,22 @@ impl Reports {
     pub(crate) fn cover_all(&self, chain: &Chain) -> bool {
         let covered = self.iter().map(|report| report.standing_through).max().unwrap_or(0);
         self.newest_passed().is_some()
-            && stored(chain).keys().all(|key| key.0 <= covered || self.0.contains_key(key))
+            && chain
+                .reports()
+                .keys()
+                .rev()
+                .take(RECENT)
+                .all(|key| key.0 <= covered || self.0.contains_key(key))
     }
 
     #[holdfast_vault::boxed]
-    async fn with_newest(mut self, chain: &Chain, count: usize) -> Result<Reports, ChainError> {
+    pub(super) async fn with_newest(
+        mut self,
+        chain: &Chain,
+        count: usize,
+    ) -> Result<Reports, ChainError> {
         let (mut all, mut reads) = (BTreeMap::new(), Vec::new());
-        for (key, object) in stored(chain).into_iter().rev().take(count) {
+        for (key, object) in chain.reports().into_iter().rev().take(count) {
             match self.0.remove(&key).flatten() {
                 Some(known) => drop(all.insert(key, Some(known))),
                 None => reads.push(async move { (key, chain.access().read_message(object).await) }),
@@ -65,6 +74,11 @@ impl Reports {
     /// The newest first.
     pub fn iter(&self) -> impl Iterator<Item = &Report> {
         self.0.values().rev().flatten()
+    }
+
+    /// The oldest first, with `None` for each that cannot be opened.
+    pub(super) fn in_order(&self) -> impl Iterator<Item = Option<&Report>> {
+        self.0.values().map(Option::as_ref)
     }
 
     /// The last drill that passed on the newest state.
@@ -107,11 +121,6 @@ impl Reports {
             .map(|found| proto::Observation::of(found, 0))
             .collect()
     }
-}
-
-fn stored(chain: &Chain) -> BTreeMap<(u64, ObjectId), &ObjectRef> {
-    let reports = chain.state().live().filter(|(_, one)| one.object.kind() == ObjectKind::Report);
-    reports.map(|(id, one)| ((one.added, *id), &one.object)).collect()
 }
 
 fn unknown(at: Stamp, check: Check, text: &str) -> Observation {
@@ -162,7 +171,7 @@ fn observation(report: &Report, check: Check, subject: Subject, at: Stamp) -> Ob
 }
 
 /// A report of an earlier version has only the level that it has reached.
-fn checks_of(report: &Report) -> Vec<Check> {
+pub(super) fn checks_of(report: &Report) -> Vec<Check> {
     match (report.passed, report.level) {
         _ if !report.checks.is_empty() => {
             report.checks.iter().map(|name| Check::named(name)).collect()
