@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use holdfast_core::buckets::{LEASE, MEMBERS};
 use holdfast_peers::{any_etcd, program};
 use holdfast_restore::check::{SnapshotCheck, check_snapshot, faults_line};
-use holdfast_restore::drill::{DrillReport, DrillRequest, Level, Recorded, drill};
+use holdfast_restore::drill::{
+    DrillLog, DrillReport, DrillRequest, Level, Period, Recorded, drill, stored_reports,
+};
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::readiness::Findings;
+use holdfast_vault::agents;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::proto::{self, ObjectKind, SeedKind};
 use holdfast_vault::snapshot::{ReadOptions, SnapshotReader};
@@ -277,4 +280,36 @@ async fn status_reads_older_reports_only_if_they_may_change_its_verdict() {
         add(vault, true, "Drill", false).await;
         assert!(gather(vault).await.1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_drill_without_a_report_stays_known_after_the_next_one_has_passed() {
+    let fixture = Fixture::new().await;
+    let mut vault = reopen(&fixture.root.path().join("vault")).await.unwrap();
+    let time_ms = vault.access().clock().now_ms() - 9;
+    let summary = async |vault: &Vault| {
+        let period = Period::covering(time_ms, i64::MAX, vault.access().clock().now_ms()).unwrap();
+        DrillLog::read(vault, DrillLog::default()).await.unwrap().audit(period).drills_summary()
+    };
+    let failure = |check: &str, commit, time_ms| {
+        let (check, passed) = (check.to_owned(), Some(false));
+        proto::Observation { check, passed, commit, time_ms, agent: 7, ..Default::default() }
+    };
+    // The second has a report, and the third is no drill.
+    let observations = vec![
+        failure("Drill", 0, time_ms),
+        failure("Drill", 2, time_ms + 1),
+        failure("Round", 0, time_ms + 2),
+    ];
+    let mut findings = proto::Status { agent: 7, observations, ..proto::Status::default() };
+    agents::write(vault.access(), &findings).await.unwrap();
+    assert_eq!(summary(&vault).await, "1 failed");
+    drill(&mut vault, &fixture.request(fixture.number, &program("etcd", any_etcd())))
+        .await
+        .unwrap();
+    assert!(stored_reports(&vault).await[0].is_first);
+    assert_eq!(summary(&vault).await, "1 passed, 1 failed");
+    findings.observations.clear();
+    agents::write(vault.access(), &findings).await.unwrap();
+    assert_eq!(summary(&vault).await, "1 passed, 1 failed");
 }

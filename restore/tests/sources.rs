@@ -105,6 +105,25 @@ pub(crate) fn canonical(path: &Path) -> (Vec<Stored>, SmallBuckets, Facts) {
 }
 
 impl FileSource {
+    /// A database with a key for each revision up to this one, for tests that start no server.
+    pub(crate) fn of_revision(revision: i64) -> FileSource {
+        let record = |main: i64| {
+            let key = main.to_string().into_bytes();
+            Stored { main, sub: 0, tombstone: false, value: key.clone(), key, superseded: false }
+        };
+        let facts = Facts {
+            revision,
+            last_record_revision: revision,
+            raft_index: revision.unsigned_abs(),
+            etcd_cluster_id: 1,
+            taken_ms: revision,
+            ..Facts::default()
+        };
+        let records = Arc::new((2..=revision).map(record).collect());
+        let (small, buckets, entries) = Default::default();
+        FileSource { records, small, facts, at: 0, buckets, entries, bucket: 0, entry: 0 }
+    }
+
     /// Reads a file; `hash` is the source's HashKV.
     pub(crate) fn open(path: &Path, hash: Option<(i64, i64, u32)>) -> FileSource {
         let (records, small, mut facts) = canonical(path);

@@ -80,15 +80,19 @@ impl DrillArguments {
     }
 
     fn write_page(&self, page: &str) -> anyhow::Result<()> {
-        let Some(file) = &self.report else { return Ok(()) };
-        ensure!(
-            !is_other_file(file),
-            "{} exists and is not a report of a drill; give --report another file",
-            file.display()
-        );
-        std::fs::write(file, page)
-            .with_context(|| format!("cannot write the report {}", file.display()))
+        self.report.iter().try_for_each(|file| write_page(file, page))
     }
+}
+
+/// Writes the page of `--report`, but over no other kind of file.
+pub(super) fn write_page(file: &Path, page: &str) -> anyhow::Result<()> {
+    ensure!(
+        !is_other_file(file),
+        "{} exists and is not a report of a drill; give --report another file",
+        file.display()
+    );
+    std::fs::write(file, page)
+        .with_context(|| format!("cannot write the report {}", file.display()))
 }
 
 /// Whether a file has something else than a page, such as a snapshot or keys.

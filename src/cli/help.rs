@@ -8,7 +8,7 @@ use std::io::Write as _;
 /// The commands by task.
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Back up", &["backup", "setup", "agent", "config"]),
-    ("Check the backups", &["status", "snapshots", "drill"]),
+    ("Check the backups", &["status", "snapshots", "drill", "drills"]),
     ("Read a backup", &["get", "ls", "diff", "log", "deleted", "kube", "files"]),
     ("Restore", &["revert", "recover", "salvage", "restore", "grow", "join", "undo"]),
     ("Maintain", &["vault", "store", "generate"]),

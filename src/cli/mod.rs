@@ -18,6 +18,7 @@ mod diff;
 #[cfg(test)]
 mod documents;
 mod drill;
+mod drills;
 mod etcdctl;
 mod files;
 mod generate;
@@ -114,6 +115,8 @@ pub(crate) enum Command {
     Join(join::JoinArguments),
     /// Test a backup: restore it in a sandbox and start etcd on it
     Drill(drill::DrillArguments),
+    /// List past drills and the days without one, also for auditors
+    Drills(drills::DrillsArguments),
     /// Create, check, prune and inspect a vault
     #[command(subcommand)]
     Vault(vault::VaultCommand),
@@ -169,6 +172,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Grow(arguments) => grow::run(&arguments),
         Command::Join(arguments) => join::run(&arguments),
         Command::Drill(arguments) => drill::run(&arguments),
+        Command::Drills(arguments) => drills::run(&arguments),
         Command::Run(arguments) => run::run(&arguments, &log),
         Command::Member(command) => member::run(&command),
         Command::Vault(command) => vault::run(command),

@@ -22,6 +22,7 @@
 //! other user can reach. While the drill runs, the sandbox contains the data unencrypted.
 
 mod api_server;
+mod audit;
 mod booted;
 mod census;
 mod history;
@@ -31,6 +32,7 @@ mod offline;
 mod page;
 mod report;
 mod served;
+mod unrecorded;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -38,17 +40,21 @@ use std::time::{Duration, Instant};
 use holdfast_core::disk::free_bytes;
 use holdfast_core::versions::too_old_warning;
 use holdfast_policies::duration;
+use holdfast_vault::agents;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
 pub use api_server::{Served, run_probe_if_requested};
+pub use audit::{
+    Audit, Day, DayResult, DrillLog, DrillResult, PastDrill, Period, PeriodError, Stretch, utc_date,
+};
 pub use census::Objects;
 pub use history::{History, SnapshotTime, stored_reports};
 pub use kubernetes::KubernetesOptions;
 pub use observed::Reports;
-pub use page::{page, page_of_error};
+pub use page::{page, page_of_error, page_of_period, recovery_plot};
 pub use report::{DrillReport, DrillStep, Failure, Level, NO_CHECKSUM, Recorded};
 
 use crate::node::control_plane::coverage::Coverage;
@@ -201,6 +207,10 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
             let earlier = earlier.map_err(|error| error.to_string())?;
             message.standing = earlier.standing(vault.chain(), report.finished_ms);
             message.standing_through = vault.head().number;
+            message.is_first = vault.chain().reports().is_empty();
+            // The report is worth more than what it takes over.
+            let records = agents::read(vault.access()).await.unwrap_or_default();
+            message.unrecorded = unrecorded::unrecorded(&records, &earlier);
             vault.chain().check_head().await.map_err(|error| error.to_string())?;
             vault.report(&message).await.map_err(|error| error.to_string())
         };

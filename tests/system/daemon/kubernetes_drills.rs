@@ -270,6 +270,13 @@ async fn the_page_tells_each_result_and_keeps_names_as_text() {
         ["dot", "cross", "ring"].map(|it| failed.matches(&format!("class=\"{it}\"")).count());
     assert_eq!(marks, [1, 1, 2], "one drill passed, one failed, and each picture marks this one");
 
+    let listing = ["drills", "--since", "2d", "--report", &path, "-o", "json"];
+    let audit: Value =
+        serde_json::from_str(&site.succeed(&site.on_vault(&listing)).await.out).unwrap();
+    assert_eq!([0, 1].map(|at| audit["drills"][at]["result"].clone()), ["passed", "failed"]);
+    assert_eq!(audit["days"][0]["result"], "before-vault");
+    assert!(page().contains("1 passed, 1 failed") && !page().contains("<script"), "{}", page());
+
     let wrong = ["drill", "--report", &path, "--api-server", "/bin/true"];
     assert!(site.refuse(&site.on_vault(&wrong)).await.contains("as a kube-apiserver"));
     assert!(page().contains("nothing is proven") && page().contains("as a kube-apiserver"));

@@ -2,19 +2,21 @@
 //! script and loads nothing.
 
 mod markup;
+mod period;
 mod pictures;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, assess};
-use holdfast_policies::level::{explained, legend};
+use holdfast_policies::level::legend;
 use holdfast_vault::proto::Report;
 
 use super::report::{HASH_STEP, LOG_STEP};
-use super::{DrillReport, History, Level, Objects};
+use super::{DayResult, DrillReport, DrillResult, History, Level, Objects, PastDrill};
 use crate::support::text;
 use markup::Markup;
+pub use period::{page_of_period, recovery_plot};
 use pictures::DAY_MS;
 
 /// The most stretches of the log that are listed; the picture has all.
@@ -59,17 +61,21 @@ pub fn page_of_error(error: &str, now_ms: i64) -> String {
 }
 
 fn begin(verdict: &str, time_ms: i64) -> Markup {
+    head(&format!("Restore drill {verdict}, {}", text::time(time_ms)), "Report of a restore drill")
+}
+
+fn head(title: &str, heading: &str) -> Markup {
     let mut out = Markup::default();
     let head = r#"<!doctype html>
 <html lang="en"><head><meta charset="utf-8">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<title>Restore drill {}, {}</title>
+<title>{}</title>
 <style>
 "#;
-    out.add(head, &[&verdict, &text::time(time_ms)]);
+    out.add(head, &[&title]);
     out.add(include_str!("page/style.css"), &[]);
-    out.add("</style></head><body>\n<h1>Report of a restore drill</h1>\n", &[]);
+    out.add("</style></head><body>\n<h1>{}</h1>\n", &[&heading]);
     out
 }
 
@@ -260,27 +266,38 @@ fn restorable_times(out: &mut Markup, report: &DrillReport, history: &History) {
 }
 
 fn past_drills(out: &mut Markup, report: &DrillReport, history: &History) {
-    let own = report.message();
+    let checks = report.checks(false).iter().map(|check| format!("{check:?}")).collect();
+    let own = PastDrill::from(&Report { checks, ..report.message() });
     let is_other = |it: &&Report| holdfast_vault::format::hex(&it.report_id) != report.id;
-    let mut drills: Vec<&Report> = history.drills.iter().filter(is_other).chain([&own]).collect();
-    drills.sort_by_key(|it| std::cmp::Reverse(it.finished_ms));
+    let mut drills = Vec::from_iter(history.drills.iter().filter(is_other).map(PastDrill::from));
+    drills.push(own.clone());
+    drills.sort_by_key(|it| it.finished_ms);
     out.add("<h2>Recovery times of drills</h2>\n<figure>", &[]);
-    pictures::recovery_times(out, &drills, &own);
+    pictures::recovery_times(out, &drills, Some(&own), pictures::WIDTH);
     let caption = "<figcaption>From an empty directory to the first read from the restored etcd, \
-        in this drill (ring) and those that the vault has a report of. A cross is a drill that \
+        in this drill (ring) and the recent ones before it. A cross is a drill that \
         failed; it lies at 0 if no server answered.</figcaption></figure>\n";
     out.add(caption, &[]);
+    drill_table(out, &drills);
+}
+
+/// Lists `drills` from the last to the first.
+fn drill_table(out: &mut Markup, drills: &[PastDrill]) {
+    out.add("<div class=\"wide\">", &[]);
     out.table(&["Ended", "#Snapshot", "#Seconds", "Machine", "Result"]);
-    for drill in drills {
-        let took = u64::try_from(drill.recovery_ms).ok().filter(|ms| *ms > 0).map(seconds);
-        let (class, result) = match drill.passed {
-            true => ("short", format!("passed, {}", explained(drill.level))),
-            false => ("bad reason", drill.failure.clone()),
+    for drill in drills.iter().rev() {
+        let took = drill.recovery_ms.map(|ms| seconds(ms.unsigned_abs())).unwrap_or_default();
+        let snapshot = drill.snapshot.map(|number| number.to_string()).unwrap_or_default();
+        let class = match drill.result {
+            DrillResult::Passed => "reason",
+            DrillResult::Partial => "unknown reason",
+            DrillResult::Failed => "bad reason",
         };
         let row = "<tr><td class=\"short\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>";
-        out.add(row, &[&text::time(drill.finished_ms), &drill.snapshot, &took.unwrap_or_default()]);
-        let rest = "<td class=\"machine\">{}</td><td class=\"{}\">{}</td></tr>\n";
-        out.add(rest, &[&drill.host, &class, &result]);
+        out.add(row, &[&text::time(drill.finished_ms), &snapshot, &took]);
+        let rest = "<td class=\"machine\">{}</td><td class=\"{}\">{}; {}</td></tr>\n";
+        let result = DayResult::from(drill.result).words();
+        out.add(rest, &[&drill.host, &class, &result, &drill.details()]);
     }
-    out.add("</table>\n", &[]);
+    out.add("</table></div>\n", &[]);
 }

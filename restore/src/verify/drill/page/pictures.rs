@@ -2,46 +2,49 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_vault::proto::Report;
 use jiff::Timestamp;
 
 use super::markup::Markup;
 use crate::support::text;
-use crate::verify::drill::History;
+use crate::verify::drill::{DrillResult, History, PastDrill};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
-/// Where the axis of time begins and ends in a picture that is 800 wide.
+/// The width of a picture on a page.
+pub(super) const WIDTH: i64 = 800;
+/// The room on both sides of the axis of time.
 const LEFT: i64 = 64;
-const RIGHT: i64 = 760;
-/// The most labels on an axis.
-const LABELS: i64 = 6;
+const RIGHT: i64 = 40;
+/// The least room for one of its labels.
+const LABEL: i64 = 100;
 
 /// The axis of time.
 #[derive(Clone, Copy)]
 struct Axis {
     from_ms: i64,
     until_ms: i64,
+    length: i64,
 }
 
 impl Axis {
     /// With a margin at both ends. Times outside of the calendar are drawn at its ends.
-    fn new(from_ms: i64, until_ms: i64) -> Axis {
+    fn new(from_ms: i64, until_ms: i64, width: i64) -> Axis {
         let [from_ms, until_ms] =
             [from_ms, until_ms].map(|ms| ms.clamp(0, Timestamp::MAX.as_millisecond()));
         let margin = ((until_ms - from_ms) / 40).max(1_000);
-        Axis { from_ms: from_ms - margin, until_ms: until_ms.max(from_ms) + margin }
+        let length = (width - LEFT - RIGHT).clamp(LABEL, 100 * LABEL);
+        Axis { from_ms: from_ms - margin, until_ms: until_ms.max(from_ms) + margin, length }
     }
 
     fn x(self, time_ms: i64) -> i64 {
         let passed = time_ms.clamp(self.from_ms, self.until_ms) - self.from_ms;
-        LEFT + passed * (RIGHT - LEFT) / (self.until_ms - self.from_ms)
+        LEFT + passed * self.length / (self.until_ms - self.from_ms)
     }
 
     /// Draws a line from `top` to `bottom` at some round times, and their labels below.
     fn draw(self, out: &mut Markup, top: i64, bottom: i64) {
-        let least = (self.until_ms - self.from_ms) / LABELS;
+        let least = (self.until_ms - self.from_ms) / (self.length / LABEL);
         let steps = [1_000, MINUTE_MS].map(|unit| [1, 2, 5, 15, 30].map(|count| count * unit));
         let hours = [1, 2, 3, 6, 12].map(|count| count * HOUR_MS);
         let step = steps.into_iter().flatten().chain(hours).find(|step| *step > least);
@@ -82,7 +85,7 @@ pub(super) fn restorable_times(
     drilled: u64,
     (from_ms, until_ms): (i64, i64),
 ) {
-    let axis = Axis::new(from_ms, until_ms);
+    let axis = Axis::new(from_ms, until_ms, WIDTH);
     out.add(r#"<svg viewBox="0 0 800 92" role="img" aria-label="Restorable times">"#, &[]);
     axis.draw(out, 4, 70);
     out.add(r#"<text x="0" y="26">snapshots</text><text x="0" y="56">log</text>"#, &[]);
@@ -105,36 +108,41 @@ pub(super) fn restorable_times(
 }
 
 /// The recovery time of each drill, with a ring around `own`.
-pub(super) fn recovery_times(out: &mut Markup, drills: &[&Report], own: &Report) {
+pub(super) fn recovery_times(
+    out: &mut Markup,
+    drills: &[PastDrill],
+    own: Option<&PastDrill>,
+    width: i64,
+) {
     const TOP: i64 = 14;
     const BOTTOM: i64 = 190;
     let times = || drills.iter().map(|it| it.finished_ms);
-    let axis = Axis::new(times().min().unwrap_or_default(), times().max().unwrap_or_default());
-    let took = |drill: &Report| drill.recovery_ms.clamp(0, 365 * DAY_MS);
-    let longest = drills.iter().map(|it| took(it)).max().unwrap_or_default();
+    let axis = Axis::new(times().min().unwrap_or(0), times().max().unwrap_or(0), width);
+    let took = |drill: &PastDrill| drill.recovery_ms.unwrap_or(0).clamp(0, 365 * DAY_MS);
+    let longest = drills.iter().map(took).max().unwrap_or_default();
     let (unit_ms, unit) = if longest > 10 * MINUTE_MS { (MINUTE_MS, "min") } else { (1_000, "s") };
     let step = round_above(longest * 10 / unit_ms / 5) * unit_ms / 10;
     let lines = longest / step + 1;
     let y = |ms: i64| BOTTOM - ms * (BOTTOM - TOP) / (lines * step);
-    out.add(r#"<svg viewBox="0 0 800 214" role="img" aria-label="Recovery times">"#, &[]);
+    out.add(r#"<svg viewBox="0 0 {} 214" role="img" aria-label="Recovery times">"#, &[&width]);
     axis.draw(out, TOP, BOTTOM + 4);
     for ms in (0..=lines).map(|line| line * step) {
         let tenths = ms * 10 / unit_ms;
         let number = format!("{}.{}", tenths / 10, tenths % 10);
         let number = if step % unit_ms == 0 { number.trim_end_matches(".0") } else { &number };
-        out.add(r#"<path class="grid" d="M{} {}H{}"/>"#, &[&LEFT, &y(ms), &RIGHT]);
+        out.add(r#"<path class="grid" d="M{} {}h{}"/>"#, &[&LEFT, &y(ms), &axis.length]);
         let label = r#"<text x="{}" y="{}" text-anchor="end">{} {}</text>"#;
         out.add(label, &[&(LEFT - 8), &(y(ms) + 4), &number, &unit]);
     }
     for drill in drills {
         let (x, y) = (axis.x(drill.finished_ms), y(took(drill)));
         out.add("<g><title>{}</title>", &[&text::time(drill.finished_ms)]);
-        match drill.passed {
+        match drill.result != DrillResult::Failed {
             true => out.add(r#"<circle class="dot" cx="{}" cy="{}" r="4"/>"#, &[&x, &y]),
             false => cross(out, x, y),
         }
         out.add("</g>", &[]);
     }
-    ring(out, axis.x(own.finished_ms), y(took(own)));
+    own.iter().for_each(|own| ring(out, axis.x(own.finished_ms), y(took(own))));
     out.add("</svg>\n", &[]);
 }
