@@ -82,13 +82,20 @@ struct Console {
     settings: Settings,
     backups: Backups,
     vaults: cluster::Vaults,
+    drills: views::drills::Cache,
     turns: Arc<Semaphore>,
 }
 
 impl Console {
     fn new(settings: Settings, backups: Backups) -> Console {
         let turns = Arc::new(Semaphore::new(PAGES_AT_ONCE));
-        Console { settings, backups, vaults: cluster::Vaults::default(), turns }
+        Console {
+            settings,
+            backups,
+            vaults: cluster::Vaults::default(),
+            drills: views::drills::Cache::default(),
+            turns,
+        }
     }
 }
 

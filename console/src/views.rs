@@ -4,7 +4,7 @@
 mod browse;
 pub(crate) mod clusters;
 mod deletions;
-mod drills;
+pub(crate) mod drills;
 mod timeline;
 
 use futures::future::LocalBoxFuture;

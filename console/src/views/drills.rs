@@ -1,8 +1,127 @@
-//! The view `drills`.
+//! The drills of a month, and the report of any period, as `holdfast drills` gives them.
+//!
+//! `?month=2026-12` chooses the month, and `?first=2026-10-01&last=2026-12-31` is the report.
+
+mod calendar;
+
+use std::sync::{Arc, Mutex, Weak};
+
+use anyhow::Context;
+use askama::Template;
+use holdfast_fleet::OpenVault;
+use holdfast_restore::drill::{
+    Audit, DayResult, DrillLog, DrillResult, PastDrill, Period, page_of_period, recovery_plot,
+    utc_date,
+};
+use holdfast_restore::text;
+use jiff::ToSpan;
+use jiff::civil::Date;
 
 use crate::cluster::Request;
+use crate::lock;
 use crate::page::Page;
+use calendar::Calendar;
 
-pub(super) async fn show(_request: &Request<'_>) -> anyhow::Result<Page> {
-    anyhow::bail!("this view is not written yet")
+/// The plot also has so many months before the one that is shown.
+const EARLIER_MONTHS: i32 = 2;
+/// The plot for wide and for narrow screens, since its labels cannot wrap.
+const PLOT_WIDTHS: [u16; 2] = [720, 404];
+
+/// The reports of the last page. Other months use them for as long as their vault stays open.
+#[derive(Default)]
+pub(crate) struct Cache(Mutex<(Weak<OpenVault>, DrillLog)>);
+
+#[derive(Template)]
+#[template(path = "drills.html")]
+struct Drills {
+    month: Audit,
+    calendar: Calendar,
+    plotted: Audit,
+    plots: [String; 2],
+    rows: Vec<Row>,
+    today: Date,
+    hides_failures: bool,
+    command: String,
+}
+
+struct Row {
+    drill: PastDrill,
+    result: DayResult,
+    class: &'static str,
+    ended: String,
+    took: Option<String>,
+    /// Whether the calendar's link for its day leads here.
+    begins_day: bool,
+}
+
+pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
+    let (query, today) = (request.query, utc_date(request.now_ms));
+    let log = request.console.drills.read(&request.opened).await?;
+    let audit = |first, last| {
+        let audit = log.audit(Period::new(first, last, request.now_ms)?);
+        anyhow::Ok(if request.shows_names() { audit } else { audit.without_names() })
+    };
+    if query.bytes("first").or(query.bytes("last")).is_some() {
+        let date =
+            |name| query.text(name).parse().ok().context("give both days, such as 2026-12-31");
+        return Ok(download(&audit(date("first")?, date("last")?)?));
+    }
+    let first = match query.text("month") {
+        // A month has nothing to show in the hours before its first drill.
+        "" if log.created() < today && audit(today, today)?.drills.is_empty() => {
+            today.yesterday()?
+        }
+        "" => today,
+        month => format!("{month}-01").parse().ok().context("give a month such as 2026-12")?,
+    }
+    .first_of_month();
+    let last = first.last_of_month();
+    let month = audit(first, last)?;
+    let plotted = audit(first.saturating_sub(EARLIER_MONTHS.months()), last)?;
+    let [since, until] = [first, last.tomorrow()?].map(|day| format!("{day}T00:00:00Z"));
+    let words = ["drills", "--since", &since, "--until", &until].map(str::to_owned);
+    let has_failure = month.drills.iter().any(|drill| drill.result == DrillResult::Failed);
+    Page::of(&Drills {
+        calendar: Calendar::new(first, &month.days, &(log.created()..=today)),
+        plots: PLOT_WIDTHS.map(|width| recovery_plot(&plotted.drills, width)),
+        rows: rows(&month.drills),
+        hides_failures: has_failure && !request.shows_names(),
+        command: request.command(&words),
+        month,
+        plotted,
+        today,
+    })
+}
+
+impl Cache {
+    async fn read(&self, opened: &Arc<OpenVault>) -> anyhow::Result<DrillLog> {
+        let (own, (vault, known)) = (Arc::downgrade(opened), lock(&self.0).clone());
+        let known = if vault.ptr_eq(&own) { known } else { DrillLog::default() };
+        let log = DrillLog::read(&opened.vault, known).await?;
+        *lock(&self.0) = (own, log.clone());
+        Ok(log)
+    }
+}
+
+fn download(audit: &Audit) -> Page {
+    let name = format!("drills {} {}", audit.name(), audit.period);
+    let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-") + ".html";
+    Page::Download { name, html: page_of_period(audit) }
+}
+
+/// The newest first.
+fn rows(drills: &[PastDrill]) -> Vec<Row> {
+    let row = |(at, drill): (usize, &PastDrill)| Row {
+        drill: drill.clone(),
+        result: drill.result.into(),
+        class: match drill.result {
+            DrillResult::Passed => "ok",
+            DrillResult::Partial => "warn",
+            DrillResult::Failed => "bad",
+        },
+        ended: text::time(drill.finished_ms),
+        took: drill.recovery_ms.map(text::seconds),
+        begins_day: drills.get(at + 1).is_none_or(|later| later.date() != drill.date()),
+    };
+    drills.iter().enumerate().rev().map(row).collect()
 }
