@@ -10,6 +10,7 @@ pub mod yaml;
 use std::borrow::Cow;
 
 pub use list::{Format, Options, Printer};
+pub use secret::harmless_fields;
 
 use crate::layout::Place;
 use crate::resources::Resources;

@@ -3,10 +3,13 @@
 //! [`keys`] finds what opens them, and [`state`] reads those of one moment. [`search`] finds the
 //! deletions that an undelete means, and [`choice`] reads the objects as they were before.
 //! `checks` looks for what a plan leaves missing. [`edits`] finds the last change of an object.
+//! [`deleted`] lists deletions, and [`history`] describes the changes of one object.
 
 mod checks;
 pub mod choice;
+pub mod deleted;
 pub mod edits;
+pub mod history;
 pub mod keys;
 mod revisions;
 pub mod search;

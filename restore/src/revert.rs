@@ -7,6 +7,7 @@
 //! Nothing is kept between runs: a second run plans what the first one has left.
 
 mod cover;
+pub mod deleted;
 mod live;
 mod plan;
 mod write;
@@ -19,6 +20,7 @@ use holdfast_api::client::ClientError;
 
 use crate::read::browse::BrowseError;
 use crate::read::point::PointError;
+use crate::support::shell::{shell_line, shell_word};
 
 /// Why keys cannot be reverted.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +41,15 @@ pub enum RevertError {
         .0.escape_ascii()
     )]
     Kubernetes(Vec<u8>),
+}
+
+/// The command that reverts a key or a prefix.
+pub fn command_line(key: &[u8], flags: &[String]) -> String {
+    let (flags, word) = (shell_line(flags), shell_word(key));
+    match key.starts_with(b"-") {
+        true => format!("holdfast revert {flags} -- {word}"),
+        false => format!("holdfast revert {word} {flags}"),
+    }
 }
 
 /// Whether etcd has refused a call with this text. Its messages are part of its API.

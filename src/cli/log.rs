@@ -81,11 +81,8 @@ pub(super) fn print_gaps(history: &KeyHistory<'_>) {
     for obstacle in BTreeSet::from_iter(history.obstacles()) {
         errln!("WARNING: changes may be missing: {obstacle}");
     }
-    if let Some(last) = history.unknown().first().map(|range| range.last) {
-        errln!(
-            "Changes up to revision {last} may be missing: the vault has only snapshots \
-             of that time."
-        );
+    if let Some(note) = history.gap_note() {
+        errln!("{note}");
     }
 }
 

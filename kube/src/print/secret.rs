@@ -29,16 +29,20 @@ pub(super) fn mask(secret: &mut Value, other: Option<&Value>, side: &str) {
     mask_at(&[], secret, other, side);
 }
 
-fn mask_at(path: &[&str], value: &mut Value, other: Option<&Value>, side: &str) {
-    let harmless = match path {
+/// The harmless fields of the map at a path, between spaces; `None`: not even names are shown.
+pub fn harmless_fields(path: &[&str]) -> Option<&'static str> {
+    match path {
         [] => Some(FIELDS),
         ["metadata"] => Some(METADATA),
         ["metadata", "labels"] => Some(LABELS),
         ["metadata", "annotations"] => Some(ANNOTATIONS),
         ["data" | "stringData"] => Some(""),
         _ => None,
-    };
-    let Some((harmless, fields)) = harmless.zip(value.as_object_mut()) else {
+    }
+}
+
+fn mask_at(path: &[&str], value: &mut Value, other: Option<&Value>, side: &str) {
+    let Some((harmless, fields)) = harmless_fields(path).zip(value.as_object_mut()) else {
         let differs = other.is_some_and(|other| other != value);
         *value = if differs { format!("*** ({side})").into() } else { "***".into() };
         return;

@@ -56,8 +56,8 @@ pub enum SearchError {
 pub enum When {
     /// Not at all: their last deletion is meant.
     Last,
-    /// The deletion began in this revision.
-    Deletion(i64),
+    /// The deletion began in this revision; if a state is given, in the history of that state.
+    Deletion(i64, Option<Box<Selected>>),
     /// They were deleted in this time.
     Between(Period),
     /// They are wanted as this state has them.
@@ -111,7 +111,7 @@ impl Search<'_> {
         let targets = || targets(self.past.chain, self.reader, self.selection);
         match self.when {
             When::Moment(ref state) => self.matching(state, "the moment that was given").await,
-            When::Deletion(revision) => self.numbered(revision).await,
+            When::Deletion(revision, ref state) => self.numbered(revision, state.as_deref()).await,
             When::Between(period) => self.between(period, targets().await?).await,
             When::Last if self.selection.has_names() => self.named(&targets().await?).await,
             When::Last => self.last_series(targets().await?).await,
@@ -131,8 +131,17 @@ impl Search<'_> {
     }
 
     /// The deletion that `holdfast kube deleted` lists with this revision.
-    async fn numbered(&self, revision: i64) -> Result<Choice, SearchError> {
-        let roots = |all: &Timeline| owned(choice::numbered(&group(all.traces()), revision));
+    async fn numbered(
+        &self,
+        revision: i64,
+        state: Option<&Selected>,
+    ) -> Result<Choice, SearchError> {
+        let history = state.map(|state| self.past.mark_after(state).history);
+        let roots = |all: &Timeline| {
+            let mut deletions = group(all.traces());
+            deletions.retain(|one| history.is_none_or(|history| one.began().history == history));
+            owned(choice::numbered(&deletions, revision))
+        };
         let window = Window::since(self.past.time_before(revision).unwrap_or(0));
         let all =
             self.past.search(&listed(self.reader), window, |all| !roots(all).is_empty()).await?;
@@ -142,7 +151,8 @@ impl Search<'_> {
         };
         let twin =
             format!("a deletion before the last restore also {began}; choose it with --since");
-        let is_twin = |began: Mark| began.revision == revision && began != first;
+        let is_twin =
+            |began: Mark| history.is_none() && began.revision == revision && began != first;
         self.warn_if(all.traces().any(|trace| is_twin(trace.began)), &twin);
         self.warn_if(Pause::SERIES.is_guessed(&roots), GUESSED);
         self.before(roots, None, Some(all)).await

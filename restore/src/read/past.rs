@@ -21,7 +21,7 @@ use holdfast_vault::restorable::RecoveryPoint;
 use versions::Values;
 pub use versions::Wanted;
 
-use crate::read::browse::{BrowseError, KeyChange, KeyHistory, Keys};
+use crate::read::browse::{BrowseError, KeyChange, KeyHistory, KeyIndex, Keys};
 use crate::read::point::{PointError, Points};
 use crate::read::select::Selected;
 use crate::support::text;
@@ -128,12 +128,27 @@ impl<'a> Past<'a> {
 
     /// The options that choose the state before a write. A later history may have its revision too.
     pub fn options_before(&self, write: Mark) -> Vec<String> {
-        let spans = &self.points.restorable.spans;
-        let newest = spans.iter().rfind(|span| span.base.lineage_id == self.lineage(write));
-        let earlier = newest.filter(|span| spans.last() != Some(span));
-        let snapshot = earlier.map(|span| ["--snapshot".to_owned(), span.base.number.to_string()]);
-        let revision = ["--revision".to_owned(), (write.revision - 1).to_string()];
-        [revision].into_iter().chain(snapshot).flatten().collect()
+        let last = self.points.restorable.spans.last().map(|span| span.base.number);
+        match self.snapshot_of(write) == last {
+            true => revision_before(write),
+            false => self.pinned_before(write),
+        }
+    }
+
+    /// The same options, which also name the history while it is the newest.
+    pub fn pinned_before(&self, write: Mark) -> Vec<String> {
+        [revision_before(write), self.history_options(write)].concat()
+    }
+
+    pub(crate) fn history_options(&self, write: Mark) -> Vec<String> {
+        let number = self.snapshot_of(write).into_iter();
+        number.flat_map(|number| ["--snapshot".to_owned(), number.to_string()]).collect()
+    }
+
+    /// The newest snapshot in the history of a write.
+    pub fn snapshot_of(&self, write: Mark) -> Option<u64> {
+        let mut bases = self.points.restorable.spans.iter().map(|span| &span.base);
+        bases.rfind(|base| base.lineage_id == self.lineage(write)).map(|base| base.number)
     }
 
     /// The state before a write or, if the log is damaged, the last one before the damage.
@@ -240,10 +255,36 @@ impl<'a> Past<'a> {
         Ok(Timeline::new(traces, since_ms, history, newest))
     }
 
+    /// Only the names of the wanted keys that were ever deleted. Beyond `limit`, the oldest are
+    /// left out and [`Past::damage`] says so.
+    pub async fn deleted_keys(
+        &self,
+        wanted: &Wanted,
+        limit: usize,
+    ) -> Result<KeyIndex, PointError> {
+        let mut history = self.history(wanted.keys(Writes::Deletions), 0).with_limit(limit);
+        let (mut keys, mut unseen) = (BTreeSet::new(), Vec::new());
+        while keys.len() < limit
+            && let Some((_, change)) = self.next(&mut history, 0).await?
+        {
+            keys.extend(change.deleted.then(|| change.entry.key.into_boxed_slice()));
+        }
+        self.add_unseen(&mut unseen, wanted, Period::ALWAYS).await?;
+        keys.extend(unseen.into_iter().rev().take(limit - keys.len()).map(|trace| trace.key));
+        if keys.len() == limit {
+            self.note_damage(&[format!("only the last {limit} deleted names were read")]);
+        }
+        Ok(KeyIndex::of_deleted(keys))
+    }
+
     /// A state that cannot be read must not hide what the others tell.
     pub(crate) fn or_damage<T: Default>(&self, read: Result<T, PointError>) -> T {
         read.inspect_err(|error| self.note_damage(&[error.to_string()])).unwrap_or_default()
     }
+}
+
+fn revision_before(write: Mark) -> Vec<String> {
+    vec!["--revision".to_owned(), (write.revision - 1).to_string()]
 }
 
 /// The time of a write, to follow its revision in a sentence.

@@ -1,5 +1,7 @@
 //! Quotes commands that people paste into a shell.
 
+use std::fmt::Write as _;
+
 /// A command line, quoted for a shell.
 pub fn shell_line(command: &[String]) -> String {
     let quoted = command.iter().map(|word| {
@@ -11,4 +13,21 @@ pub fn shell_line(command: &[String]) -> String {
         }
     });
     quoted.collect::<Vec<_>>().join(" ")
+}
+
+/// A key as one word of a shell. What is not printable text is written as `$'\xff'`.
+pub fn shell_word(key: &[u8]) -> String {
+    if let Some(text) =
+        std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control))
+    {
+        return shell_line(&[text.to_owned()]);
+    }
+    let mut word = "$'".to_owned();
+    for byte in key {
+        match byte.is_ascii_alphanumeric() || b"/-_.".contains(byte) {
+            true => word.push(char::from(*byte)),
+            false => _ = write!(word, "\\x{byte:02x}"),
+        }
+    }
+    word + "'"
 }

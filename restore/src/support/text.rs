@@ -1,6 +1,7 @@
-//! Times, durations, sizes and counts as text, for the command line, plans, reports and errors.
+//! Times, durations, sizes, counts and keys as text, for commands, plans, reports and errors.
 
-use std::fmt::Display;
+use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
 
 use jiff::Timestamp;
 
@@ -68,9 +69,47 @@ pub fn count<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) ->
     format!("{number} {noun}{ending}")
 }
 
+/// A key in printable characters. Other characters are escaped (`\n`, `\x1b`), and so is a
+/// backslash.
+pub fn printable(key: &[u8]) -> Cow<'_, str> {
+    let plain = |c: char| !c.is_control() && c != '\\' && c != char::REPLACEMENT_CHARACTER;
+    if let Ok(text) = std::str::from_utf8(key)
+        && text.chars().all(plain)
+    {
+        return Cow::Borrowed(text);
+    }
+    let mut out = String::with_capacity(key.len() + 8);
+    for chunk in key.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '\n' => out.push_str("\\n"),
+                '\t' => out.push_str("\\t"),
+                '\r' => out.push_str("\\r"),
+                '\\' => out.push_str("\\\\"),
+                c if c.is_ascii_control() => _ = write!(out, "\\x{:02x}", u32::from(c)),
+                c if c.is_control() => _ = write!(out, "\\u{{{:x}}}", u32::from(c)),
+                c => out.push(c),
+            }
+        }
+        for byte in chunk.invalid() {
+            _ = write!(out, "\\x{byte:02x}");
+        }
+    }
+    Cow::Owned(out)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn control_characters_in_keys_are_escaped() {
+        assert_eq!(printable(b"/registry/pods/a"), "/registry/pods/a");
+        assert_eq!(printable("/häuser/東".as_bytes()), "/häuser/東");
+        assert_eq!(printable(b"a\nb\x1b[2J\\"), "a\\nb\\x1b[2J\\\\");
+        assert_eq!(printable(b"\xff\x00k"), "\\xff\\x00k");
+        assert_eq!(printable("\u{9b}2J".as_bytes()), "\\u{9b}2J");
+    }
 
     #[test]
     fn times_durations_sizes_and_counts_are_formatted() {

@@ -6,11 +6,10 @@ use super::{Problems, SourceArguments, parse_since};
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_kube::Object;
-use holdfast_kube::deletions::is_going;
 use holdfast_kube::print::{diff, plain, title};
-use holdfast_kube::revert::is_status_change;
 use holdfast_kube::selection::Selection;
-use holdfast_restore::browse::{KeyChange, KeyHistory, Keys};
+use holdfast_restore::browse::{KeyHistory, Keys};
+use holdfast_restore::objects::history::{Step, Version, changes_only_status};
 use holdfast_restore::objects::object;
 use holdfast_restore::point::Points;
 use holdfast_restore::text;
@@ -49,9 +48,6 @@ pub(crate) struct LogArguments {
     #[command(flatten)]
     source: SourceArguments,
 }
-
-/// A change, and the object after it if that exists and can be read.
-type Version = (KeyChange, Option<Object>);
 
 /// Where a change stands in the list.
 #[derive(Clone, Copy)]
@@ -118,36 +114,13 @@ pub(super) async fn run(arguments: &LogArguments) -> anyhow::Result<ExitCode> {
     bail!("the vault holds no change of {}{}", title(&place), damage.unwrap_or_default())
 }
 
-/// A change after a gap is kept, since the line about the gap belongs to it.
-fn changes_only_status((change, after): &Version, earlier: Option<&Version>) -> bool {
-    let follows = |(earlier, _): &&Version| {
-        earlier.lineage == change.lineage && earlier.entry.version + 1 == change.entry.version
-    };
-    let before = earlier.filter(follows).and_then(|(_, before)| before.as_ref());
-    before.zip(after.as_ref()).is_some_and(|(before, after)| is_status_change(before, after))
-}
-
 fn print(
     arguments: &LogArguments,
     Position { count, is_earlier, is_last_of_history }: Position,
-    (change, after): &Version,
+    version @ (change, after): &Version,
     earlier: Option<&Version>,
 ) -> std::io::Result<()> {
-    let is_new = change.entry.version == 1;
-    let earlier = earlier.filter(|it| it.0.lineage == change.lineage && !is_new);
-    let before = earlier.and_then(|it| it.1.as_ref());
-    let follows = is_new
-        || earlier
-            .is_some_and(|it| change.deleted || it.0.entry.version + 1 == change.entry.version);
-    let kind = match after {
-        _ if change.deleted => "delete",
-        _ if is_new => "create",
-        Some(after) if is_going(after) && before.is_some_and(|it| !is_going(it)) => "terminate",
-        _ => "update",
-    };
-    let writers =
-        after.as_ref().map(|it| it.writers(before.filter(|_| follows))).unwrap_or_default();
-    let is_comparable = (is_new || before.is_some()) && (change.deleted || after.is_some());
+    let Step { kind, follows, writers, before, is_comparable } = Step::new(version, earlier);
     let shown = |object: &Object| {
         let mut object = object.clone();
         if let Some(fields) = object.json.as_object_mut().filter(|_| arguments.no_status) {
@@ -159,6 +132,7 @@ fn print(
         let [before, after] = [before, after.as_ref()].map(|object| object.map(shown));
         diff::unified(before.as_ref(), after.as_ref(), arguments.show_secrets)
     });
+    let kind = kind.word();
     let (mut out, revision) = (stdout().lock(), change.entry.mod_revision);
     if arguments.output == Output::Json {
         let entry = json!({"revision": revision, "time_ms": change.time_ms, "change": kind,

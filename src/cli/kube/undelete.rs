@@ -6,7 +6,6 @@ use super::super::progress::Progress;
 use super::super::recover::confirm;
 use super::super::store::Output;
 use super::cluster::ClusterArguments;
-use super::deleted::undelete_command;
 use super::{ScopeArguments, SourceArguments, parse_since};
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
@@ -16,6 +15,7 @@ use holdfast_kube::print::plain;
 use holdfast_kube::selection::Selection;
 use holdfast_kube::undelete::{self, Exclusion, Options, Plan};
 use holdfast_restore::objects::choice::Choice;
+use holdfast_restore::objects::deleted::undelete_command;
 use holdfast_restore::objects::search::{Search, When};
 use holdfast_restore::past::Past;
 use holdfast_restore::point::Points;
@@ -48,9 +48,11 @@ pub(crate) struct UndeleteArguments {
     /// A Helm release, with its objects and its history
     #[arg(long, value_name = "NAME", conflicts_with_all = ["objects", "selector", "all", "all_namespaces"])]
     helm_release: Option<String>,
-    /// The deletion that began in this revision, as `holdfast kube deleted` prints it
+    /// The deletion that began in this revision, as `holdfast kube deleted` prints it; with
+    /// --snapshot, in the history of that snapshot
     #[arg(long, value_name = "REVISION", conflicts_with_all =
-        ["objects", "ScopeArguments", "all", "helm_release", "PointArguments"])]
+        ["objects", "ScopeArguments", "all", "helm_release", "revision", "time", "before_delete",
+        "before_delete_prefix"])]
     deletion: Option<i64>,
     /// What was deleted from this time on, such as 09:00 or 30m; in all namespaces, unless objects
     /// are named or -n is given
@@ -115,7 +117,10 @@ impl UndeleteArguments {
                 errln!("Looking for deletions from {since} to {until}.");
                 When::Between(Period { since_ms, until_ms })
             }
-            (None, Some(revision)) => When::Deletion(revision),
+            (None, Some(revision)) if self.which.is_default() => When::Deletion(revision, None),
+            (None, Some(revision)) => {
+                When::Deletion(revision, Some(self.which.select(chain).await?.into()))
+            }
             (None, None) if self.which.is_default() => When::Last,
             (None, None) => When::Moment(self.which.select(chain).await?.into()),
         })
@@ -169,7 +174,7 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         is_blind: Cell::default(),
     };
     let age = source.age_warning(search.past.end().served.until_ms);
-    if let (When::Last | When::Deletion(_), Some(text)) = (&search.when, age) {
+    if let (When::Last | When::Deletion(..), Some(text)) = (&search.when, age) {
         search.warn_if(true, &text);
     }
     let result = undelete(arguments, &search, &client).await;

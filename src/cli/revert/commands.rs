@@ -3,11 +3,9 @@
 
 use super::Run;
 use super::report::Report;
-use holdfast_restore::plan::shell_line;
-use holdfast_restore::revert::{Action, Cover, Extent};
+use holdfast_restore::revert::{Action, Cover, Extent, command_line};
 use holdfast_restore::text;
 use holdfast_vault::Vault;
-use std::fmt::Write as _;
 
 impl Run<'_> {
     /// Prints both commands with what they need, and adds them to the report.
@@ -58,30 +56,4 @@ impl Run<'_> {
         flags.extend(arguments.vault.flags().into_iter().chain(arguments.etcd.flags()));
         command_line(key, &flags)
     }
-}
-
-/// The command that reverts a key or a prefix.
-pub(in crate::cli) fn command_line(key: &[u8], flags: &[String]) -> String {
-    let (flags, word) = (shell_line(flags), shell_word(key));
-    match key.starts_with(b"-") {
-        true => format!("holdfast revert {flags} -- {word}"),
-        false => format!("holdfast revert {word} {flags}"),
-    }
-}
-
-/// A key as one word of a shell. What is not printable text is written as `$'\xff'`.
-fn shell_word(key: &[u8]) -> String {
-    if let Some(text) =
-        std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control))
-    {
-        return shell_line(&[text.to_owned()]);
-    }
-    let mut word = "$'".to_owned();
-    for byte in key {
-        match byte.is_ascii_alphanumeric() || b"/-_.".contains(byte) {
-            true => word.push(char::from(*byte)),
-            false => _ = write!(word, "\\x{byte:02x}"),
-        }
-    }
-    word + "'"
 }

@@ -144,6 +144,11 @@ impl Wanted {
 }
 
 impl KeyChange {
+    /// Whether it can be compared with an earlier change: no restore or creation lies between.
+    pub fn continues(&self, earlier: &KeyChange) -> bool {
+        earlier.lineage == self.lineage && self.entry.version != 1
+    }
+
     /// Whether it deletes the key, or belongs to its deletion.
     pub fn is_of_deletion(&self) -> bool {
         self.deleted || self.lifecycle == Lifecycle::Terminating
@@ -197,6 +202,15 @@ impl<'a> KeyHistory<'a> {
     /// The ranges so far, newest first.
     pub fn unknown(&self) -> &[Unknown] {
         &self.unknown
+    }
+
+    /// A sentence about those ranges.
+    pub fn gap_note(&self) -> Option<String> {
+        let last = self.unknown.first()?.last;
+        Some(format!(
+            "Changes up to revision {last} may be missing: the vault has only snapshots of that \
+             time."
+        ))
     }
 
     /// What was lost or damaged so far, and may have had changes.

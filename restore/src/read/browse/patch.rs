@@ -27,10 +27,11 @@ pub fn patch(before: Option<&KeyEntry>, after: Option<&KeyEntry>) -> String {
         Some((old, new)) => format!("(lease {:x} -> {:x})\n", old.lease, new.lease),
         None => String::new(),
     };
-    lease + &of_values(sides.map(|side| side.map(|entry| &entry.value[..])))
+    lease + &value_patch(sides.map(|side| side.map(|entry| &entry.value[..])))
 }
 
-fn of_values(values: [Option<&[u8]>; 2]) -> String {
+/// The same for two values, whoever owns them.
+pub fn value_patch(values: [Option<&[u8]>; 2]) -> String {
     if values[0] == values[1] {
         return "(the same value)\n".to_owned();
     }
@@ -51,7 +52,8 @@ fn of_values(values: [Option<&[u8]>; 2]) -> String {
     diff.unified_diff().to_string()
 }
 
-fn as_text(value: &[u8]) -> Option<&str> {
+/// A value as text, unless it is binary.
+pub fn as_text(value: &[u8]) -> Option<&str> {
     let is_binary = |character: char| character.is_control() && !"\n\r\t".contains(character);
     std::str::from_utf8(value).ok().filter(|text| !text.contains(is_binary))
 }
@@ -110,10 +112,10 @@ mod tests {
 
     #[test]
     fn every_difference_shows() {
-        let of = |old: &str, new: &str| of_values([Some(old.as_bytes()), Some(new.as_bytes())]);
+        let of = |old: &str, new: &str| value_patch([Some(old.as_bytes()), Some(new.as_bytes())]);
         assert_eq!(of("[1]", "[ 1]"), "@@ -1 +1 @@\n-[1]\n+[ 1]\n");
         assert_eq!(of("a", "a\n"), "@@ -1 +1,2 @@\n a\n+\n");
         assert_eq!(of("a", "\u{1b}[2J"), "(binary: 1 B -> 4 B)\n");
-        assert_eq!(of_values([None, Some(b"")]), "@@ -0,0 +1 @@\n+\n");
+        assert_eq!(value_patch([None, Some(b"")]), "@@ -0,0 +1 @@\n+\n");
     }
 }

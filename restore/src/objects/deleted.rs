@@ -1,0 +1,219 @@
+//! The list of deletions of objects, and the commands that undo them.
+
+use holdfast_kube::deletions::{Deletion, GoneIn, Pause, Root, Timeline, Trace, choice};
+use holdfast_kube::layout::NAMESPACES;
+use holdfast_kube::print::{release_title, title, type_name};
+use holdfast_kube::state::Reader;
+
+use super::choice::{GUESSED, period_options};
+use super::search::listed;
+use crate::read::past::{Past, Window};
+use crate::read::point::PointError;
+use crate::support::shell::{shell_line, shell_word};
+use crate::support::text;
+
+/// The most objects that a line names.
+const NAMED: usize = 2;
+const RETAIN: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
+
+/// Which deletions are listed.
+#[derive(Debug, Clone, Copy)]
+pub struct Filter<'a> {
+    /// Those from this time on, and older ones that still endanger a volume.
+    pub since_ms: i64,
+    /// Only those that took something from this namespace.
+    pub namespace: Option<&'a str>,
+    /// Also those by controllers.
+    pub all: bool,
+}
+
+/// A list of deletions.
+pub struct Listing<'a> {
+    /// Its entries, oldest first.
+    pub shown: Vec<&'a Deletion<'a>>,
+    /// How many deletions by controllers are left out.
+    pub routine: usize,
+    /// The entries that lie close together.
+    pub runs: Vec<Vec<&'a Deletion<'a>>>,
+    /// What the list may lack.
+    pub warnings: Vec<String>,
+}
+
+/// Why no undelete is offered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoUndelete {
+    /// A controller has deleted it.
+    #[error("controllers delete such objects in their daily work")]
+    Routine,
+    /// No state has it, other than terminating.
+    #[error("the backup has no version from before the deletion")]
+    Unknown,
+}
+
+/// Reads what a list from this time on needs.
+pub async fn read(past: &Past<'_>, reader: &Reader, since_ms: i64) -> Result<Timeline, PointError> {
+    past.search(&listed(reader), Window::since(since_ms), |_| true).await
+}
+
+impl<'a> Listing<'a> {
+    /// Chooses among the grouped `deletions` of a timeline.
+    pub fn new(
+        past: &Past<'_>,
+        timeline: &Timeline,
+        deletions: &'a [Deletion<'a>],
+        Filter { since_ms, namespace, all }: Filter<'_>,
+    ) -> Listing<'a> {
+        let mut warnings = past.gaps(Window::since(since_ms).period);
+        warnings.extend(past.damage());
+        let unreadable = timeline.traces().filter(|trace| trace.is_unreadable()).count();
+        warnings.extend((unreadable > 0).then(|| {
+            format!(
+                "{} cannot be read, so owners and Helm releases may be unknown; `holdfast kube \
+                 log` says why",
+                text::count(unreadable, "deleted object")
+            )
+        }));
+        let is_recent = |deletion: &&Deletion<'_>| {
+            deletion.traces().any(|trace| trace.ended.served.until_ms >= since_ms)
+        };
+        let is_wanted = |deletion: &&Deletion<'_>| {
+            let is_inside = |Trace { place, .. }: &Trace| {
+                let own = if place.folder == NAMESPACES { &place.name } else { &place.namespace };
+                namespace.is_none_or(|namespace| own == namespace)
+            };
+            let is_at_risk = || !timeline.volumes_at_risk(deletion.traces()).is_empty();
+            deletion.traces().any(is_inside) && (is_recent(deletion) || is_at_risk())
+        };
+        let (shown, routine): (Vec<_>, Vec<_>) =
+            deletions.iter().filter(is_wanted).partition(|deletion| all || !deletion.is_routine);
+        // The period of a run must not reach back to deletions that are not listed.
+        let recent = Vec::from_iter(shown.iter().copied().filter(is_recent));
+        let is_guessed =
+            |deletion: &&Deletion<'_>| Pause::SERIES.is_guessed(deletion.root_traces());
+        warnings.extend(shown.iter().any(is_guessed).then(|| GUESSED.to_owned()));
+        Listing { shown, routine: routine.len(), runs: choice::runs(&recent), warnings }
+    }
+}
+
+/// The shortest command that undoes an entry. The `flags` name the backup.
+///
+/// A name means its newest deletion, so an older one is named by its revision. All that went in
+/// one gap has the same revision, and is named along with the state before it.
+pub fn command(past: &Past<'_>, deletion: &Deletion<'_>, flags: &[String]) -> String {
+    let is_newest = deletion
+        .roots
+        .iter()
+        .all(|root| root.successor().is_none() && !root.trace.relations().is_unfinished);
+    let names = names(deletion);
+    let words = match deletion.unseen() {
+        Some(GoneIn::Restore) if is_newest && deletion.release().is_none() => names,
+        Some(_) => [names, past.options_before(deletion.began())].concat(),
+        None if is_newest && deletion.roots.len() == 1 => names,
+        None => vec!["--deletion".to_owned(), deletion.began().revision.to_string()],
+    };
+    undelete_command(&[&words, flags].concat())
+}
+
+/// Like [`command`], but it keeps its meaning after later deletions and restores.
+pub fn pinned_command(
+    past: &Past<'_>,
+    deletion: &Deletion<'_>,
+    flags: &[String],
+) -> Result<String, NoUndelete> {
+    if deletion.is_routine {
+        return Err(NoUndelete::Routine);
+    }
+    if !deletion.root_traces().all(Trace::has_whole_version) {
+        return Err(NoUndelete::Unknown);
+    }
+    let began = deletion.began();
+    let words = match deletion.unseen() {
+        Some(_) => [names(deletion), past.pinned_before(began)],
+        None => {
+            [vec!["--deletion".to_owned(), began.revision.to_string()], past.history_options(began)]
+        }
+    };
+    Ok(undelete_command(&[&words.concat(), flags].concat()))
+}
+
+/// The command that undoes a run of entries.
+pub fn command_for_all(run: &[&Deletion<'_>], namespace: Option<&str>, flags: &[String]) -> String {
+    let marks = run.iter().flat_map(|deletion| deletion.root_traces()).map(|trace| trace.began);
+    let namespace = in_namespace(namespace.unwrap_or_default());
+    undelete_command(&[&period_options(marks), &namespace, flags].concat())
+}
+
+/// The command that saves the disk of a volume at risk, unless the plan of an undelete does that.
+/// There is no plan without an earlier version.
+pub fn retain_command(deletion: &Deletion<'_>, volume: &str) -> Option<String> {
+    (!deletion.root_traces().all(Trace::has_whole_version))
+        .then(|| shell_line(&["kubectl", "patch", "pv", volume, "-p", RETAIN].map(str::to_owned)))
+}
+
+fn names(deletion: &Deletion<'_>) -> Vec<String> {
+    match deletion.release() {
+        Some((namespace, name)) => {
+            [vec!["--helm-release".to_owned(), name.clone()], in_namespace(namespace)].concat()
+        }
+        None => {
+            let places = deletion.root_traces().map(|trace| &trace.place);
+            let names = places.map(|place| format!("{}/{}", type_name(&place.folder), place.name));
+            names.chain(in_namespace(&deletion.roots[0].trace.place.namespace)).collect()
+        }
+    }
+}
+
+/// The command line with these words.
+pub fn undelete_command(words: &[String]) -> String {
+    let words = Vec::from_iter(words.iter().map(|word| shell_word(word.as_bytes())));
+    format!("holdfast kube undelete {}", words.join(" "))
+}
+
+fn in_namespace(namespace: &str) -> Vec<String> {
+    if namespace.is_empty() { Vec::new() } else { vec!["-n".to_owned(), namespace.to_owned()] }
+}
+
+/// Whether it has not ended. The record that `helm uninstall --keep-history` leaves does not count.
+pub fn is_terminating(deletion: &Deletion<'_>) -> bool {
+    deletion.release().is_none() && deletion.root_traces().any(|trace| !trace.is_gone)
+}
+
+/// An entry in one line.
+pub fn summary(deletion: &Deletion<'_>) -> String {
+    let named = Vec::from_iter(deletion.root_traces().take(NAMED).map(|trace| title(&trace.place)));
+    let count = deletion.traces().count();
+    let (mut text, rest) = match deletion.release() {
+        Some((namespace, name)) => (release_title(namespace, name), count),
+        None => (named.join(", "), count - named.len()),
+    };
+    if rest > 0 {
+        text += &format!(" and {}", text::count(rest, "object"));
+    }
+    text += &remarks(deletion);
+    if is_terminating(deletion) {
+        text += " (still terminating)";
+    }
+    text
+}
+
+/// What follows the names in a list.
+pub(crate) fn remarks(deletion: &Deletion<'_>) -> String {
+    let began = deletion.began();
+    let unseen = match deletion.unseen() {
+        Some(GoneIn::Gap) => " (after this time, in a gap of the log)",
+        Some(GoneIn::Restore) => " (gone since the cluster was restored)",
+        None if began.time_ms.is_some_and(|ms| ms > began.served.since_ms) => {
+            " (at this time or earlier)"
+        }
+        None => "",
+    };
+    let exists = |root: &Root<'_>| {
+        root.trace.exists || root.trace.is_uninstall && root.traces().any(|trace| trace.exists)
+    };
+    let since = match deletion.roots.iter().all(|root| root.successor().is_some()) {
+        true if deletion.roots.iter().all(exists) => " (exists again)",
+        true => " (created and deleted again since)",
+        false => "",
+    };
+    format!("{unseen}{since}")
+}
