@@ -6,14 +6,18 @@
 //!    └ route  routes.rs, metrics.rs
 //!      └ open cluster.rs              the copy that the path names
 //!        └ show   views/, page.rs     each calls the function of its command
+//!          └ mask mask.rs              the only way from a stored value to a page
 //! ```
 //! Templates escape all text. The content security policy allows no inline script or style.
 
+mod cache;
 mod cluster;
 mod guard;
 mod login;
+mod mask;
 mod metrics;
 mod page;
+mod pager;
 mod point;
 mod query;
 mod routes;
@@ -82,13 +86,16 @@ struct Console {
     settings: Settings,
     backups: Backups,
     vaults: cluster::Vaults,
+    indexes: views::browse::IndexCache,
+    deletions: views::deletions::DeletionCache,
     turns: Arc<Semaphore>,
 }
 
 impl Console {
     fn new(settings: Settings, backups: Backups) -> Console {
         let turns = Arc::new(Semaphore::new(PAGES_AT_ONCE));
-        Console { settings, backups, vaults: cluster::Vaults::default(), turns }
+        let (vaults, indexes, deletions) = Default::default();
+        Console { settings, backups, vaults, indexes, deletions, turns }
     }
 }
 

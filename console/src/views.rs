@@ -1,9 +1,9 @@
 //! The views. That of a cluster is at `/clusters/ID/NAME`, so a link to another view of the same
 //! copy is that view's name and a query.
 
-mod browse;
+pub(crate) mod browse;
 pub(crate) mod clusters;
-mod deletions;
+pub(crate) mod deletions;
 mod drills;
 mod timeline;
 

@@ -1,8 +1,113 @@
-//! The view `deletions`.
+//! The view `deletions`: what `kube deleted` and `deleted` list, newest first.
+//!
+//! The parameters are `since` (a duration, a time or `all`), `ns`, `all` for routine deletions too,
+//! `page`, and `reach`: a revision that a kept list must have.
 
+mod entries;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use askama::Template;
+use holdfast_kube::deletions::Mark;
+use holdfast_policies::duration;
+use holdfast_restore::objects::deleted::Filter;
+use holdfast_restore::past::Past;
+use holdfast_restore::point::Points;
+use holdfast_restore::{Origin, text};
+
+use crate::cache::Cache;
 use crate::cluster::Request;
-use crate::page::Page;
+use crate::page::{Link, Page};
+use crate::pager::Pager;
+use crate::point::past_time;
+use crate::query::Query;
+use entries::{Entries, Entry};
 
-pub(super) async fn show(_request: &Request<'_>) -> anyhow::Result<Page> {
-    anyhow::bail!("this view is not written yet")
+const WINDOWS: [(&str, &str); 4] =
+    [("1 hour", "1h"), ("24 hours", "24h"), ("7 days", "7d"), ("All", "all")];
+/// A list that took longer to read is shown again for a while, and says if the backup has grown.
+const SLOW: Duration = Duration::from_millis(300);
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+pub(crate) type DeletionCache = Cache<Kept, { 16 << 20 }>;
+
+#[derive(Default)]
+pub(crate) struct Kept {
+    entries: Entries,
+    /// The write after the newest state that was read.
+    end: Mark,
+    expires: Option<Instant>,
+}
+
+#[derive(Template)]
+#[template(path = "deletions.html")]
+struct Deletions<'a> {
+    query: &'a Query,
+    since: &'a str,
+    /// Empty for a snapshot file, which has no times.
+    windows: Vec<Link>,
+    entries: &'a Entries,
+    rows: &'a [Entry],
+    pager: Pager,
+    /// How far the list reaches.
+    end: String,
+    /// Set if the backup reaches further.
+    newer: Option<Query>,
+}
+
+pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
+    let (chain, query) = (request.chain(), request.query);
+    let has_times = Origin::of(chain) == Origin::Vault;
+    let since = match query.text("since").trim() {
+        _ if !has_times => "all",
+        "" => "24h",
+        word => word,
+    };
+    let points = Points::find(chain).await?;
+    let past = Past::new(chain, &points, None);
+    let kept = kept(request, &past, since).await?;
+    let windows = WINDOWS.into_iter().filter(|_| has_times).map(|(text, word)| Link {
+        text: text.to_owned(),
+        href: query.clone().with("page", "").with("since", word).to_string(),
+        is_current: word == since,
+    });
+    // The log of an idle cluster grows in time only.
+    let end = if kept.end < past.end() { kept.end } else { past.end() };
+    let time = has_times.then(|| format!(" ({})", text::time(end.served.until_ms)));
+    let (entries, newest) = (&kept.entries, past.end().revision - 1);
+    let pager = Pager::new(query, entries.shown.len());
+    Page::of(&Deletions {
+        query,
+        since,
+        windows: windows.collect(),
+        entries,
+        rows: &entries.shown[pager.rows.clone()],
+        pager,
+        end: format!("revision {}{}", end.revision - 1, time.unwrap_or_default()),
+        newer: (end < past.end()).then(|| query.clone().with("reach", newest.to_string())),
+    })
+}
+
+async fn kept(request: &Request<'_>, past: &Past<'_>, since: &str) -> anyhow::Result<Arc<Kept>> {
+    let since_ms = match duration::parse(since) {
+        _ if since == "all" => 0,
+        Ok(span) => request.now_ms.saturating_sub(duration::millis(span)),
+        Err(_) => past_time(since, request.now_ms)?,
+    };
+    let (query, end) = (request.query, past.end());
+    let namespace = Some(query.text("ns").trim()).filter(|name| !name.is_empty());
+    let (all, reach) = (query.bytes("all").is_some(), query.text("reach").parse().unwrap_or(0));
+    // All windows that begin before the backup share a list. Commands name the newest snapshot.
+    let window = (since_ms >= past.breaks.first.served.until_ms).then_some(since);
+    let name = (&request.opened.flags, past.snapshot_of(end), window, namespace, all);
+    let is_fresh = |kept: &Kept| kept.expires > Some(Instant::now()) && kept.end.revision > reach;
+    let read = Box::pin(async {
+        let (began, filter) =
+            (Instant::now(), Filter { since_ms: since_ms.max(0), namespace, all });
+        let entries = Entries::read(request, past, filter).await?;
+        let expires = (began.elapsed() > SLOW).then(|| Instant::now() + KEPT_FOR);
+        Ok((entries.size_bytes(), Kept { entries, end, expires }))
+    });
+    request.console.deletions.get_or_read(format!("{name:?}"), is_fresh, read).await
 }

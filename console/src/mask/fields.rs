@@ -1,0 +1,135 @@
+//! Replaces the hidden fields of two versions of a document. Pure.
+
+use holdfast_kube::print::harmless_fields;
+use serde_json::Value;
+
+use super::embedded::{may_hold_secret, names_environment};
+
+/// What stands for a hidden value.
+pub(super) const HIDDEN: &str = "••••••••";
+/// Parts of the names under which tools keep a copy or a hash of an object.
+const COPIES: [&str; 7] = [
+    "last-applied",
+    "last-handled",
+    "kapp.k14s.io/original",
+    "objectset.rio.cattle.io/applied",
+    "checksum",
+    "secret-hash",
+    "data-hash",
+];
+/// In these maps, `env: prod` is no environment variable.
+const LABELS: [&str; 4] = ["labels", "matchLabels", "selector", "nodeSelector"];
+
+/// What is hidden of a value, from the least to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rule {
+    /// The places that are known to hold credentials.
+    Known,
+    /// All of an object but its identity and the names of its entries.
+    Content,
+    /// Everything.
+    All,
+}
+
+/// Both versions with their hidden values replaced.
+pub(super) fn mask(rule: Rule, [old, new]: [Option<&Value>; 2]) -> [Option<Value>; 2] {
+    [(old, new, false), (new, old, true)].map(|(own, other, is_later)| {
+        let node = Node { own: own?, other, is_later };
+        Some(match rule {
+            Rule::Known => node.without_known(""),
+            Rule::Content => node.without_content(&[]),
+            Rule::All => node.hidden(),
+        })
+    })
+}
+
+/// Whether it is a Secret or a record of Helm 2 or 3, and not only a reference to one.
+pub(super) fn is_secret(value: &Value) -> bool {
+    let labels = &value["metadata"]["labels"];
+    let has = |name: &&str| value.get(name).is_some();
+    value["kind"] == "Secret" && ["data", "stringData", "metadata"].iter().any(has)
+        || has(&"stringData") && value["stringData"].get("additionalProperties").is_none()
+        || has(&"data") && (labels["owner"] == "helm" || labels["OWNER"] == "TILLER")
+}
+
+/// A value, and the one in the same place of the other version.
+#[derive(Clone, Copy)]
+struct Node<'a> {
+    own: &'a Value,
+    other: Option<&'a Value>,
+    is_later: bool,
+}
+
+impl<'a> Node<'a> {
+    fn hidden(self) -> Value {
+        match self.other {
+            Some(other) if other == self.own => format!("{HIDDEN} same").into(),
+            Some(_) if self.is_later => format!("{HIDDEN} changed").into(),
+            _ => HIDDEN.into(),
+        }
+    }
+
+    /// Replaces each field or item. A value that has none is hidden.
+    fn map(self, replace: impl Fn(&str, Node<'a>) -> Value) -> Value {
+        match self.own {
+            Value::Object(fields) => Value::from_iter(fields.iter().map(|(name, own)| {
+                let other = self.other.and_then(|other| other.get(name));
+                (name, replace(name, Node { own, other, ..self }))
+            })),
+            Value::Array(items) => Value::from_iter(items.iter().enumerate().map(|(at, own)| {
+                let other = self.other.and_then(|list| counterpart(list, at, own));
+                replace("", Node { own, other, ..self })
+            })),
+            _ => self.hidden(),
+        }
+    }
+
+    fn without_content(self, path: &[&str]) -> Value {
+        let harmless = match path {
+            ["metadata", "annotations"] | ["binaryData"] => Some(""),
+            _ => harmless_fields(path),
+        };
+        let Some(harmless) = harmless else { return self.hidden() };
+        self.map(|name, field| match harmless.split_whitespace().any(|known| known == name) {
+            true => field.without_known(name),
+            false => field.without_content(&[path, &[name]].concat()),
+        })
+    }
+
+    fn without_known(self, own_name: &str) -> Value {
+        match self.own {
+            Value::String(text) if may_hold_secret(text) => return self.hidden(),
+            Value::Object(_) if is_secret(self.own) => return self.without_content(&[]),
+            Value::Object(_) | Value::Array(_) => {}
+            scalar => return scalar.clone(),
+        }
+        // A JSON patch or a Helm parameter names the variable beside its value.
+        let mut targets = ["path", "name"].iter().filter_map(|name| self.own[name].as_str());
+        let sets_variable = targets.any(names_environment);
+        self.map(|name, field| match name {
+            "value" if sets_variable => field.hidden(),
+            _ if COPIES.iter().any(|part| name.contains(part)) => field.hidden(),
+            _ if LABELS.contains(&own_name) && field.own.is_string() => field.without_known(name),
+            _ if names_environment(name) => field.without_variables(),
+            _ => field.without_known(name),
+        })
+    }
+
+    /// Variables are a list as in a container, a list of `NAME=value`, a map, or one text.
+    fn without_variables(self) -> Value {
+        self.map(|_, variable| match self.own.is_array() {
+            true => variable.map(|name, field| match name {
+                "name" | "valueFrom" | "secretRef" | "configMapRef" => field.without_known(name),
+                _ => field.hidden(),
+            }),
+            false => variable.hidden(),
+        })
+    }
+}
+
+/// The item of another list that has the same name or, without a name, the same position.
+pub(super) fn counterpart<'a>(list: &'a Value, at: usize, item: &Value) -> Option<&'a Value> {
+    let is_namesake = |other: &&Value| other["name"] == item["name"];
+    let named = || item.get("name").and(list.as_array())?.iter().find(is_namesake);
+    list.get(at).filter(is_namesake).or_else(named)
+}

@@ -1,0 +1,151 @@
+//! Plants secrets, and compares all that a page could show.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_kube::print::yaml;
+use proptest::prelude::*;
+use serde_json::json;
+
+use super::*;
+
+const WIDGET: &str = "/registry/example.com/widgets/shop/a";
+
+fn entry(key: &str, value: &impl ToString) -> KeyEntry {
+    KeyEntry { key: key.into(), value: value.to_string().into(), ..KeyEntry::default() }
+}
+
+fn of_kind(kind: &str, mut fields: Value) -> Value {
+    (fields["apiVersion"], fields["kind"]) = ("v1".into(), kind.into());
+    fields
+}
+
+/// Each version, their diffs and their summary. Only `/other/` is not allowed.
+fn shown(old: &KeyEntry, new: &KeyEntry) -> String {
+    let mask = Mask {
+        reader: &Reader::default(),
+        allowed: &["/app/", "/registry/"].map(Vec::from),
+        sensitive: &["/app/keys/", "/registry/configmaps/bank/"].map(Vec::from),
+    };
+    let both = [Some(old), Some(new)];
+    let diffs = [both, [Some(old), None], [Some(new); 2]].map(|entries| mask.diff(entries));
+    let mut text = mask.pair(both).summary().unwrap_or_default();
+    for masked in diffs.iter().chain([&mask.whole(new)]) {
+        let lines = masked.lines().iter().map(|(_, line)| line.as_str());
+        text.extend(lines.chain(masked.notes().iter().copied()).flat_map(|line| ["\n", line]));
+    }
+    text
+}
+
+/// What is hidden wherever it stands.
+fn fragments(secret: &str) -> Vec<Value> {
+    vec![
+        json!({"containers": [{"env": [{"name": "PASSWORD", "value": secret}]}]}),
+        json!({"extraEnvVars": {"name": secret}}),
+        json!({"environment": [format!("PASSWORD={secret}")]}),
+        json!({"prod.env": format!("PASSWORD={secret}")}),
+        json!([{"op": "add", "path": "/spec/containers/0/env/0/value", "value": secret}]),
+        json!([{"name": "env.PASSWORD", "value": secret}]),
+        json!({"message": format!("invalid: []core.EnvVar{{Name:\"A\", Value:\"{secret}\"}}")}),
+        json!({"copy": STANDARD.encode([&b"\x1f\x8b\x08\0\0\0\0\0\0\0"[..], secret.as_bytes()].concat())}),
+        of_kind("Secret", json!({"data": {"password": STANDARD.encode(secret)}})),
+        of_kind("Secret", json!({"metadata": {"annotations": {"helm.sh/hook": secret}}})),
+    ]
+}
+
+fn wrapped(inner: Value, way: &u8) -> Value {
+    match way {
+        0 => json!({"spec": inner}),
+        1 => json!([1, inner]),
+        2 => json!({"metadata": {"annotations": {"copy": inner.to_string()}}}),
+        3 => json!({"values": yaml::to_string(&inner)}),
+        _ => json!({"raw": STANDARD.encode(inner.to_string())}),
+    }
+}
+
+fn planted(secret: &str, ways: &[u8]) -> Vec<KeyEntry> {
+    let map = |metadata| of_kind("ConfigMap", json!({"metadata": metadata, "data": {"a": secret}}));
+    let copies = json!({"checksum/secret": secret, "banzaicloud.com/last-applied": secret});
+    let mut entries = vec![
+        entry("/registry/secrets/shop/a", &map(json!({"labels": {"token": secret}}))),
+        entry("/registry/secrets/shop/damaged", &secret),
+        entry("/registry/configmaps/shop/sh.helm.release.v1.web.v1", &map(json!({}))),
+        entry("/registry/configmaps/shop/web.v1", &map(json!({"labels": {"OWNER": "TILLER"}}))),
+        entry("/registry/configmaps/bank/a", &map(json!({"annotations": {"note": secret}}))),
+        entry(WIDGET, &of_kind("Widget", json!({"metadata": {"annotations": copies}}))),
+        entry(WIDGET, &format!("{{\"cut\": \"{secret}")),
+        entry("/app/encrypted", &format!("k8s:enc:aescbc:v1:{secret}:{secret}")),
+        entry("/app/binary", &format!("\0{secret}")),
+        entry("/app/keys/a", &secret),
+        entry("/other/a", &secret),
+        entry("/other/object", &map(json!({"uid": "1"}))),
+    ];
+    for fragment in fragments(secret) {
+        let nested = ways.iter().fold(fragment, wrapped);
+        entries.extend([entry("/app/a", &nested), entry("/app/a", &yaml::to_string(&nested))]);
+        entries.push(entry(WIDGET, &of_kind("Widget", json!({"data": nested}))));
+    }
+    entries
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// This rules out the secret in any encoding, and also its length and its hash.
+    #[test]
+    fn what_is_shown_does_not_depend_on_the_secrets(
+        secrets in ["a[ -~é]{8,40}", "b[ -~é]{8,40}", "c[a-z]{8,40}", "d[a-z]{8,40}"],
+        ways in proptest::collection::vec(0u8..5, 0..4),
+    ) {
+        let [a, b, c, d] = secrets.map(|secret| planted(&secret, &ways));
+        for at in 0..a.len() {
+            prop_assert_eq!(shown(&a[at], &b[at]), shown(&c[at], &d[at]));
+        }
+    }
+}
+
+#[test]
+fn a_hidden_value_is_changed_or_the_same_also_after_an_insertion() {
+    let pod = |variables: &[(&str, &str)]| {
+        let env = variables.iter().map(|(name, value)| json!({"name": name, "value": value}));
+        entry(WIDGET, &of_kind("Pod", json!({"env": Value::from_iter(env)})))
+    };
+    let old = pod(&[("A", "1"), ("B", "2")]);
+    let text = shown(&old, &pod(&[("NEW", "0"), ("A", "1"), ("B", "3")]));
+    let lines = "  - name: A\n    value: •••••••• same\n  - name: B\n-   value: ••••••••\n\
+        +   value: •••••••• changed";
+    assert!(text.contains(lines), "{text}");
+    assert!(shown(&old, &pod(&[("A", "1"), ("B", "3")])).starts_with("B changed\n"));
+}
+
+#[test]
+fn harmless_fields_stay_visible() {
+    let widget = |replicas: u8| {
+        let fields = json!({"metadata": {"labels": {"env": "prod"}}, "replicas": replicas,
+            "image": "build-env:1.2", "script": "#!/usr/bin/env bash", "envoy": "proxy",
+            "ref": {"kind": "Secret", "name": "tls"},
+            "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "db"}}}],
+            "envFrom": [{"secretRef": {"name": "db"}}]});
+        entry(WIDGET, &of_kind("Widget", fields))
+    };
+    let text = shown(&widget(6), &widget(2));
+    assert!(text.starts_with("replicas 6 → 2\n") && !text.contains(fields::HIDDEN), "{text}");
+    let text = shown(&entry("/app/a", &r#"{"z":1.10}"#), &entry("/app/a", &r#"{"z":1.20}"#));
+    assert!(text.contains("-   \"z\": 1.10\n+   \"z\": 1.20"), "{text}");
+}
+
+#[test]
+fn a_diff_hides_both_versions_if_one_is_encrypted() {
+    let mask = Mask { reader: &Reader::default(), allowed: &[], sensitive: &[] };
+    let old = entry(WIDGET, &of_kind("Widget", json!({"spec": "hunter2"})));
+    let masked = mask.diff([Some(&old), Some(&entry(WIDGET, &"k8s:enc:aescbc:v1:key1:x"))]);
+    let lines = Vec::from_iter(masked.lines().iter().map(|(_, line)| line));
+    assert_eq!(lines, ["- ••••••••", "+ •••••••• changed"]);
+}
+
+#[test]
+fn a_large_value_is_cut() {
+    let mask = Mask { reader: &Reader::default(), allowed: &[Vec::new()], sensitive: &[] };
+    let masked = mask.whole(&entry("a", &("é".repeat(900) + &"\n.".repeat(3_000))));
+    let (lines, notes) = (masked.lines(), masked.notes());
+    assert_eq!((lines.len(), lines[0].1.chars().count(), notes.len()), (2_000, 501, 1));
+}

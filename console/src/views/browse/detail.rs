@@ -1,0 +1,106 @@
+//! The opened key: its value or a diff, and its history.
+
+use askama::Template;
+use holdfast_kube::print::title;
+use holdfast_restore::browse::{KeyHistory, Keys};
+use holdfast_restore::point::Points;
+use holdfast_restore::text::{self, printable};
+
+use crate::cluster::Request;
+use crate::mask::{History, HistoryPage, Mask, Masked};
+use crate::point::Point;
+use crate::query::Query;
+
+#[derive(Template)]
+#[template(path = "browse/detail.html")]
+pub(super) struct Detail {
+    query: Query,
+    title: String,
+    is_object: bool,
+    /// Which version or difference is shown.
+    caption: String,
+    value: Option<Masked>,
+    /// The other ways to look at it.
+    others: Vec<(&'static str, Query)>,
+    history: History,
+    /// The history of the cluster's newest state.
+    lineage: Vec<u8>,
+    /// What the history may lack.
+    gaps: Vec<String>,
+}
+
+impl Detail {
+    pub(super) async fn read(
+        request: &Request<'_>,
+        key: &[u8],
+        from: Option<&Point>,
+        at: &Point,
+    ) -> anyhow::Result<Detail> {
+        let (chain, query, reader) = (request.chain(), request.query, &request.reader());
+        let (sensitive, points) = futures::join!(request.sensitive_prefixes(), Points::find(chain));
+        let (allowed, restorable) = (&request.console.settings.shown_prefixes, points?.restorable);
+        let mask = Mask { reader, allowed, sensitive: &sensitive? };
+        let mut changes =
+            KeyHistory::new(chain, &restorable, Keys::Exact(key.into())).with_values();
+        let page = HistoryPage {
+            first: query.text("older"),
+            opened: query.text("change"),
+            with_status: query.bytes("status").is_some(),
+        };
+        let read = mask.history(&mut changes, &page).await;
+        let mut gaps = Vec::from_iter(changes.gap_note());
+        // A broken snapshot of long ago must not hide the value.
+        let error = read.as_ref().err().map(ToString::to_string);
+        let obstacles = changes.obstacles().iter().chain(&error);
+        gaps.extend(obstacles.map(|reason| format!("Changes may be missing: {reason}")));
+        let mut history = read.unwrap_or_default();
+
+        let states = (from.map(|from| &from.selected), &at.selected);
+        let (caption, value) = match history.opened.take() {
+            Some((revision, diff)) => (format!("The change of revision {revision}"), Some(diff)),
+            None => match (mask.read(chain, key, states).await?, history.newest.take()) {
+                (Some(diff), _) if from.is_some() => ("From A (-) to B (+)".to_owned(), Some(diff)),
+                (Some(value), _) => ("At B".to_owned(), Some(value)),
+                (None, Some((revision, last))) => {
+                    (format!("It does not exist at B. This is revision {revision}."), Some(last))
+                }
+                (None, None) => ("It does not exist at B.".to_owned(), None),
+            },
+        };
+        let place = reader.layout.place(key);
+        Ok(Detail {
+            query: query.clone(),
+            title: place.as_ref().map_or_else(|| printable(key).into_owned(), title),
+            is_object: place.is_some(),
+            caption,
+            value,
+            others: others(query, from),
+            history,
+            lineage: chain
+                .catalogue()
+                .latest()
+                .map(|last| last.lineage_id.to_vec())
+                .unwrap_or_default(),
+            gaps,
+        })
+    }
+
+    /// The link to this key with another value of a parameter of its history.
+    fn with(&self, name: &str, value: &str) -> Query {
+        self.query.clone().with("change", "").with(name, value)
+    }
+}
+
+fn others(query: &Query, from: Option<&Point>) -> Vec<(&'static str, Query)> {
+    let both = query.clone().with("change", "");
+    let one = both.clone().with("from", "").with("changed", "");
+    let mut all = Vec::new();
+    if let Some(from) = from {
+        all.extend([("A to B", both), ("Whole at A", one.clone().with("at", from.word()))]);
+    }
+    if from.is_some() || query.bytes("change").is_some() {
+        all.push(("Whole at B", one));
+    }
+    all.retain(|(_, other)| other != query);
+    all
+}
