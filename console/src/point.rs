@@ -1,8 +1,9 @@
-//! A state in a URL or a form. The parameter `at` is the state that is shown (B), and `from` the one
-//! that it is compared with (A).
+//! A state in a URL or a form. The parameter `at` is the state that is shown (B), and `from` the
+//! one that it is compared with (A).
 //!
-//! The forms are those of `holdfast diff`: nothing or `now`, a snapshot such as `7`, a revision such
-//! as `@1200`, or a time, which is in UTC here. `7@1200` is a revision in the history of a snapshot.
+//! The forms are those of `holdfast diff`: nothing or `now`, a snapshot such as `7`, a revision
+//! such as `@1200`, or a time, which is in UTC here. `7@1200` is a revision in the history of a
+//! snapshot.
 
 use anyhow::{Context, ensure};
 use holdfast_policies::moment::{Direction, Moment};

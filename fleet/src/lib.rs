@@ -6,7 +6,7 @@
 //!    └ check   reading.rs   as `holdfast status` does; between two checks, a cheap refresh
 //!      └ line  line.rs      one for all copies of a cluster; pure
 //! ```
-//! `monitor.rs` gives each address and each copy a task of its own, so a slow store delays no other.
+//! `monitor.rs` gives each address and each copy its own task, so a slow store delays no other.
 
 mod keys;
 mod line;

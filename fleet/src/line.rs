@@ -264,7 +264,7 @@ pub fn headline(lines: &[Line]) -> String {
     }
 }
 
-/// A few words for a failed check. Unlike an observation's text, they never name a key or an object.
+/// A few words for a failed check. Unlike an observation's text, they name no key or object.
 pub fn title(check: Check) -> &'static str {
     match check {
         Check::NewestState | Check::Integrity | Check::Rebuild => "Backup damaged",

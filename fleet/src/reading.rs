@@ -1,6 +1,6 @@
 //! What was read of one copy of a cluster.
 //!
-//! A check is that of `holdfast status`. A refresh asks for the end of the chain, the agent's status
+//! A check is that of `holdfast status`. A refresh asks for the end of the chain, the status
 //! and the end of the log. It only moves the recovery point; anything else calls for a check.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Headless Chromium, through the WebDriver protocol of `chromedriver`. Elements are named by XPath.
+//! Headless Chromium, through `chromedriver`. Elements are named by XPath.
 //! Every method panics if it fails.
 
 use crate::etcd::free_ports;
