@@ -46,7 +46,7 @@ async fn a_deleted_deployment_is_found_and_brought_back() {
     assert!(run(&mut pasted(&site, &exported)).contains("checkout:4.11"));
     browser.follow("What has changed since").await;
     browser.follow("shop").await;
-    browser.shows(&["checkout", "deleted"]).await;
+    browser.shows(&["checkout", "removed"]).await;
 
     browser.follow("Browse").await;
     browser.submit("//input[@type='search']", "checkout").await;

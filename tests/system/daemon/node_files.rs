@@ -19,7 +19,7 @@ spec:
   volumes: [{name: keys, hostPath: {path: /etc/keys}}]
 ";
 
-pub(super) fn save(site: &Site, path: &str, content: impl AsRef<[u8]>) {
+pub(crate) fn save(site: &Site, path: &str, content: impl AsRef<[u8]>) {
     let path = site.path("node").join(path);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, content).unwrap();
@@ -40,7 +40,7 @@ async fn node() -> (Etcd, Site) {
     (etcd, site)
 }
 
-pub(super) fn save_control_plane(site: &Site) {
+pub(crate) fn save_control_plane(site: &Site) {
     for name in ["ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key"] {
         save(site, &format!("{PKI}/{name}"), name);
     }
@@ -68,7 +68,7 @@ spec:
     ["crt", "key"].iter().for_each(|end| save(site, &format!("{PKI}/etcd/ca.{end}"), end));
 }
 
-pub(super) fn switch_on(site: &Site) {
+pub(crate) fn switch_on(site: &Site) {
     configure(site, "controlPlane: {root: node, node: cp1, paths: /etc/more}\n", "");
     save(site, "etc/more/haproxy.cfg", "first");
     // As on a real node, the agent's own files are among the node's.
