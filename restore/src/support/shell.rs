@@ -20,7 +20,9 @@ pub fn shell_word(key: &[u8]) -> String {
     if let Some(text) =
         std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control))
     {
-        return shell_line(&[text.to_owned()]);
+        let word = shell_line(&[text.to_owned()]);
+        // Unquoted, `a[1]` is a pattern for file names.
+        return if word == text && text.contains('[') { format!("'{text}'") } else { word };
     }
     let mut word = "$'".to_owned();
     for byte in key {
@@ -30,4 +32,19 @@ pub fn shell_word(key: &[u8]) -> String {
         }
     }
     word + "'"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bash_reads_a_word_as_the_same_bytes() {
+        let all = Vec::from_iter(1..=u8::MAX);
+        for key in [&b"it's \"$(true)\""[..], b"/et[c]", b"a\nb", b"~", &all] {
+            let line = format!("printf %s {}", shell_word(key));
+            let output = std::process::Command::new("bash").args(["-c", &line]).output().unwrap();
+            assert_eq!(output.stdout, key);
+        }
+    }
 }
