@@ -33,8 +33,8 @@ pub(crate) use lines::Masked;
 const SECRET: &str = "The values of Secrets and Helm releases are not sent to this browser.";
 const ENCRYPTED: &str = "The API server has encrypted this value, so its content is hidden.";
 const SENSITIVE: &str = "This key has a sensitive prefix, so its content is hidden.";
-const NOT_ALLOWED: &str = "Raw values may hold credentials, and are shown only below a prefix that \
-    was allowed when the console started.";
+const NOT_ALLOWED: &str = "Raw values may hold credentials. To see this one, start the console \
+    with --show-values and a prefix of its key.";
 const UNREADABLE: &str = "This object cannot be decoded; `holdfast kube get` says why.";
 const INCOMPLETE: &str = "Fields that this version of Holdfast does not know are left out.";
 const BINARY: &str = "This value is not text; `holdfast get` prints it.";

@@ -2,11 +2,11 @@
 //!
 //! | parameters | choose |
 //! |---|---|
-//! | `at`, `from`, `changed` | the state B, a state A to compare it with, and only the differences |
+//! | `at`, `from`, `changed` | the state B, a state A to compare it with, only differences |
 //! | `ns`, `kind`; or `raw`, `prefix` | objects, or keys |
 //! | `q`, `page` | names that contain these words, and a page of the list |
 //! | `key` | the etcd key that is opened |
-//! | `change`, `older`, `status` | a change of it, a page of its history, and changes of its status |
+//! | `change`, `older`, `status` | a change of it, a page of its history, status changes too |
 
 mod detail;
 mod list;

@@ -65,7 +65,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         word => word,
     };
     let points = Points::find(chain).await?;
-    let past = Past::new(chain, &points, None);
+    let past = Past::new(chain, &points, None).only_gone();
     let kept = kept(request, &past, since).await?;
     let windows = WINDOWS.into_iter().filter(|_| has_times).map(|(text, word)| Link {
         text: text.to_owned(),

@@ -50,6 +50,7 @@ pub struct Past<'a> {
     /// Where it lacks writes.
     pub breaks: Breaks,
     values: Values,
+    needs_terminating: bool,
     /// The ids of the histories, oldest first.
     lineages: Vec<&'a [u8]>,
     /// The parts of the vault that any search so far could not read.
@@ -76,7 +77,21 @@ impl<'a> Past<'a> {
         let mut lineages = Vec::from_iter(spans.iter().map(|span| &span.base.lineage_id[..]));
         lineages.dedup();
         let (values, breaks) = (Values(reader.cloned()), breaks::find(spans));
-        Past { chain, points, breaks, values, lineages, damage: RefCell::default() }
+        Past {
+            chain,
+            points,
+            breaks,
+            values,
+            needs_terminating: true,
+            lineages,
+            damage: RefCell::default(),
+        }
+    }
+
+    /// For a caller who looks only at keys that are gone. If none is, no state has to be read.
+    #[must_use]
+    pub fn only_gone(self) -> Past<'a> {
+        Past { needs_terminating: false, ..self }
     }
 
     /// A warning for each part that could not be read.
@@ -227,6 +242,9 @@ impl<'a> Past<'a> {
         drop(history);
         if window.compares_states {
             self.add_unseen(&mut traces, wanted, Period { since_ms, until_ms }).await?;
+        }
+        if traces.is_empty() && !self.needs_terminating {
+            return Ok(Timeline::new(traces, since_ms, self.end().history, []));
         }
 
         let deleted = HashSet::from_iter(traces.iter().map(|trace| trace.key.clone()));

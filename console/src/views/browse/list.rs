@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_kube::deletions::is_short_lived;
 use holdfast_kube::layout::Layout;
 use holdfast_kube::print::{plain, type_name};
 use holdfast_restore::text::{self, printable};
@@ -50,15 +51,20 @@ impl List {
         let is_top = ns.is_empty() && kind.is_empty() && filter.words.is_empty();
         let (mut kinds, mut groups, mut found) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for (key, fate) in names.iter().filter(|(_, fate)| filter.admits(*fate)) {
-            let Some([folder, namespace, _]) = layout.parts(key) else { continue };
+            let Some([folder, namespace, name]) = layout.parts(key) else { continue };
+            let path = &key[key.len() - name.len() - namespace.len() - 1..];
             let namespace = if namespace.is_empty() { CLUSTER_WIDE } else { namespace };
             if !ns.is_empty() && ns != namespace {
                 continue;
             }
             let own_kind = kinds.entry(folder).or_insert_with(|| type_name(folder));
+            // As in `kube diff`, events and leases are listed only when they are asked for.
+            if kind != folder && (!kind.is_empty() || is_short_lived(folder)) {
+                continue;
+            }
             if is_top {
                 groups.entry(namespace).or_insert_with(Count::default).add(fate);
-            } else if (kind.is_empty() || kind == folder) && filter.matches(key, own_kind) {
+            } else if filter.matches(path, own_kind) {
                 found.push((key, fate));
             }
         }
@@ -207,7 +213,7 @@ impl Filter {
             let parts = word.split_once('/').filter(|(start, _)| !start.is_empty());
             parts.is_some_and(|(start, name)| kind.starts_with(start) && key.contains(name))
         };
-        self.words.iter().all(|word| key.contains(word) || kind == word || is_typed(word))
+        self.words.iter().all(|word| key.contains(word) || kind.starts_with(word) || is_typed(word))
     }
 }
 
@@ -225,7 +231,7 @@ mod tests {
     fn a_search_takes_the_names_that_lists_show() {
         let finds = |words: &str| {
             let words = words.split(' ').map(str::to_owned).collect();
-            Filter { words, is_changed_only: false }.matches(b"/registry/minions/Gw1", "node")
+            Filter { words, is_changed_only: false }.matches(b"/Gw1", "node")
         };
         assert!(["gw", "node/gw1", "node gw1"].into_iter().all(finds));
         assert!(!["pod/gw1", "node gw2", "/w1"].into_iter().any(finds));

@@ -54,17 +54,15 @@ impl Entries {
     ) -> anyhow::Result<Entries> {
         let (reader, window) = (request.reader(), Window::since(filter.since_ms));
         let past = Past::new(plain.chain, plain.points, Some(&reader));
-        let read_keys = async {
-            match filter.namespace {
-                Some(_) => Ok(Timeline::default()),
-                None => keys::read(plain, reader.layout.clone(), Vec::new(), window).await,
-            }
-        };
-        let (of_objects, of_keys) =
-            futures::try_join!(objects::read(&past, &reader, filter.since_ms), read_keys)?;
         let mut entries = Entries::default();
-        let count = entries.add_objects(request, &past, &of_objects, filter)
-            + entries.add_keys(request, plain, &of_keys, filter);
+        let timeline = objects::read(&past, &reader, filter.since_ms).await?;
+        let mut count = entries.add_objects(request, &past, &timeline, filter);
+        // Both at once would take twice the memory.
+        drop(timeline);
+        if filter.namespace.is_none() {
+            let timeline = keys::read(plain, reader.layout, Vec::new(), window).await?;
+            count += entries.add_keys(request, plain, &timeline, filter);
+        }
         entries.shown.sort_by_key(|entry| Reverse(entry.began));
         entries.shown.truncate(MAX_ENTRIES);
         entries.warnings.extend((count > MAX_ENTRIES).then(|| {
