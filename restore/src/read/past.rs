@@ -160,7 +160,7 @@ impl<'a> Past<'a> {
         number.flat_map(|number| ["--snapshot".to_owned(), number.to_string()]).collect()
     }
 
-    /// The newest snapshot in the history of a write.
+    /// A snapshot that names the history of a write: the base of its last span.
     pub fn snapshot_of(&self, write: Mark) -> Option<u64> {
         let mut bases = self.points.restorable.spans.iter().map(|span| &span.base);
         bases.rfind(|base| base.lineage_id == self.lineage(write)).map(|base| base.number)
