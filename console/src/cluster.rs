@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use holdfast_fleet::{Fleet, Line, Location, OpenVault};
 use holdfast_kube::state::Reader;
 use holdfast_restore::objects::keys;
@@ -110,16 +110,24 @@ impl Request<'_> {
 
     /// The prefixes of the console's flags and of every agent's `sensitivePrefixes`.
     pub(crate) async fn sensitive_prefixes(&self) -> anyhow::Result<Vec<Vec<u8>>> {
-        const UNKNOWN: &str = "cannot read which keys the agents call sensitive";
-        let access = self.chain().access();
+        let (access, given) = (self.chain().access(), &self.console.settings.sensitive_prefixes);
         let (status, records) = futures::join!(status::read(access), agents::read(access));
-        let mut all = match status {
-            Err(AccessError::Store(StoreError::NotFound { .. })) => Vec::new(),
-            status => vec![status.context(UNKNOWN)?],
+        let status = match status {
+            Err(AccessError::Store(StoreError::NotFound { .. })) => None,
+            Err(AccessError::Store(error)) if !error.is_loss() => return Err(error.into()),
+            status => Some(status.map_err(|error| error.to_string())),
         };
-        all.extend(records.context(UNKNOWN)?.into_iter().flat_map(|record| record.content));
-        let recorded = all.into_iter().flat_map(|status| status.sensitive_prefixes);
-        let given = self.console.settings.sensitive_prefixes.iter().cloned();
-        Ok(recorded.map(String::into_bytes).chain(given).collect())
+        let mut all = given.clone();
+        for content in records?.into_iter().map(|record| record.content).chain(status) {
+            match content {
+                Ok(own) => all.extend(own.sensitive_prefixes.into_iter().map(String::into_bytes)),
+                Err(error) => ensure!(
+                    !given.is_empty(),
+                    "it is not known which keys an agent calls sensitive, so start the console \
+                     with --sensitive-prefix: {error}"
+                ),
+            }
+        }
+        Ok(all)
     }
 }

@@ -1,6 +1,5 @@
 //! The lines of a fleet for Prometheus. A figure that is not known is left out.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use holdfast_fleet::{Line, State};
@@ -13,7 +12,7 @@ use prometheus_client::registry::Registry;
 pub(crate) const PATH: &str = "/metrics";
 pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-type Labels = Vec<(&'static str, Cow<'static, str>)>;
+type Labels = Vec<(&'static str, String)>;
 type Figure = fn(&Line) -> Option<i64>;
 
 /// The name, the help and the value of each gauge of a cluster.
@@ -57,11 +56,11 @@ pub(crate) fn encode(lines: &[Line]) -> Result<String, fmt::Error> {
     for line in lines {
         let Some(cluster) = line.cluster else {
             let has_failed = line.state == State::Unreadable;
-            places.get_or_create(&vec![("address", escaped(&line.address))]).set(has_failed.into());
+            places.get_or_create(&vec![("address", line.address.clone())]).set(has_failed.into());
             continue;
         };
         clusters.inc();
-        let labels = vec![("id", cluster.to_string().into()), ("name", escaped(&line.name))];
+        let labels = vec![("id", cluster.to_string()), ("name", line.name.clone())];
         for (gauge, value) in
             gauges.iter().filter_map(|(gauge, figure)| Some((gauge, figure(line)?)))
         {
@@ -76,11 +75,6 @@ pub(crate) fn encode(lines: &[Line]) -> Result<String, fmt::Error> {
     prometheus_client::encoding::text::encode(&mut text, &registry).map(|()| text)
 }
 
-/// The library writes a label's value as it is.
-fn escaped(value: &str) -> Cow<'static, str> {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace(char::is_control, " ").into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,7 +84,7 @@ mod tests {
         let cluster = "ab".repeat(16).parse().ok();
         let line = Line { cluster, name: "a\"} 1\n\\".to_owned(), ..Line::default() };
         let text = encode(&[line]).unwrap();
-        assert!(text.contains(r#"name="a\"} 1 \\",verdict="unknown"} 1"#), "{text}");
+        assert!(text.contains(r#"name="a\"} 1\n\\",verdict="unknown"} 1"#), "{text}");
         assert!(!text.contains("holdfast_fleet_recoverable{"), "{text}");
     }
 }

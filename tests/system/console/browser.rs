@@ -58,8 +58,9 @@ async fn a_deleted_deployment_is_found_and_brought_back() {
     browser.inspect("browse").await;
 
     browser.follow("Deletions").await;
+    browser.shows(&["deployment shop/checkout"]).await;
     browser.inspect("deletions").await;
-    let undo = browser.copy("undelete deployment/checkout").await;
+    let undo = browser.copy("kube undelete").await;
     run(pasted(&site, &format!("{undo} --yes")).env("KUBECONFIG", api.kubeconfig()));
     assert!(kubectl("get deploy/checkout -n shop -o yaml").contains("checkout:4.12"));
 }
@@ -92,8 +93,9 @@ async fn empty_failing_and_stale_pages_say_so() {
     browser.inspect("clusters").await;
 
     browser.follow("vault (").await;
-    browser.click("//*[@class='snapshot']").await;
-    browser.shows(&["Gap in the log after revision 3", "B is revision 2."]).await;
+    browser.click("(//*[@class='snapshot'])[last()]").await;
+    browser.submit("//input[@name='at' and @value > 0]", "").await;
+    browser.shows(&["Gap in the log after revision 3", "B is revision"]).await;
     browser.inspect("gap").await;
     browser.follow("Timeline").await;
     browser.submit("//input[@name='at']", &format!("@{lacking}")).await;

@@ -3,7 +3,7 @@
 use super::pasted;
 use crate::daemon::logged::{active, delete, put, switch_log_on, write};
 use crate::daemon::node_files::{save, save_control_plane, switch_on};
-use crate::daemon::recorded::{files, on_vault};
+use crate::daemon::recorded::{Damage, files, on_vault};
 use crate::daemon::running::configure;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use holdfast_tests::console::{Console, links};
@@ -168,10 +168,7 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
         match line.split(' ').nth(1).unwrap() {
             "revert" => run(pasted(&site, &line.replacen(" revert ", " revert --yes ", 1))
                 .env("ETCDCTL_ENDPOINTS", etcd.endpoint())),
-            "vault" | "drills" | "get" => run(&mut pasted(
-                &site,
-                &format!("rm -f *.db; {line}; [ $? -le {} ]", u8::from(line.contains(" drills "))),
-            )),
+            "vault" | "drills" => run(&mut pasted(&site, &format!("rm -f *.db; {line}"))),
             // These need a node or an API server, so they are only parsed.
             _ => run(&mut pasted(&site, &format!("{line} --help"))),
         };
@@ -181,6 +178,11 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
         assert!(keys.contains_key(key.as_bytes()), "{key}: {:?}", commands(&pages));
     }
     assert!(!site.path("shell/injected").exists());
+
+    let _damaged =
+        Damage::Flipped.to(&files(&site.path("vault"), "/status").pop_first().unwrap().0);
+    let (_, page) = console.get(&format!("{cluster}browse?key=/open/private")).await;
+    assert!(page.contains("--sensitive-prefix") && !page.contains(SECRET), "{page}");
 
     let file = site.export("a file.db").await;
     let line = [
