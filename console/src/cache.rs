@@ -2,10 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use crate::lock;
 
 const MAX_ENTRIES: usize = 16;
+/// After this time a request reads beside the other one, whose store may hang.
+const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// The newest entry stays even if it is larger than `MAX_BYTES`.
 #[derive(Default)]
@@ -28,7 +31,7 @@ impl<T, const MAX_BYTES: usize> Cache<T, MAX_BYTES> {
         if let Some(kept) = kept() {
             return Ok(kept);
         }
-        let _turn = self.reading.lock().await;
+        let _turn = tokio::time::timeout(MAX_WAIT, self.reading.lock()).await;
         if let Some(kept) = kept() {
             return Ok(kept);
         }

@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
-use holdfast_fleet::{Line, State, title};
+use holdfast_fleet::{Line, State};
 use holdfast_restore::readiness::verdict_name;
 use holdfast_restore::text;
 
@@ -102,20 +102,17 @@ impl Frame {
 
 impl Badge {
     pub(crate) fn of(line: &Line) -> Badge {
-        let first = line.causes().next().map_or("", |cause| title(cause.check));
-        let (class, sign, words) = match line.state {
-            State::NotRecoverable => ("bad", '✕', "Not recoverable"),
-            State::Problem => ("bad", '✕', first),
-            State::Warning => ("warn", '▲', first),
-            State::Unreadable => ("unknown", '?', "Unknown"),
-            State::Reading => ("unknown", '…', "Reading"),
-            State::Unproven => ("unknown", '?', "Not proven"),
-            State::Protected => ("ok", '✓', "Protected"),
+        let (class, sign) = match line.state {
+            State::NotRecoverable | State::Problem => ("bad", '✕'),
+            State::Warning => ("warn", '▲'),
+            State::Unreadable | State::Unproven => ("unknown", '?'),
+            State::Reading => ("unknown", '…'),
+            State::Protected => ("ok", '✓'),
         };
         Badge {
             class,
             verdict: verdict_name(line.verdict.outcome()),
-            label: format!("{sign} {words}"),
+            label: format!("{sign} {}", line.title()),
         }
     }
 }

@@ -67,10 +67,12 @@ impl Server {
         Ok(Server { listener, address, guard: Arc::new(guard) })
     }
 
-    /// Its URL on this machine, without a path.
+    /// Its URL without a path.
     pub fn url(&self) -> String {
         match self.address.ip().is_unspecified() {
-            true => format!("{}://localhost:{}", self.guard.scheme(), self.address.port()),
+            true => {
+                format!("{}://NAME-IN-CERTIFICATE:{}", self.guard.scheme(), self.address.port())
+            }
             false => format!("{}://{}", self.guard.scheme(), self.address),
         }
     }

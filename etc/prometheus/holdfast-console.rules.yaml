@@ -6,6 +6,11 @@
 #       authorization: {credentials_file: /etc/prometheus/holdfast-token}   # as in --metrics-token-file
 #       static_configs: [{targets: ["127.0.0.1:9980"]}]
 #
+# For a console with --cert-file, use a name in its certificate as the target, and add:
+#
+#       scheme: https
+#       tls_config: {ca_file: /etc/prometheus/holdfast-ca.crt}
+#
 # severity: critical   a disaster now would lose much: look now
 #           warning    look today
 #

@@ -10,10 +10,11 @@ use holdfast_policies::document::read_text;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::keys::{KeyName, Providers, Sealing, WrapError};
-use holdfast_vault::{Vault, VaultError, VaultOptions};
+use holdfast_vault::{Vault, VaultError, VaultOptions, hidden};
 use zeroize::Zeroizing;
 
 use crate::Location;
+use crate::search::Failure;
 
 /// The most files in a folder of keys.
 const MAX_FILES: usize = 20_000;
@@ -22,6 +23,8 @@ const MAX_FILES: usize = 20_000;
 #[derive(Debug, Default)]
 pub struct Keys {
     files: Vec<KeyFile>,
+    /// The YAML files that cannot be read. Each may be the sheet of a cluster that is gone.
+    pub(crate) unusable: Vec<Failure>,
     /// What the user should know about the files.
     pub warnings: Vec<String>,
 }
@@ -64,13 +67,21 @@ impl Keys {
         let mut paths = paths.collect::<std::io::Result<Vec<_>>>()?;
         ensure!(paths.len() <= MAX_FILES, "{} has more than {MAX_FILES} files", path.display());
         let is_hidden = |name: &std::ffi::OsStr| name.as_encoded_bytes().starts_with(b".");
-        paths.retain(|path| path.is_file() && !path.file_name().is_some_and(is_hidden));
+        paths.retain(|path| !path.file_name().is_some_and(is_hidden));
         paths.sort();
         let before = self.files.len();
         for path in paths {
-            if let Err(error) = self.add(&files(path), connect) {
-                self.warnings.push(format!("this file is left out: {error}"));
-            }
+            let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
+            let address = path.display().to_string();
+            let added = match path.is_file() {
+                true => self.add(&files(path), connect),
+                false => Err(anyhow!("{address} is not a regular file")),
+            };
+            let Err(error) = added else { continue };
+            self.warnings.push(format!("left out of the keys: {error}"));
+            // The error can quote the file, so no page shows it.
+            let reason = "this key file or recovery sheet cannot be read".to_owned();
+            self.unusable.extend(is_yaml.then_some(Failure { address, reason }));
         }
         ensure!(self.files.len() > before, "{} has no key file that can be read", path.display());
         Ok(())
@@ -117,7 +128,7 @@ impl Keys {
                 Err(VaultError::Chain(ChainError::Keys(AccessError::Locked {
                     errors, ..
                 }))) => errors,
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(file.explain(location, error).await),
             };
             tried.push(file);
             let next = self.files.iter().find(|other| {
@@ -151,10 +162,30 @@ fn locked(errors: &[(String, WrapError)]) -> anyhow::Error {
 }
 
 impl KeyFile {
+    fn options(&self, location: &Location) -> VaultOptions {
+        VaultOptions {
+            cluster: Some(location.cluster),
+            ..VaultOptions::new(self.providers.clone())
+        }
+    }
+
+    /// The usual advice for a missing vault is to create one, which would do harm here.
+    async fn explain(&self, location: &Location, error: VaultError) -> anyhow::Error {
+        if error.may_be_loss()
+            && let Ok(Some(hidden)) =
+                hidden::search(&location.store, &|| self.options(location)).await
+        {
+            return anyhow!("the vault does not open: {hidden}");
+        }
+        match error {
+            VaultError::NoVault { .. } => anyhow!("the vault has vanished"),
+            error => error.into(),
+        }
+    }
+
     async fn open(&self, location: &Location) -> Result<OpenVault, VaultError> {
-        let cluster = Some(location.cluster);
-        let options = VaultOptions { cluster, ..VaultOptions::new(self.providers.clone()) };
-        let vault = Vault::open(location.store.clone().keeping_small_objects(), options).await?;
+        let store = location.store.clone().keeping_small_objects();
+        let vault = Vault::open(store, self.options(location)).await?;
         let own = ["--from", location.address(), "--cluster", &location.cluster.to_string()]
             .map(str::to_owned);
         Ok(OpenVault { vault, flags: [&own[..], &self.flags, &location.flags].concat() })

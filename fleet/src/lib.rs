@@ -15,7 +15,7 @@ mod reading;
 mod search;
 
 pub use keys::{Keys, OpenVault};
-pub use line::{CopySummary, Line, State, headline, title};
+pub use line::{CopySummary, Line, State, headline};
 pub use monitor::{Fleet, Location, Source, Timings};
 
 fn now_ms() -> i64 {

@@ -1,5 +1,6 @@
 //! Sums up the copies of a cluster. The verdict is that of `holdfast status` on the primary copy,
-//! with the replicas beside it.
+//! with the replicas beside it. Nothing tells a vault from a copy that was made by hand, so the
+//! failures of all such copies count.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -63,7 +64,7 @@ pub struct Line {
 pub struct CopySummary {
     /// Where it is.
     pub location: Location,
-    /// Whether an agent has marked it as a replica. Other further copies do not affect the verdict.
+    /// Whether an agent has marked it as a replica.
     pub is_replica: bool,
     /// Why it is not known what it holds.
     pub error: Option<String>,
@@ -103,11 +104,10 @@ impl Line {
         limit_ms: i64,
     ) -> Line {
         let mut copies = Vec::from_iter(copies.map(|copy| (copy, recent(copy, now_ms, limit_ms))));
-        // A copy that was not read may be the newest one.
         copies.sort_by_key(|(copy, reading)| {
             let newest =
                 |read: &&Reading| (read.head.number, read.point.map(|point| point.time_ms));
-            (copy.is_replica, reading.as_ref().ok().map(newest).map(Reverse))
+            (copy.is_replica, Reverse(reading.as_ref().ok().map(newest)))
         });
         let (primary, reading) = &copies[0];
         let named = copies.iter().find(|(copy, _)| !copy.name.is_empty());
@@ -120,23 +120,13 @@ impl Line {
             ..Line::default()
         };
         let reading = match reading {
-            _ if primary.reading.is_none() => return Line { state: State::Reading, ..line },
+            _ if copies.iter().any(|(copy, _)| copy.reading.is_none()) => {
+                return Line { state: State::Reading, ..line };
+            }
             Err(error) => return Line { error: error.clone(), ..line },
             Ok(reading) => reading,
         };
-        let mut findings = Findings::clone(&reading.findings);
-        for (copy, own) in copies[1..].iter().filter(|(copy, _)| copy.is_replica) {
-            let address = copy.location.address().to_owned();
-            findings.stores.push(match own {
-                Ok(own) => as_of(own, reading.checked_ms),
-                Err(error) => StorePoint { address, holdings: Err(error.clone()) },
-            });
-        }
-        if primary.is_replica {
-            let text = "only a replica was found, and not the vault that the agents write to";
-            findings.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
-        }
-        let verdict = findings.verdict(reading.checked_ms, reading.max_age);
+        let verdict = judge(reading, primary.is_replica, &copies[1..]);
         Line {
             state: State::of(&verdict),
             verdict,
@@ -144,6 +134,20 @@ impl Line {
             checked_ms: Some(reading.checked_ms),
             at_risk_ms: reading.point.map(|point| (reading.refreshed_ms - point.time_ms).max(0)),
             ..line
+        }
+    }
+
+    /// Its state in a few words. Unlike the causes, they name no key or object.
+    pub fn title(&self) -> &'static str {
+        match self.state {
+            State::NotRecoverable => "Not recoverable",
+            State::Problem | State::Warning => {
+                self.causes().next().map_or("", |first| title(first.check))
+            }
+            State::Unreadable => "Unknown",
+            State::Reading => "Reading",
+            State::Unproven => "Not proven",
+            State::Protected => "Protected",
         }
     }
 
@@ -166,9 +170,8 @@ impl Line {
 
     /// Such as `passed 10h 2m ago`; `None`: the cluster was not read.
     pub fn last_drill(&self, now_ms: i64) -> Option<String> {
-        let (time_ms, has_passed) = match self.last_drill_result() {
-            Some(result) => result,
-            None => return self.findings.as_ref().map(|_| "never".to_owned()),
+        let Some((time_ms, has_passed)) = self.last_drill_result() else {
+            return self.findings.as_ref().map(|_| "never".to_owned());
         };
         let result = if has_passed { "passed" } else { "failed" };
         Some(format!("{result} {} ago", text::span(now_ms - time_ms)))
@@ -187,6 +190,42 @@ impl Line {
     pub fn current_copies(&self) -> usize {
         self.copies.iter().filter(|copy| copy.is_current).count()
     }
+}
+
+fn judge(
+    primary: &Reading,
+    is_replica: bool,
+    others: &[(&ClusterCopy, Result<&Reading, String>)],
+) -> Verdict {
+    let (mut findings, mut unmarked) = (Findings::clone(&primary.findings), Vec::new());
+    for (copy, reading) in others {
+        let address = copy.location.address().to_owned();
+        match reading {
+            Ok(own) if copy.is_replica => findings.stores.push(as_of(own, primary.checked_ms)),
+            Ok(own) => unmarked.push((address, own.findings.verdict(own.checked_ms, own.max_age))),
+            Err(error) => {
+                findings.stores.push(StorePoint { address, holdings: Err(error.clone()) })
+            }
+        }
+    }
+    if is_replica {
+        let text = "only a replica was found, and not the vault that the agents write to";
+        findings.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
+    }
+    let mut verdict = findings.verdict(primary.checked_ms, primary.max_age);
+    for (address, own) in unmarked {
+        for (all, mut added) in
+            [(&mut verdict.problems, own.problems), (&mut verdict.warnings, own.warnings)]
+        {
+            added.retain(|found| all.iter().all(|known| known.text != found.text));
+            let named = |found: Observation| Observation {
+                text: format!("{address}: {}", found.text),
+                ..found
+            };
+            all.extend(added.into_iter().map(named));
+        }
+    }
+    verdict
 }
 
 fn recent(copy: &ClusterCopy, now_ms: i64, limit_ms: i64) -> Result<&Reading, String> {
@@ -264,8 +303,7 @@ pub fn headline(lines: &[Line]) -> String {
     }
 }
 
-/// A few words for a failed check. Unlike an observation's text, they name no key or object.
-pub fn title(check: Check) -> &'static str {
+fn title(check: Check) -> &'static str {
     match check {
         Check::NewestState | Check::Integrity | Check::Rebuild => "Backup damaged",
         Check::Stores => "Backups late or incomplete",

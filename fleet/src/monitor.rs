@@ -131,7 +131,7 @@ impl Fleet {
         let found = self.found.borrow();
         let line = |copies| self.line_of(copies, now_ms);
         let mut lines = Vec::from_iter(found.clusters.values().map(line));
-        let mut failures = self.missing(&found);
+        let mut failures = [self.missing(&found), self.keys.unusable.clone()].concat();
         for (address, search) in &found.searches {
             match search {
                 Some(own) => failures.extend(own.iter().cloned()),

@@ -163,3 +163,23 @@ impl ConsoleArguments {
         Ok(Backups::File { name, summary, opened: Arc::new(opened) })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::{Arguments, Command};
+    use clap::Parser;
+    use holdfast_console::Level;
+
+    #[test]
+    fn other_machines_see_only_health_unless_a_flag_says_otherwise() {
+        for (flags, level) in [
+            ("--listen [::1]:1", Level::Browse),
+            ("--listen 0.0.0.0:1", Level::Status),
+            ("--listen 0.0.0.0:1 --level browse", Level::Browse),
+        ] {
+            let parsed = Arguments::parse_from(format!("holdfast console {flags}").split(' '));
+            let Command::Console(arguments) = parsed.command else { panic!("another command") };
+            assert_eq!(arguments.settings().unwrap().level, level, "{flags}");
+        }
+    }
+}

@@ -14,6 +14,7 @@ use holdfast_restore::text;
 use serde_json::{Value, json};
 use sources::FleetSources;
 use std::collections::BTreeSet;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -66,11 +67,7 @@ async fn print_as_read(fleet: &Fleet) {
             fleet.lines(now).into_iter().partition(|line| line.state == State::Reading);
         ready.retain(|line| printed.insert((line.cluster, cells(line, 0))));
         if !ready.is_empty() {
-            let header =
-                ["Cluster", "Verdict", "At risk", "Last drill", "Copies", "Cause", "Vault"];
-            let mut table = Table::new(&header).with_optional(&["Vault"]);
-            ready.iter().for_each(|line| table.add_row(cells(line, now)));
-            println!("{table}");
+            print_table(&ready, now);
             match &waiting[..] {
                 [] => {}
                 [only] => errln!("Still reading {}.", only.address),
@@ -83,6 +80,24 @@ async fn print_as_read(fleet: &Fleet) {
             return;
         }
     }
+}
+
+/// A terminal has no room for whole causes in the table, so they follow it.
+fn print_table(lines: &[Line], now_ms: i64) {
+    let header = ["Cluster", "Verdict", "At risk", "Last drill", "Copies", "Cause", "Vault"];
+    let (mut table, mut causes) = (Table::new(&header).with_optional(&["Vault"]), Vec::new());
+    for line in lines {
+        let mut row = cells(line, now_ms);
+        let [name, .., cause, _] = &mut row;
+        if std::io::stdout().is_terminal() && !cause.is_empty() {
+            causes.push(format!("- {name}: {cause}").replace(char::is_control, " "));
+            let title = if line.state == State::Unreadable { "Not read" } else { line.title() };
+            title.clone_into(cause);
+        }
+        table.add_row(row);
+    }
+    println!("{table}");
+    causes.iter().for_each(|cause| outln!("{cause}"));
 }
 
 fn cells(line: &Line, now_ms: i64) -> [String; 7] {

@@ -3,12 +3,15 @@
 use crate::daemon::logged::{prepare, put, write};
 use crate::daemon::recorded::{Damage, Recorded, configured, files, json, on_vault};
 use crate::daemon::running::configure;
+use holdfast_fleet::{Fleet, Keys, Source, State, Timings};
 use holdfast_tests::console::Console;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
 use holdfast_tests::s3::{Kind, S3};
 use holdfast_tests::site::{Provider, Site};
-use holdfast_tests::workload::eventually;
+use holdfast_tests::workload::{eventually, until};
+use holdfast_vault::store::Address;
 use serde_json::Value;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 pub(crate) const METRICS_TOKEN: &str = "the-token-of-prometheus";
@@ -114,6 +117,8 @@ async fn finds_each_cluster_and_its_keys(root: &str, variables: &[(&'static str,
         ["/eu/zürich%201 bad"]
     );
     assert!(!home.run(&["fleet", &format!("{root}/typo"), "--keys", sheets]).await.succeeded);
+    std::fs::write(home.path("sheets/latin-1.yaml"), b"# Z\xfcrich").unwrap();
+    assert!(!home.run(&["fleet", &eu, "--keys", sheets]).await.succeeded);
 }
 
 #[tokio::test]
@@ -152,7 +157,7 @@ async fn a_silent_store_delays_only_its_own_line() {
 }
 
 #[tokio::test]
-async fn a_replica_counts_for_the_verdict_and_an_old_copy_does_not() {
+async fn every_copy_counts_for_the_verdict() {
     let (etcd, [site, replica, old]) =
         (Etcd::start(BUNDLED).await, [(); 3].map(|()| Site::on_disk()));
     prepare(&site, &etcd).await;
@@ -184,6 +189,13 @@ async fn a_replica_counts_for_the_verdict_and_an_old_copy_does_not() {
     assert!(!configured(&site, "fleet").await.succeeded);
     drop(lost);
     assert!(configured(&site, "fleet").await.succeeded);
+    // A sound copy does not hide a loss, whichever of the two is taken for the primary one.
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", old.url()])).await;
+    for damaged in [&site, &old] {
+        let segments = files(&damaged.path("vault"), "/seg/");
+        let _lost = Vec::from_iter(segments.keys().map(|file| Damage::Lost.to(file)));
+        assert_eq!(json(&site, &all).await["clusters"][0]["verdict"], "bad");
+    }
     // The replica serves the pages of a vault that is gone, but does not hide the loss.
     let cluster = console.first_cluster().await;
     std::fs::remove_dir_all(site.path("vault")).unwrap();
@@ -219,7 +231,7 @@ async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_va
     signal("CONT");
     console.shows("/", &format!("leads only to revision {revision}")).await;
     drop(hole);
-    assert!(on_vault(&log.site, "drill").await.succeeded);
+    log.recorder.vault.pin(2, "one commit", 0).await.unwrap();
     console.shows("/", "✓ Protected").await;
 
     let vault = log.site.path("vault");
@@ -230,4 +242,43 @@ async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_va
     std::fs::remove_dir_all(&vault).unwrap();
     console.shows("/", "? Unknown").await;
     assert_eq!(metric(&console, "readable").await, Some(0));
+}
+
+#[tokio::test]
+async fn a_verdict_is_renewed_and_an_old_one_does_not_count() {
+    let (etcd, site, mut keys) = (Etcd::start(BUNDLED).await, Site::on_disk(), Keys::default());
+    prepare(&site, &etcd).await;
+    keys.add_path(&site.keys(), &(std::sync::Arc::new(holdfast_kms::connect) as _)).unwrap();
+    let (address, (credentials, store_number, flags)) =
+        (Address::Local(site.path("vault")), Default::default());
+    let [refresh, check, timeout] = [100, 500, 60_000].map(Duration::from_millis);
+    let timings = Timings { timeout, refresh: Some(refresh), check, max_age: None };
+    let fleet =
+        Fleet::start(vec![Source { address, credentials, store_number, flags }], keys, timings);
+    let state_in =
+        |later_ms: i64| fleet.lines(jiff::Timestamp::now().as_millisecond() + later_ms)[0].state;
+    until("it is read", || state_in(0) == State::Unproven).await;
+    assert_eq!(state_in(61_000), State::Unreadable);
+    // No refresh sees this.
+    let _lost = Damage::Lost.to(&files(&site.path("vault"), "/seg/").pop_first().unwrap().0);
+    until("it is checked again", || state_in(0) == State::NotRecoverable).await;
+}
+
+#[tokio::test]
+#[ignore = "needs S3 servers"]
+async fn a_vault_that_a_bucket_hides_gets_the_advice_of_status() {
+    use futures::TryStreamExt;
+    use object_store::{ObjectStore, ObjectStoreExt};
+    let s3 = S3::start(Kind::Minio, &["fleet"]).await;
+    s3.keep_versions("fleet").await;
+    let (site, bucket) = (Site::on_s3(&s3, "fleet/prod"), s3.client("fleet"));
+    prepare(&site, &Etcd::start(BUNDLED).await).await;
+    let console = Console::logged_in(console_command(&site, &site.on_vault(&["console"]))).await;
+    console.first_cluster().await;
+    for object in bucket.list(None).try_collect::<Vec<_>>().await.unwrap() {
+        bucket.delete(&object.location).await.unwrap();
+    }
+    console.shows("/", "--as-of").await;
+    let fleet = on_vault(&site, "fleet").await;
+    assert!(!fleet.succeeded && !fleet.out.contains("vault init"), "{}", fleet.out);
 }

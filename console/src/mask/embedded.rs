@@ -46,7 +46,7 @@ fn has_secret_field(text: &str) -> bool {
     };
     let dense = bare.replace(' ', "");
     bare.rsplit([':', '=', '[', '{']).skip(1).any(is_secret_name)
-        || dense.contains("kind:Secret")
+        || ["kind:Secret", "setenv", "--from-literal"].iter().any(|sign| dense.contains(sign))
         || dense.contains("value:") && (dense.contains("/env") || dense.contains("name:env"))
 }
 

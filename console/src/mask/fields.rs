@@ -47,7 +47,8 @@ pub(super) fn mask(rule: Rule, [old, new]: [Option<&Value>; 2]) -> [Option<Value
 pub(super) fn is_secret(value: &Value) -> bool {
     let labels = &value["metadata"]["labels"];
     let has = |name: &&str| value.get(name).is_some();
-    value["kind"] == "Secret" && ["data", "stringData", "metadata"].iter().any(has)
+    value["kind"] == "SecretList"
+        || value["kind"] == "Secret" && ["data", "stringData", "metadata"].iter().any(has)
         || has(&"stringData") && value["stringData"].get("additionalProperties").is_none()
         || has(&"data") && (labels["owner"] == "helm" || labels["OWNER"] == "TILLER")
 }

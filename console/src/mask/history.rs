@@ -43,6 +43,7 @@ pub(crate) struct Change {
     pub(crate) revision: i64,
     pub(crate) time_ms: Option<i64>,
     pub(crate) lineage: Vec<u8>,
+    pub(crate) is_update: bool,
     pub(crate) is_of_deletion: bool,
     /// Otherwise the vault lacks the changes just before it.
     pub(crate) follows: bool,
@@ -121,6 +122,7 @@ impl Mask<'_> {
             revision,
             time_ms: change.time_ms,
             lineage: change.lineage.clone(),
+            is_update: matches!(kind, StepKind::Update),
             is_of_deletion: matches!(kind, StepKind::Terminate | StepKind::Delete),
             follows,
             summary,

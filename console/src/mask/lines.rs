@@ -4,7 +4,7 @@ use super::fields::HIDDEN;
 
 const MAX_LINES: usize = 2_000;
 const MAX_LINE_CHARS: usize = 500;
-const CUT: &str = "Only the first 2,000 lines are shown; the command line prints all.";
+const CUT: &str = "Only 2,000 lines of 500 characters are shown; the command line prints all.";
 
 /// What a page may show of a value, or of the difference between two.
 pub(crate) struct Masked {
@@ -45,7 +45,10 @@ impl Masked {
             let bare = parts.map(|(name, word)| format!("{name}{HIDDEN}{word}"));
             (style, shortened(&bare.unwrap_or(text), MAX_LINE_CHARS))
         });
-        Masked { lines: lines.collect(), notes: Vec::from_iter(all.next().map(|_| CUT)) }
+        let lines = Vec::from_iter(lines);
+        let is_cut = all.next().is_some()
+            || lines.iter().any(|(_, text)| text.chars().count() > MAX_LINE_CHARS);
+        Masked { lines, notes: Vec::from_iter(is_cut.then_some(CUT)) }
     }
 
     pub(super) fn with_note(mut self, note: &'static str) -> Masked {

@@ -42,6 +42,8 @@ fn fragments(secret: &str) -> Vec<Value> {
         json!({"containers": [{"env": [{"name": "PASSWORD", "value": secret}]}]}),
         json!({"extraEnvVars": {"name": secret}}),
         json!({"environment": [format!("PASSWORD={secret}")]}),
+        json!({"kubernetes.io/change-cause": format!("kubectl set env deploy/a P={secret}")}),
+        json!({"kind": "SecretList", "items": [{"data": {"password": secret}}]}),
         json!({"prod.env": format!("PASSWORD={secret}")}),
         json!([{"op": "add", "path": "/spec/containers/0/env/0/value", "value": secret}]),
         json!([{"name": "env.PASSWORD", "value": secret}]),

@@ -29,6 +29,8 @@ const WINDOWS: [(&str, &str); 4] =
 /// A list that took longer to read is shown again for a while, and says if the backup has grown.
 const SLOW: Duration = Duration::from_millis(300);
 const KEPT_FOR: Duration = Duration::from_secs(60);
+/// The age from which the newest state gets a warning, as on the command line.
+const OLD_MS: i64 = 60_000;
 
 pub(crate) type DeletionCache = Cache<Kept, { 16 << 20 }>;
 
@@ -52,6 +54,8 @@ struct Deletions<'a> {
     pager: Pager,
     /// How far the list reaches.
     end: String,
+    /// The age of the newest state, if that is old.
+    age: Option<String>,
     /// Set if the backup reaches further.
     newer: Option<Query>,
 }
@@ -76,6 +80,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let end = if kept.end < past.end() { kept.end } else { past.end() };
     let time = has_times.then(|| format!(" ({})", text::time(end.served.until_ms)));
     let (entries, newest) = (&kept.entries, past.end().revision - 1);
+    let age_ms = request.now_ms - past.end().served.until_ms;
     let pager = Pager::new(query, entries.shown.len());
     Page::of(&Deletions {
         query,
@@ -85,6 +90,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         rows: &entries.shown[pager.rows.clone()],
         pager,
         end: format!("revision {}{}", end.revision - 1, time.unwrap_or_default()),
+        age: (has_times && age_ms > OLD_MS).then(|| text::span(age_ms)),
         newer: (end < past.end()).then(|| query.clone().with("reach", newest.to_string())),
     })
 }

@@ -45,7 +45,7 @@ struct Choice {
     summary: String,
     warnings: Vec<String>,
     /// Each with its purpose.
-    commands: [(&'static str, String); 2],
+    commands: [(&'static str, String); 3],
 }
 
 impl Timeline<'_> {
@@ -131,10 +131,16 @@ impl Choice {
             format!("{}{last}", request.command(&Vec::from_iter(words)))
         };
         let file = format!("revision-{}.db", point.revision);
+        let member =
+            " --name default --peer-url http://localhost:2380 --data-dir default.etcd --dry-run";
         let commands = [
             (
-                "On a control-plane node, this shows the plan of a recovery.",
+                "On a control-plane node, this shows the plan of its recovery.",
                 command(&["recover"], " --dry-run"),
+            ),
+            (
+                "For any other etcd, this shows the plan of a restore. Put in your member's settings.",
+                command(&["restore"], member),
             ),
             (
                 "This writes a snapshot file for etcdutl.",

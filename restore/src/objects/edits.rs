@@ -4,6 +4,7 @@
 //! object that the cluster has now. Otherwise the operator is told what is missing, and chooses.
 
 use holdfast_kube::layout::{ACCOUNTS, DEFINITIONS, NAMESPACES, Place};
+use holdfast_kube::print::type_name;
 use holdfast_kube::resources::Resource;
 use holdfast_kube::revert::Controllers;
 use holdfast_kube::state::Reader;
@@ -15,6 +16,7 @@ use super::state::{Draft, find};
 use crate::read::browse::{BrowseError, KeyChange, KeyHistory, Keys};
 use crate::read::point::{PointError, Points};
 use crate::read::select::Selected;
+use crate::support::shell::shell_word;
 
 /// Why the version before the last edit is not known.
 #[derive(Debug, thiserror::Error)]
@@ -158,4 +160,14 @@ pub async fn last_edit(
         (later, after) = (earlier, before);
     }
     Err(if has_gap { EditError::Forgotten } else { EditError::Unedited })
+}
+
+/// The command that reverts an object. The `flags` name the state and the backup.
+pub fn command(place: &Place, flags: &[String]) -> String {
+    let mut words = vec![format!("{}/{}", type_name(&place.folder), place.name)];
+    if !place.namespace.is_empty() {
+        words.extend(["-n".to_owned(), place.namespace.clone()]);
+    }
+    let words = Vec::from_iter(words.iter().chain(flags).map(|word| shell_word(word.as_bytes())));
+    format!("holdfast kube revert {}", words.join(" "))
 }

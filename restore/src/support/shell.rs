@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 pub fn shell_line(command: &[String]) -> String {
     let quoted = command.iter().map(|word| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+[]".contains(&byte);
-        if !word.is_empty() && word.bytes().all(plain) {
+        // For zsh, `=ls` is the path of a program.
+        if !word.is_empty() && !word.starts_with('=') && word.bytes().all(plain) {
             word.clone()
         } else {
             format!("'{}'", word.replace('\'', "'\\''"))

@@ -8,13 +8,12 @@ use super::{Source, SourceArguments};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use holdfast_kube::layout::Place;
-use holdfast_kube::print::{plain, title, type_name};
+use holdfast_kube::print::{plain, title};
 use holdfast_kube::resources::Resource;
 use holdfast_kube::revert::{Live, MANAGER, Outcome, Revert};
 use holdfast_kube::selection::Selection;
 use holdfast_kube::{Object, State};
 use holdfast_restore::objects::edits::{self, Edit};
-use holdfast_restore::plan::shell_line;
 use holdfast_restore::point;
 use holdfast_restore::select::Selected;
 use holdfast_restore::text;
@@ -118,13 +117,8 @@ impl Subject<'_> {
 impl RevertArguments {
     /// This command, for the version at a revision.
     fn command(&self, place: &Place, revision: i64) -> String {
-        let object = format!("{}/{}", type_name(&place.folder), place.name);
-        let mut words = Vec::from(["holdfast", "kube", "revert", &object].map(str::to_owned));
-        if !place.namespace.is_empty() {
-            words.extend(["-n".to_owned(), place.namespace.clone()]);
-        }
-        words.extend(["--revision".to_owned(), revision.to_string()]);
-        shell_line(&[words, self.cluster.flags(), self.source.flags()].concat())
+        let state = vec!["--revision".to_owned(), revision.to_string()];
+        edits::command(place, &[state, self.cluster.flags(), self.source.flags()].concat())
     }
 }
 

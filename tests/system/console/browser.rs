@@ -63,6 +63,15 @@ async fn a_deleted_deployment_is_found_and_brought_back() {
     let undo = browser.copy("kube undelete").await;
     run(pasted(&site, &format!("{undo} --yes")).env("KUBECONFIG", api.kubeconfig()));
     assert!(kubectl("get deploy/checkout -n shop -o yaml").contains("checkout:4.12"));
+
+    kubectl("scale deploy/checkout -n shop --replicas 7");
+    agent.stored(contents::revision(&etcd.client()).await.unwrap()).await;
+    for link in ["shop/checkout", "replicas", "Undo"] {
+        browser.follow(link).await;
+    }
+    let undo = browser.copy("kube revert").await;
+    run(pasted(&site, &format!("{undo} --yes --wait 1s")).env("KUBECONFIG", api.kubeconfig()));
+    assert_eq!(kubectl("get deploy/checkout -n shop -o jsonpath={.spec.replicas}"), "1");
 }
 
 #[tokio::test]

@@ -107,7 +107,7 @@ async fn crawl(console: &Console, starts: &[String]) -> String {
         };
         let values = Vec::from_iter(names.iter().map(|name| query.get(*name).cloned()));
         let view = url.path().rsplit('/').next().unwrap().to_owned();
-        if !seen.insert((view, values, query.contains_key("from"))) {
+        if !seen.insert((view, values, query.contains_key("from"), query.contains_key("at"))) {
             continue;
         }
         let path = url.as_str().strip_prefix(&console.url).expect("no link leads elsewhere");
@@ -153,9 +153,15 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
     let forms = [format!("from=@{first}"), "q=e".into(), "q=e&raw=1".into(), "q=\"><img".into()];
     let starts = [&forms.map(|form| format!("{cluster}browse?{form}"))[..], &health].concat();
     let pages = crawl(&console, &starts).await;
-    for shown in
-        ["object-visible-1", "raw-visible-2", "PASSWORD", "login", "• changed", "L7 failed: shop/"]
-    {
+    for shown in [
+        "object-visible-1",
+        "raw-visible-2",
+        "PASSWORD",
+        "login",
+        "• changed",
+        "L7 failed: shop/",
+        "holdfast kube revert",
+    ] {
         assert!(pages.contains(shown), "no page has {shown}");
     }
     let shared = start("console --level status").await;
@@ -166,9 +172,14 @@ async fn no_page_writes_or_shows_a_secret_and_names_stay_text() {
 
     for line in commands(&pages) {
         match line.split(' ').nth(1).unwrap() {
-            "revert" => run(pasted(&site, &line.replacen(" revert ", " revert --yes ", 1))
-                .env("ETCDCTL_ENDPOINTS", etcd.endpoint())),
-            "vault" | "drills" => run(&mut pasted(&site, &format!("rm -f *.db; {line}"))),
+            // A revert refuses what an API server has encrypted.
+            "revert" if !line.contains("/open/sealed") => {
+                run(pasted(&site, &line.replacen(" revert ", " revert --yes ", 1))
+                    .env("ETCDCTL_ENDPOINTS", etcd.endpoint()))
+            }
+            "vault" | "drills" | "restore" => {
+                run(&mut pasted(&site, &format!("rm -f *.db; {line}")))
+            }
             // These need a node or an API server, so they are only parsed.
             _ => run(&mut pasted(&site, &format!("{line} --help"))),
         };

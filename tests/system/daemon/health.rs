@@ -410,3 +410,12 @@ async fn agents_of_two_versions_share_a_vault_in_both_roles() {
         State::of(&etcd).await.assert_restored(&site, &[]).await;
     }
 }
+
+#[tokio::test]
+async fn the_list_of_drills_says_that_files_were_missing() {
+    let (_etcd, site) = cluster().await;
+    switch_on(&site);
+    site.back_up().await;
+    assert!(printed(&site, "drill").await.contains("BUT the control plane"));
+    assert!(printed(&site, "drills").await.contains("not enough for the control plane"));
+}

@@ -3,7 +3,9 @@
 use askama::Template;
 use holdfast_kube::print::title;
 use holdfast_restore::browse::{KeyHistory, Keys};
+use holdfast_restore::objects::edits;
 use holdfast_restore::point::Points;
+use holdfast_restore::revert;
 use holdfast_restore::text::{self, printable};
 
 use crate::cluster::Request;
@@ -22,6 +24,10 @@ pub(super) struct Detail {
     value: Option<Masked>,
     /// The other ways to look at it.
     others: Vec<(&'static str, Query)>,
+    /// The command that returns to the version that is shown.
+    revert: Option<String>,
+    /// Whether it is an object whose last change has deleted it.
+    is_deleted: bool,
     history: History,
     /// The history of the cluster's newest state.
     lineage: Vec<u8>,
@@ -55,12 +61,16 @@ impl Detail {
         gaps.extend(obstacles.map(|reason| format!("Changes may be missing: {reason}")));
         let mut history = read.unwrap_or_default();
 
+        let mut revert = None;
         let states = (from.map(|from| &from.selected), &at.selected);
         let (caption, value) = match history.opened.take() {
             Some((revision, diff)) => (format!("The change of revision {revision}"), Some(diff)),
             None => match (mask.read(chain, key, states).await?, history.newest.take()) {
                 (Some(diff), _) if from.is_some() => ("From A (-) to B (+)".to_owned(), Some(diff)),
-                (Some(value), _) => ("At B".to_owned(), Some(value)),
+                (Some(value), _) => {
+                    revert = query.bytes("at").and_then(|_| revert_command(request, key, at));
+                    ("At B".to_owned(), Some(value))
+                }
                 (None, Some((revision, last))) => {
                     (format!("It does not exist at B. This is revision {revision}."), Some(last))
                 }
@@ -74,7 +84,14 @@ impl Detail {
             is_object: place.is_some(),
             caption,
             value,
-            others: others(query, from),
+            others: others(query, from)
+                .into_iter()
+                .chain(before_change(request, &history))
+                .collect(),
+            revert,
+            is_deleted: place.is_some()
+                && page.first.is_empty()
+                && history.changes.first().is_some_and(|last| last.is_of_deletion),
             history,
             lineage: chain
                 .catalogue()
@@ -89,6 +106,27 @@ impl Detail {
     fn with(&self, name: &str, value: &str) -> Query {
         self.query.clone().with("change", "").with(name, value)
     }
+}
+
+/// `None`: no command can name the key, or read it from a file.
+fn revert_command(request: &Request<'_>, key: &[u8], at: &Point) -> Option<String> {
+    let (settings, flags) =
+        (&request.console.settings, [at.flags(), request.opened.flags.clone()].concat());
+    match settings.layout.place(key) {
+        _ if key.contains(&0) => None,
+        Some(place) => Some(edits::command(&place, &[flags, settings.kube_flags.clone()].concat())),
+        None => request.line.map(|_| revert::command_line(key, &flags)),
+    }
+}
+
+/// The link to the state just before the opened change, which has the command.
+fn before_change(request: &Request<'_>, history: &History) -> Option<(&'static str, Query)> {
+    let change = history.changes.iter().find(|change| change.id == request.query.text("change"));
+    let change = change.filter(|change| change.follows && change.is_update)?;
+    let snapshot =
+        request.chain().catalogue().entries().rfind(|own| own.lineage_id == change.lineage)?;
+    let query = request.query.clone().with("change", "").with("from", "").with("changed", "");
+    Some(("Undo…", query.with("at", format!("{}@{}", snapshot.number, change.revision - 1))))
 }
 
 fn others(query: &Query, from: Option<&Point>) -> Vec<(&'static str, Query)> {

@@ -37,6 +37,8 @@ pub(super) struct Entry {
     pub(super) links: Vec<Link>,
     pub(super) count: usize,
     pub(super) has_claims: bool,
+    /// Whether something was created under one of its names since.
+    pub(super) has_successor: bool,
     /// The volumes whose disks are at risk, each with the command that saves it if it needs one.
     pub(super) volumes: Vec<(String, Option<String>)>,
     /// The command that undoes it, or why there is none.
@@ -165,6 +167,7 @@ impl Entry {
             links: deletion.traces().take(MAX_NAMED).map(link).collect(),
             count: deletion.traces().count(),
             has_claims: deletion.traces().any(|trace| trace.place.folder == CLAIMS),
+            has_successor: deletion.roots.iter().any(|root| root.successor().is_some()),
             volumes: Vec::new(),
             undo: undo.and_then(|command| match command.len() <= MAX_COMMAND_BYTES {
                 true => Ok(command),

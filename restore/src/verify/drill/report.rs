@@ -209,6 +209,7 @@ impl DrillReport {
             record_count: self.records,
             sampled_records: self.sampled,
             host: self.host.clone(),
+            lacks_files: self.control_plane.as_ref().is_some_and(Coverage::is_incomplete),
             lacking_key_ids: self
                 .control_plane
                 .iter()

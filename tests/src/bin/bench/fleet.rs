@@ -13,7 +13,7 @@ use crate::vault::Vault;
 use holdfast_tests::console::Console;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;
-use holdfast_tests::objects::object;
+use holdfast_tests::objects::{Object, object};
 use holdfast_tests::recorder::Recorder;
 use holdfast_tests::s3::{Kind, S3};
 use holdfast_vault::proto::Report;
@@ -99,7 +99,7 @@ async fn fill(setup: &Setup, s3: &S3, clusters: u64) -> Result<Vec<(String, Vec<
     let client = etcd.client();
     std::fs::create_dir(&sheets)?;
     std::fs::set_permissions(&sheets, PermissionsExt::from_mode(0o700))?;
-    contents::put(&client, (0..20).map(|at| object(SEED, at, 1)), 1).await?;
+    contents::put(&client, (0..20).map(|at| setting(at, 1)), 1).await?;
     for number in 0..clusters {
         let (vault, name) =
             (Vault::of(setup, "fleet", &etcd.endpoint(), "1d")?, format!("site-{number}"));
@@ -109,7 +109,7 @@ async fn fill(setup: &Setup, s3: &S3, clusters: u64) -> Result<Vec<(String, Vec<
         let mut recorder = Recorder::begin(&folder, &keys, client.clone(), day).await;
         let mut last = Default::default();
         for at in 0..LOG_OBJECTS {
-            contents::put(&client, [object(SEED, at, number + 2)].into_iter(), 1).await?;
+            contents::put(&client, [setting(at, number + 2)].into_iter(), 1).await?;
             last = recorder.record(contents::revision(&client).await?).await;
         }
         recorder.compact().await;
@@ -132,6 +132,10 @@ async fn fill(setup: &Setup, s3: &S3, clusters: u64) -> Result<Vec<(String, Vec<
         vault.remove()?;
     }
     Ok(later)
+}
+
+fn setting(index: u64, version: u64) -> Object {
+    Object { key: format!("/config/{index}"), ..object(SEED, index, version) }
 }
 
 fn memory(runs: &[Run]) -> String {

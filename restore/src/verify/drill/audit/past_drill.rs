@@ -106,6 +106,7 @@ fn unproven(report: &Report) -> Option<&'static str> {
     match report.level {
         _ if lacks(Check::Decryption) => Some("not every value could be decrypted"),
         _ if !report.lacking_key_ids.is_empty() => Some("the stored files lack an encryption key"),
+        _ if report.lacks_files => Some("the stored files were not enough for the control plane"),
         ..6 => Some("the data was not compared with the source"),
         6 if lacks(Check::ApiServer) => Some("not every Kubernetes object was read"),
         _ => None,
