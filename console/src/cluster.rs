@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use futures::future::try_join;
 use holdfast_fleet::{Fleet, Line, Location, OpenVault};
 use holdfast_kube::state::Reader;
 use holdfast_restore::objects::keys;
@@ -23,6 +24,8 @@ pub(crate) const FILE: &str = "file";
 const KEPT_OPEN: usize = 4;
 /// An open vault keeps small objects, so it would not notice their loss for longer than this.
 const KEPT_FOR: Duration = Duration::from_secs(60);
+/// The time limit for asking whether such a vault has a new commit.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request for a view of one cluster.
 pub(crate) struct Request<'a> {
@@ -67,9 +70,8 @@ impl Console {
             let (vault, head) = (&kept.vault, kept.vault.head());
             let [own, next] =
                 [0, 1].map(|step| vault.access().names().commit(head.era, head.number + step));
-            if futures::try_join!(vault.store().exists(&own), vault.store().exists(&next))?
-                == (true, false)
-            {
+            let asked = try_join(vault.store().exists(&own), vault.store().exists(&next));
+            if let Ok(Ok((true, false))) = tokio::time::timeout(PROBE_TIMEOUT, asked).await {
                 return Ok(kept);
             }
         }

@@ -70,5 +70,6 @@ groups:
         annotations:
           summary: The vault of {{ $labels.name }} has vanished
           description: >-
-            If nobody has removed it on purpose, see docs/runbooks/stolen-credentials.md in /usr/share/doc/holdfast.
+            If HoldfastAddressFailed fires too, check the storage first. If the vault was deleted against your will, see
+            docs/runbooks/stolen-credentials.md in /usr/share/doc/holdfast.
             This alert ends by itself after seven days.

@@ -106,7 +106,7 @@ impl Line {
         let mut copies = Vec::from_iter(copies.map(|copy| (copy, recent(copy, now_ms, limit_ms))));
         copies.sort_by_key(|(copy, reading)| {
             let newest =
-                |read: &&Reading| (read.head.number, read.point.map(|point| point.time_ms));
+                |read: &&Reading| (read.point.map(|point| point.time_ms), read.head.number);
             (copy.is_replica, Reverse(reading.as_ref().ok().map(newest)))
         });
         let (primary, reading) = &copies[0];
@@ -201,7 +201,10 @@ fn judge(
     for (copy, reading) in others {
         let address = copy.location.address().to_owned();
         match reading {
-            Ok(own) if copy.is_replica => findings.stores.push(as_of(own, primary.checked_ms)),
+            Ok(own) if copy.is_replica => {
+                findings.stores.push(as_of(own, primary.checked_ms));
+                findings.observations.extend(lead(own, primary).filter(|_| !is_replica));
+            }
             Ok(own) => unmarked.push((address, own.findings.verdict(own.checked_ms, own.max_age))),
             Err(error) => {
                 findings.stores.push(StorePoint { address, holdings: Err(error.clone()) })
@@ -234,6 +237,17 @@ fn recent(copy: &ClusterCopy, now_ms: i64, limit_ms: i64) -> Result<&Reading, St
         age_ms if age_ms > limit_ms => Err(format!("it was last read {} ago", text::span(age_ms))),
         _ => Ok(reading),
     }
+}
+
+/// A snapshot of a replica that the primary copy should have had when it was read.
+fn lead(replica: &Reading, primary: &Reading) -> Option<Observation> {
+    let newest = replica.findings.newest.as_ref()?;
+    (newest.number > primary.head.number && newest.time_ms < primary.refreshed_ms).then(|| {
+        let (address, number) = (&replica.findings.stores[0].address, newest.number);
+        let text =
+            format!("the vault may have been rolled back: only {address} has snapshot {number}");
+        Observation::unknown(Check::Stores, Subject::Cluster, text)
+    })
 }
 
 /// A replica for a verdict of another time. Its state keeps the age that it had when it was read.

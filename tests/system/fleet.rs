@@ -175,6 +175,9 @@ async fn every_copy_counts_for_the_verdict() {
         assert_eq!(line["address"], site.url());
         (line["verdict"].clone(), Vec::from_iter(current))
     };
+    let rolled_back = json(&old, &format!("fleet --from {}", replica.url())).await;
+    assert_eq!(rolled_back["clusters"][0]["verdict"], "unknown");
+    assert!(rolled_back.to_string().contains("may have been rolled back"), "{rolled_back}");
     assert_eq!(line().await, ("good".into(), vec![true, false, true]));
     let console = Console::logged_in(console_command(
         &site,

@@ -38,6 +38,7 @@ fn shown(old: &KeyEntry, new: &KeyEntry) -> String {
 
 /// What is hidden wherever it stands.
 fn fragments(secret: &str) -> Vec<Value> {
+    let gzip = [&b"\x1f\x8b\x08\0\0\0\0\0\0\0"[..], secret.as_bytes()].concat();
     vec![
         json!({"containers": [{"env": [{"name": "PASSWORD", "value": secret}]}]}),
         json!({"extraEnvVars": {"name": secret}}),
@@ -48,7 +49,7 @@ fn fragments(secret: &str) -> Vec<Value> {
         json!([{"op": "add", "path": "/spec/containers/0/env/0/value", "value": secret}]),
         json!([{"name": "env.PASSWORD", "value": secret}]),
         json!({"message": format!("invalid: []core.EnvVar{{Name:\"A\", Value:\"{secret}\"}}")}),
-        json!({"copy": STANDARD.encode([&b"\x1f\x8b\x08\0\0\0\0\0\0\0"[..], secret.as_bytes()].concat())}),
+        json!({"copy": STANDARD.encode(gzip)}),
         of_kind("Secret", json!({"data": {"password": STANDARD.encode(secret)}})),
         of_kind("Secret", json!({"metadata": {"annotations": {"helm.sh/hook": secret}}})),
     ]

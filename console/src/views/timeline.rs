@@ -116,7 +116,8 @@ fn causes(request: &Request<'_>) -> Vec<String> {
     let Some(line) = request.line else { return Vec::new() };
     let mut causes = Vec::from_iter(line.causes().map(ToString::to_string));
     if !request.shows_names() && !causes.is_empty() {
-        causes = vec![format!("For the causes, run: {}", request.command(&["status".to_owned()]))];
+        let advice = "For the causes, run `holdfast fleet` with the addresses of this console.";
+        causes = vec![advice.to_owned()];
     }
     causes.extend((!line.error.is_empty()).then(|| format!("{}: {}", line.address, line.error)));
     causes
@@ -151,6 +152,13 @@ impl Choice {
         if point.selected.is_from_earlier_history(chain) {
             warnings
                 .push("this state is from before the cluster's history was replaced".to_owned());
+        }
+        let copies = request.line.iter().flat_map(|line| &line.copies);
+        for copy in copies.filter(|_| matches!(request.query.text("at").trim(), "" | "now")) {
+            let newer = copy.point.filter(|own| own.revision > point.revision);
+            let address = copy.location.address();
+            warnings
+                .extend(newer.map(|own| format!("{address} reaches revision {}", own.revision)));
         }
         let summary = point.time_ms.map(|time_ms| {
             format!("It is from {}, {} ago.", text::time(time_ms), text::span(now_ms - time_ms))

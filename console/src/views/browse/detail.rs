@@ -72,7 +72,13 @@ impl Detail {
                     ("At B".to_owned(), Some(value))
                 }
                 (None, Some((revision, last))) => {
-                    (format!("It does not exist at B. This is revision {revision}."), Some(last))
+                    let when = if revision > at.revision { "a later" } else { "an earlier" };
+                    (
+                        format!(
+                            "It does not exist at B. This is {when} version, of revision {revision}."
+                        ),
+                        Some(last),
+                    )
                 }
                 (None, None) => ("It does not exist at B.".to_owned(), None),
             },

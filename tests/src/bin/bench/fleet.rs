@@ -4,7 +4,6 @@
 //! store has processors of its own, so the proxy repeats MinIO's first answers from memory.
 
 use crate::Setup;
-use crate::cluster::SEED;
 use crate::far::{BUCKET, upload};
 use crate::figures::{self, Result, against, float, median, ratio, seconds};
 use crate::process::{MemoryPeak, Run, measure};
@@ -13,7 +12,7 @@ use crate::vault::Vault;
 use holdfast_tests::console::Console;
 use holdfast_tests::contents;
 use holdfast_tests::etcd::Etcd;
-use holdfast_tests::objects::{Object, object};
+use holdfast_tests::objects::Object;
 use holdfast_tests::recorder::Recorder;
 use holdfast_tests::s3::{Kind, S3};
 use holdfast_vault::proto::Report;
@@ -106,7 +105,7 @@ async fn fill(setup: &Setup, s3: &S3, clusters: u64) -> Result<Vec<(String, Vec<
         vault.backup()?;
         let (folder, keys, day) =
             (vault.path("store"), vault.path("keys.yaml"), Duration::from_secs(86_400));
-        let mut recorder = Recorder::begin(&folder, &keys, client.clone(), day).await;
+        let mut recorder = Recorder::begin(&folder, &keys, etcd.client(), day).await;
         let mut last = Default::default();
         for at in 0..LOG_OBJECTS {
             contents::put(&client, [setting(at, number + 2)].into_iter(), 1).await?;
@@ -135,7 +134,7 @@ async fn fill(setup: &Setup, s3: &S3, clusters: u64) -> Result<Vec<(String, Vec<
 }
 
 fn setting(index: u64, version: u64) -> Object {
-    Object { key: format!("/config/{index}"), ..object(SEED, index, version) }
+    Object { key: format!("/config/{index}"), value: version.to_string().into_bytes() }
 }
 
 fn memory(runs: &[Run]) -> String {
