@@ -207,7 +207,7 @@ fn judge(
             }
             Ok(own) => unmarked.push((address, own.findings.verdict(own.checked_ms, own.max_age))),
             Err(error) => {
-                findings.stores.push(StorePoint { address, holdings: Err(error.clone()) })
+                findings.stores.push(StorePoint { address, holdings: Err(error.clone()) });
             }
         }
     }

@@ -265,16 +265,16 @@ impl Fleet {
         // The marker of a replica that has vanished is gone too.
         copy.is_replica = is_replica? || opened.is_err() && copy.is_replica;
         let vault = opened?.vault;
-        if let Some(witness) = &copy.witness {
-            match vault.chain().check_witness(witness).await {
-                Err(ChainError::RolledBack { .. } | ChainError::Replaced { .. }) => bail!(
-                    "commit {} was seen here before, and is gone or replaced. Compare the vault \
-                     with another copy; a restart of the console accepts it as it is",
-                    witness.number
-                ),
-                // The check below reports what else is wrong with the chain.
-                Ok(()) | Err(_) => {}
-            }
+        // The check below reports what else is wrong with the chain.
+        if let Some(witness) = &copy.witness
+            && let Err(ChainError::RolledBack { .. } | ChainError::Replaced { .. }) =
+                vault.chain().check_witness(witness).await
+        {
+            bail!(
+                "commit {} was seen here before, and is gone or replaced. Compare the vault with \
+                 another copy; a restart of the console accepts it as it is",
+                witness.number
+            );
         }
         vault.cluster_name().clone_into(&mut copy.name);
         (copy.fingerprint, copy.witness) = (Some(vault.fingerprint()), Some(vault.witness()));

@@ -72,7 +72,7 @@ async fn print_as_read(fleet: &Fleet) {
                 [] => {}
                 [only] => errln!("Still reading {}.", only.address),
                 [first, rest @ ..] => {
-                    errln!("Still reading {} and {} more.", first.address, rest.len())
+                    errln!("Still reading {} and {} more.", first.address, rest.len());
                 }
             }
         }

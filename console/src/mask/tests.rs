@@ -58,7 +58,7 @@ fn fragments(secret: &str) -> Vec<Value> {
 fn wrapped(inner: Value, way: &u8) -> Value {
     match way {
         0 => json!({"spec": inner}),
-        1 => json!([1, inner]),
+        1 => Value::Array(vec![1.into(), inner]),
         2 => json!({"metadata": {"annotations": {"copy": inner.to_string()}}}),
         3 => json!({"values": yaml::to_string(&inner)}),
         _ => json!({"raw": STANDARD.encode(inner.to_string())}),

@@ -117,7 +117,7 @@ impl Lane {
 fn events(chain: &Chain, found: &Restorable) -> Vec<Event> {
     let (head, catalogue, mut events) = (chain.head(), chain.catalogue(), Vec::new());
     let mut add = |time_ms, (sign, class), title, detail| {
-        events.push(Event { time_ms, sign, class, title, detail })
+        events.push(Event { time_ms, sign, class, title, detail });
     };
     for span in &found.spans {
         if let Some(Obstacle::Lost(reason) | Obstacle::Gap(reason)) = &span.route.obstacle {

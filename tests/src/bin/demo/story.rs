@@ -102,12 +102,15 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let healed = appliance::run(&stage).await?;
     results.add("three volumes lost", seconds(healed), "three voters again, without a command");
     print_results(&results);
+    print_console_command(&stage);
+    Ok(())
+}
 
+fn print_console_command(stage: &Stage) {
     print_heading("To look at this vault in a browser, run");
     let [program, keys] =
         [&stage.holdfast, &stage.dir.join("keys.yaml")].map(|path| path.display().to_string());
-    println!("{}", shell_line(&[program, "console".into(), vault(&stage), "--keys".into(), keys]));
-    Ok(())
+    println!("{}", shell_line(&[program, "console".into(), vault(stage), "--keys".into(), keys]));
 }
 
 async fn show_deleted(stage: &Stage, results: &mut Results) -> Result<()> {
