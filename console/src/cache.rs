@@ -61,8 +61,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn the_least_recently_used_entry_makes_room() {
+    #[tokio::test]
+    async fn the_least_recently_used_entry_makes_room() {
         let cache = Cache::<usize, 10>::default();
         let reads = "abacab".chars().enumerate().map(|(turn, name)| {
             let read = cache.get_or_read(name.into(), |_| true, async { Ok((4, turn)) });
