@@ -1,18 +1,24 @@
-//! Sums up the copies of a cluster. The verdict is that of `holdfast status` on the primary copy,
-//! with the replicas beside it. Nothing tells a vault from a copy that was made by hand, so the
-//! failures of all such copies count.
+//! Sums up the copies of a cluster. The verdict is that of `holdfast status` on its vault, with the
+//! replicas beside it.
+//!
+//! Nothing tells a vault from a copy that was made by hand, so each such copy is judged as the
+//! vault, and the worst one gives the line.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use holdfast_policies::health::{Check, Observation, Outcome, Subject, Verdict};
-use holdfast_restore::readiness::{Findings, StorePoint};
+use holdfast_policies::health::{Check, Observation, Outcome, Verdict};
+use holdfast_restore::drill::{DayResult, DrillResult, PastDrill};
+use holdfast_restore::readiness::{Findings, Holdings, StorePoint};
 use holdfast_restore::text;
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::restorable::RecoveryPoint;
 
 use crate::monitor::{ClusterCopy, Location};
 use crate::reading::Reading;
+
+/// A copy with its reading, or with the reason why it has no recent one.
+type RecentCopy<'a> = (&'a ClusterCopy, Result<&'a Reading, String>);
 
 /// How a cluster is doing, worst first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +47,7 @@ pub struct Line {
     pub cluster: Option<ClusterId>,
     /// The cluster's name. Without one, the vault's folder and the beginning of its id.
     pub name: String,
-    /// The address of the primary copy.
+    /// The address of the vault that the verdict is about.
     pub address: String,
     /// How it is doing.
     pub state: State,
@@ -49,13 +55,13 @@ pub struct Line {
     pub error: String,
     /// Empty if the cluster was not read.
     pub verdict: Verdict,
-    /// What the last check has found in the primary copy.
+    /// What the last check has found in that vault.
     pub findings: Option<Arc<Findings>>,
     /// When that check began.
     pub checked_ms: Option<i64>,
-    /// The age of the primary copy's newest state when it was last read.
+    /// The age of the newest state in the first copy that can be read, as of that reading.
     pub at_risk_ms: Option<i64>,
-    /// The primary copy, and then the others.
+    /// The vaults and then the replicas, each with the newest state first.
     pub copies: Vec<CopySummary>,
 }
 
@@ -70,7 +76,7 @@ pub struct CopySummary {
     pub error: Option<String>,
     /// Its newest state.
     pub point: Option<RecoveryPoint>,
-    /// Whether that state is sound and recent, and keeps up with the primary copy.
+    /// Whether that state is sound and recent, and keeps up with the first copy.
     pub is_current: bool,
 }
 
@@ -109,31 +115,15 @@ impl Line {
                 |read: &&Reading| (read.point.map(|point| point.time_ms), read.head.number);
             (copy.is_replica, Reverse(reading.as_ref().ok().map(newest)))
         });
-        let (primary, reading) = &copies[0];
+        let (first, _) = copies[0];
         let named = copies.iter().find(|(copy, _)| !copy.name.is_empty());
         let newest = copies.iter().find_map(|(_, reading)| reading.as_ref().ok().copied());
-        let line = Line {
-            cluster: Some(primary.location.cluster),
-            name: named.map_or_else(|| unnamed(&primary.location), |(copy, _)| copy.name.clone()),
-            address: primary.location.address().to_owned(),
-            copies: copies.iter().map(|(copy, own)| summary(copy, own, newest)).collect(),
-            ..Line::default()
-        };
-        let reading = match reading {
-            _ if copies.iter().any(|(copy, _)| copy.reading.is_none()) => {
-                return Line { state: State::Reading, ..line };
-            }
-            Err(error) => return Line { error: error.clone(), ..line },
-            Ok(reading) => reading,
-        };
-        let verdict = judge(reading, primary.is_replica, &copies[1..]);
         Line {
-            state: State::of(&verdict),
-            verdict,
-            findings: Some(reading.findings.clone()),
-            checked_ms: Some(reading.checked_ms),
-            at_risk_ms: reading.point.map(|point| (reading.refreshed_ms - point.time_ms).max(0)),
-            ..line
+            cluster: Some(first.location.cluster),
+            name: named.map_or_else(|| unnamed(&first.location), |(copy, _)| copy.name.clone()),
+            at_risk_ms: newest.and_then(Reading::age_ms),
+            copies: copies.iter().map(|(copy, own)| summary(copy, own, newest)).collect(),
+            ..worst(&copies)
         }
     }
 
@@ -161,29 +151,34 @@ impl Line {
     /// The first of those, or why there is no verdict.
     pub fn cause(&self) -> String {
         let mut causes = self.causes();
-        match (causes.next(), causes.count()) {
+        let cause = match (causes.next(), causes.count()) {
             (None, _) => self.error.clone(),
             (Some(first), 0) => first.to_string(),
             (Some(first), more) => format!("{first} (and {more} more)"),
+        };
+        match self.copies.iter().filter(|copy| !copy.is_replica).count() {
+            vaults @ 2.. if !cause.is_empty() => {
+                format!("{}, one of its {vaults} vaults: {cause}", self.address)
+            }
+            _ => cause,
         }
     }
 
     /// Such as `passed 10h 2m ago`; `None`: the cluster was not read.
     pub fn last_drill(&self, now_ms: i64) -> Option<String> {
-        let Some((time_ms, has_passed)) = self.last_drill_result() else {
+        let Some((time_ms, result)) = self.last_drill_result() else {
             return self.findings.as_ref().map(|_| "never".to_owned());
         };
-        let result = if has_passed { "passed" } else { "failed" };
-        Some(format!("{result} {} ago", text::span(now_ms - time_ms)))
+        Some(format!("{} {} ago", DayResult::from(result).words(), text::span(now_ms - time_ms)))
     }
 
-    /// When the last drill ended, and whether it passed. One that failed may have left no report.
-    pub fn last_drill_result(&self) -> Option<(i64, bool)> {
+    /// When and how the last drill ended. One that failed may have left no report.
+    pub fn last_drill_result(&self) -> Option<(i64, DrillResult)> {
         let findings = self.findings.as_ref()?;
-        let reported =
-            findings.last_drill.as_ref().map(|report| (report.finished_ms, report.passed));
+        let reported = findings.last_drill.as_ref().map(PastDrill::from);
+        let reported = reported.map(|drill| (drill.finished_ms, drill.result));
         let failed = findings.status.as_ref().and_then(|status| status.failed_drill.as_ref());
-        reported.max(failed.map(|drill| (drill.ended_ms, false)))
+        reported.max(failed.map(|drill| (drill.ended_ms, DrillResult::Failed)))
     }
 
     /// The number of copies that are current.
@@ -192,43 +187,51 @@ impl Line {
     }
 }
 
-fn judge(
-    primary: &Reading,
-    is_replica: bool,
-    others: &[(&ClusterCopy, Result<&Reading, String>)],
-) -> Verdict {
-    let (mut findings, mut unmarked) = (Findings::clone(&primary.findings), Vec::new());
-    for (copy, reading) in others {
-        let address = copy.location.address().to_owned();
-        match reading {
-            Ok(own) if copy.is_replica => {
-                findings.stores.push(as_of(own, primary.checked_ms));
-                findings.observations.extend(lead(own, primary).filter(|_| !is_replica));
-            }
-            Ok(own) => unmarked.push((address, own.findings.verdict(own.checked_ms, own.max_age))),
-            Err(error) => {
-                findings.stores.push(StorePoint { address, holdings: Err(error.clone()) });
-            }
-        }
+/// The replicas come last in `copies`. If there is nothing else, the first one is judged.
+fn worst(copies: &[RecentCopy<'_>]) -> Line {
+    let address = copies[0].0.location.address();
+    if copies.iter().any(|(copy, _)| copy.reading.is_none()) {
+        return Line::without_verdict(address, State::Reading, "");
     }
-    if is_replica {
-        let text = "only a replica was found, and not the vault that the agents write to";
-        findings.observations.push(Observation::unknown(Check::Stores, Subject::Cluster, text));
+    let (vaults, replicas) =
+        copies.split_at(copies.partition_point(|(copy, _)| !copy.is_replica).max(1));
+    let lost = loss(vaults).map(|why| Line::without_verdict(address, State::Unreadable, &why));
+    let lines = vaults.iter().map(|vault| judge(vault, replicas)).chain(lost);
+    lines.min_by_key(|line| line.state).unwrap_or_default()
+}
+
+fn judge((vault, reading): &RecentCopy<'_>, replicas: &[RecentCopy<'_>]) -> Line {
+    let address = vault.location.address();
+    let reading = match reading {
+        Ok(reading) => reading,
+        Err(error) => return Line::without_verdict(address, State::Unreadable, error),
+    };
+    let mut findings = Findings::clone(&reading.findings);
+    findings.stores.extend(replicas.iter().map(|(replica, own)| StorePoint {
+        address: replica.location.address().to_owned(),
+        holdings: own.clone().and_then(|own| holdings_as_of(own, reading.checked_ms)),
+    }));
+    let verdict = findings.verdict(reading.checked_ms, reading.max_age);
+    Line {
+        address: address.to_owned(),
+        state: State::of(&verdict),
+        verdict,
+        findings: Some(reading.findings.clone()),
+        checked_ms: Some(reading.checked_ms),
+        ..Line::default()
     }
-    let mut verdict = findings.verdict(primary.checked_ms, primary.max_age);
-    for (address, own) in unmarked {
-        for (all, mut added) in
-            [(&mut verdict.problems, own.problems), (&mut verdict.warnings, own.warnings)]
-        {
-            added.retain(|found| all.iter().all(|known| known.text != found.text));
-            let named = |found: Observation| Observation {
-                text: format!("{address}: {}", found.text),
-                ..found
-            };
-            all.extend(added.into_iter().map(named));
-        }
+}
+
+/// Why none of these can be the vault that the replicas were copied from.
+fn loss(vaults: &[RecentCopy<'_>]) -> Option<String> {
+    let (first, _) = vaults[0];
+    if first.is_replica {
+        return Some("only a replica was found, and not the vault that the agents write to".into());
     }
-    verdict
+    vaults.iter().all(|(vault, _)| vault.head() < vault.expected_head).then(|| {
+        let (_, number) = first.expected_head.unwrap_or_default();
+        format!("the vault was rolled back, or is an old copy: only a replica has commit {number}")
+    })
 }
 
 fn recent(copy: &ClusterCopy, now_ms: i64, limit_ms: i64) -> Result<&Reading, String> {
@@ -239,27 +242,16 @@ fn recent(copy: &ClusterCopy, now_ms: i64, limit_ms: i64) -> Result<&Reading, St
     }
 }
 
-/// A snapshot of a replica that the primary copy should have had when it was read.
-fn lead(replica: &Reading, primary: &Reading) -> Option<Observation> {
-    let newest = replica.findings.newest.as_ref()?;
-    (newest.number > primary.head.number && newest.time_ms < primary.refreshed_ms).then(|| {
-        let (address, number) = (&replica.findings.stores[0].address, newest.number);
-        let text =
-            format!("the vault may have been rolled back: only {address} has snapshot {number}");
-        Observation::unknown(Check::Stores, Subject::Cluster, text)
-    })
-}
-
 /// A replica for a verdict of another time. Its state keeps the age that it had when it was read.
-fn as_of(replica: &Reading, time_ms: i64) -> StorePoint {
-    let mut store = replica.store();
+fn holdings_as_of(replica: &Reading, time_ms: i64) -> Result<Holdings, String> {
     if let Some(error) = &replica.findings.unreadable_record {
-        store.holdings = Err(format!("cannot read what checks have found in it: {error}"));
+        return Err(format!("cannot read what checks have found in it: {error}"));
     }
-    for point in store.holdings.iter_mut().flat_map(|holdings| &mut holdings.point) {
+    let mut holdings = replica.store().holdings?;
+    if let Some(point) = &mut holdings.point {
         point.time_ms += time_ms - replica.refreshed_ms;
     }
-    store
+    Ok(holdings)
 }
 
 fn summary(
@@ -322,7 +314,7 @@ fn title(check: Check) -> &'static str {
         Check::NewestState | Check::Integrity | Check::Rebuild => "Backup damaged",
         Check::Stores => "Backups late or incomplete",
         Check::Round => "Alarm from a backup",
-        Check::History => "Other history",
+        Check::History => "Other timeline",
         Check::Backup | Check::LastRound => "Backup failed",
         Check::Service => "Alarm from an agent",
         Check::Replica => "Replica behind",

@@ -1,6 +1,9 @@
 //! The tasks that search the addresses and read the clusters, and what they have found.
 //!
 //! A copy that was found once is never forgotten, so one that vanishes stays as unreadable.
+//!
+//! A replica gets its commits from the vault. It can be ahead because it was read later, so the
+//! vault is then read again. If the vault still lacks the commit, it has lost it.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
@@ -14,8 +17,8 @@ use holdfast_vault::chain::{ChainError, Names, Witness};
 use holdfast_vault::format::ClusterId;
 use holdfast_vault::store::Address;
 use holdfast_vault::{Store, StoreOptions};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::keys::{Keys, OpenVault};
 use crate::line::{Line, State};
@@ -62,7 +65,7 @@ pub struct Location {
     pub(crate) flags: Vec<String>,
 }
 
-/// One copy of a cluster. All but `reading` is from the last time that it could be read.
+/// One copy of a cluster. Its name, role and witness are from the last time that it could be read.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterCopy {
     pub(crate) location: Location,
@@ -70,16 +73,24 @@ pub(crate) struct ClusterCopy {
     pub(crate) is_replica: bool,
     fingerprint: Option<String>,
     witness: Option<Witness>,
+    /// The newest commit that was seen in a replica before `reading` began.
+    pub(crate) expected_head: Option<Head>,
+    /// Asks its task for another reading.
+    wake: Arc<Notify>,
     /// `None`: the first one is under way.
     pub(crate) reading: Option<Result<Reading, String>>,
 }
+
+/// The era and the number of a commit.
+type Head = (u64, u64);
+/// The copies of one cluster, by address.
+type Copies = BTreeMap<String, ClusterCopy>;
 
 #[derive(Debug, Default)]
 struct Found {
     /// The last search below each address; `None`: the first one is under way.
     searches: BTreeMap<String, Option<Vec<Failure>>>,
-    /// The copies of each cluster, by address.
-    clusters: BTreeMap<ClusterId, BTreeMap<String, ClusterCopy>>,
+    clusters: BTreeMap<ClusterId, Copies>,
 }
 
 /// The clusters below some addresses.
@@ -155,7 +166,7 @@ impl Fleet {
         within(self.timings.timeout, self.keys.open(location)).await.map_err(anyhow::Error::msg)
     }
 
-    fn line_of(&self, copies: &BTreeMap<String, ClusterCopy>, now_ms: i64) -> Line {
+    fn line_of(&self, copies: &Copies, now_ms: i64) -> Line {
         let Timings { timeout, refresh, .. } = self.timings;
         let limit_ms = |refresh| millis(refresh).saturating_mul(2).saturating_add(millis(timeout));
         Line::of(copies.values(), now_ms, refresh.map_or(i64::MAX, limit_ms))
@@ -229,6 +240,8 @@ impl Fleet {
                     is_replica: false,
                     fingerprint: None,
                     witness: None,
+                    expected_head: None,
+                    wake: Arc::default(),
                     reading: None,
                 });
                 tokio::spawn(self.clone().keep_reading(copy.clone(), turns.clone()));
@@ -239,15 +252,20 @@ impl Fleet {
     async fn keep_reading(self: Arc<Fleet>, mut copy: ClusterCopy, turns: Arc<Semaphore>) {
         loop {
             let (turn, began) = (turns.acquire().await, Instant::now());
+            copy.expected_head =
+                replicas_head(&self.found.borrow().clusters[&copy.location.cluster]);
             // On the heap, so that a waiting task is small.
             copy.reading = Some(within(self.timings.timeout, Box::pin(self.read(&mut copy))).await);
             drop(turn);
             self.found.send_modify(|found| {
                 let copies = found.clusters.entry(copy.location.cluster).or_default();
                 copies.insert(copy.location.address().to_owned(), copy.clone());
+                overtaken(copies).for_each(|vault| vault.wake.notify_one());
             });
-            let Some(refresh) = self.timings.refresh else { return };
-            sleep_until(began + refresh).await;
+            match self.timings.refresh {
+                Some(refresh) => _ = timeout_at(began + refresh, copy.wake.notified()).await,
+                None => copy.wake.notified().await,
+            }
         }
     }
 
@@ -282,6 +300,25 @@ impl Fleet {
     }
 }
 
+impl ClusterCopy {
+    /// `None`: it was not read, or cannot be read any more.
+    pub(crate) fn head(&self) -> Option<Head> {
+        let Witness { era, number, .. } = self.reading.as_ref()?.as_ref().ok()?.head;
+        Some((era, number))
+    }
+}
+
+fn replicas_head(copies: &Copies) -> Option<Head> {
+    copies.values().filter(|copy| copy.is_replica).filter_map(ClusterCopy::head).max()
+}
+
+/// The vaults that lack a commit of a replica, and have not been read since it was seen there.
+fn overtaken(copies: &Copies) -> impl Iterator<Item = &ClusterCopy> {
+    let newest = replicas_head(copies);
+    let vaults = copies.values().filter(|copy| !copy.is_replica && copy.head().is_some());
+    vaults.filter(move |vault| vault.head().max(vault.expected_head) < newest)
+}
+
 impl Found {
     fn copies(&self) -> impl Iterator<Item = &ClusterCopy> {
         self.clusters.values().flat_map(BTreeMap::values)
@@ -290,6 +327,7 @@ impl Found {
     fn is_complete(&self) -> bool {
         self.searches.values().all(Option::is_some)
             && self.copies().all(|copy| copy.reading.is_some())
+            && self.clusters.values().flat_map(overtaken).next().is_none()
     }
 }
 

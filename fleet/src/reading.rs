@@ -60,6 +60,11 @@ impl Reading {
         store
     }
 
+    /// The age of the newest state at the last refresh.
+    pub(crate) fn age_ms(&self) -> Option<i64> {
+        Some((self.refreshed_ms - self.point?.time_ms).max(0))
+    }
+
     /// How old the end of the log may be; 0: there is no log.
     pub(crate) fn log_limit_ms(&self) -> i64 {
         self.findings.status.as_ref().map_or(0, |status| status.log_overdue_ms)

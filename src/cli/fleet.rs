@@ -9,6 +9,7 @@ use super::{now_ms, runtime};
 use clap::Args;
 use holdfast_fleet::{Fleet, Line, State, headline};
 use holdfast_policies::health::Outcome;
+use holdfast_restore::drill::DrillResult;
 use holdfast_restore::readiness::verdict_name;
 use holdfast_restore::text;
 use serde_json::{Value, json};
@@ -129,9 +130,10 @@ fn as_json(line: &Line) -> Value {
         "notes": Vec::from_iter(line.verdict.notes.iter().map(ToString::to_string)),
         "checked_ms": line.checked_ms,
         "at_risk_seconds": line.at_risk_ms.map(|ms| ms / 1000),
-        "last_drill": line.last_drill_result().map(|(finished_ms, passed)| json!({
+        "last_drill": line.last_drill_result().map(|(finished_ms, result)| json!({
             "finished_ms": finished_ms,
-            "passed": passed,
+            "result": result,
+            "passed": result != DrillResult::Failed,
         })),
         "copies": Vec::from_iter(line.copies.iter().map(|copy| json!({
             "address": copy.location.address(),

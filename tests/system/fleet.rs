@@ -1,16 +1,20 @@
 //! `holdfast fleet`, and the console's list of clusters, which keeps its lines up to date.
 
-use crate::daemon::logged::{prepare, put, write};
+use crate::daemon::logged::{prepare, put, switch_log_on, write};
 use crate::daemon::recorded::{Damage, Recorded, configured, files, json, on_vault};
 use crate::daemon::running::configure;
 use holdfast_fleet::{Fleet, Keys, Source, State, Timings};
 use holdfast_tests::console::Console;
 use holdfast_tests::etcd::{BUNDLED, Etcd};
+use holdfast_tests::recorder;
 use holdfast_tests::s3::{Kind, S3};
 use holdfast_tests::site::{Provider, Site};
 use holdfast_tests::workload::{eventually, until};
+use holdfast_vault::proto::Report;
 use holdfast_vault::store::Address;
 use serde_json::Value;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -156,16 +160,117 @@ async fn a_silent_store_delays_only_its_own_line() {
     assert!(!late.succeeded && late.out.contains("could not be read within 1s"), "{}", late.out);
 }
 
+async fn copy(site: &Site, target: &Site) {
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", target.url()])).await;
+}
+
+async fn add_replica(site: &Site, replica: &Site) {
+    copy(site, replica).await;
+    configure(site, "", &format!("  replicas: {}\n", replica.url()));
+}
+
+/// A fleet in this process, which searches and checks twice a second.
+fn watch(site: &Site, folder: PathBuf, refresh: Duration) -> Arc<Fleet> {
+    let (mut keys, (credentials, store_number, flags)) = (Keys::default(), Default::default());
+    keys.add_path(&site.keys(), &(Arc::new(holdfast_kms::connect) as _)).unwrap();
+    let [check, timeout] = [500, 60_000].map(Duration::from_millis);
+    let timings = Timings { timeout, refresh: Some(refresh), check, max_age: None };
+    let source = Source { address: Address::Local(folder), credentials, store_number, flags };
+    Fleet::start(vec![source], keys, timings)
+}
+
+#[tokio::test]
+async fn of_two_vaults_the_worse_one_gives_the_line() {
+    let (etcd, site, other) = (Etcd::start(BUNDLED).await, Site::on_disk(), Site::on_disk());
+    prepare(&site, &etcd).await;
+    assert!(on_vault(&site, "drill").await.succeeded);
+    copy(&site, &other).await;
+    let both = format!("fleet --from {}", other.url());
+    assert_eq!(json(&site, &both).await["clusters"][0]["verdict"], "good");
+    for damaged in [&site, &other] {
+        for part in ["/seg/", "/status"] {
+            let objects = files(&damaged.path("vault"), part);
+            let _lost = Vec::from_iter(objects.keys().map(|file| Damage::Lost.to(file)));
+            let (line, status) = (json(&site, &both).await, json(damaged, "status").await);
+            assert_ne!(status["verdict"], "good");
+            for field in ["verdict", "ok", "recoverable", "problems"] {
+                assert_eq!(line["clusters"][0][field], status[field], "{part}");
+            }
+            let table = on_vault(&site, &both).await.out;
+            assert!(table.contains(&format!("{}, one of its 2 vaults", damaged.url())), "{table}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replica_that_was_read_later_makes_the_vault_be_read_again() {
+    let (etcd, home, replica) = (Etcd::start(BUNDLED).await, Site::on_disk(), Site::on_disk());
+    let site = Site::in_store(&format!("{}/own", home.url()), Vec::new());
+    prepare(&site, &etcd).await;
+    let fleet = watch(&site, home.path("vault"), Duration::from_secs(3600));
+    let line = || fleet.lines(jiff::Timestamp::now().as_millisecond()).remove(0);
+    until("it is read", || line().state == State::Unproven).await;
+    add_replica(&site, &replica).await;
+    let revision = write(&etcd.client(), [put("later", "", 0)]).await;
+    site.back_up().await;
+    std::fs::rename(replica.path("vault"), home.path("vault/replica")).unwrap();
+    until("it is read again", || {
+        let line = line();
+        assert!(line.state >= State::Reading, "{}", line.cause());
+        line.copies[0].point.is_some_and(|point| point.revision == revision)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn after_a_failover_the_commands_name_the_new_vault() {
+    let (etcd, old, new) = (Etcd::start(BUNDLED).await, Site::on_disk(), Site::on_disk());
+    prepare(&old, &etcd).await;
+    add_replica(&old, &new).await;
+    old.back_up().await;
+    // The old vault has more commits, and the new one the newer state.
+    let mut vault = recorder::open(&old.path("vault"), &old.keys()).await;
+    for reason in ["a", "b", "c", "d"] {
+        vault.pin(vault.snapshots()[0].number, reason, 0).await.unwrap();
+    }
+    let both = old.on_vault(&["console", "--from", new.url()]);
+    let console = Console::logged_in(console_command(&old, &both)).await;
+    let timeline = format!("{}timeline", console.first_cluster().await);
+    console.shows(&timeline, &format!("--from {}", old.url())).await;
+    switch_log_on(&new, &etcd);
+    write(&etcd.client(), [put("later", "", 0)]).await;
+    new.back_up().await;
+    console.shows(&timeline, &format!("--from {}", new.url())).await;
+}
+
+#[tokio::test]
+async fn the_last_drill_has_the_result_that_drills_lists() {
+    let site = Site::on_disk();
+    prepare(&site, &Etcd::start(BUNDLED).await).await;
+    let mut vault = recorder::open(&site.path("vault"), &site.keys()).await;
+    for (passed, level, recovery_ms) in [(true, 6, 1_000), (true, 5, 4_000), (false, 2, 0)] {
+        let (snapshot, finished_ms) =
+            (vault.snapshots()[0].number, jiff::Timestamp::now().as_millisecond());
+        let report =
+            Report { snapshot, finished_ms, passed, level, recovery_ms, ..Report::default() };
+        vault.report(&report).await.unwrap();
+        let (fleet, drills) = (json(&site, "fleet").await, json(&site, "drills").await);
+        let listed = drills["drills"].as_array().unwrap().last().unwrap();
+        assert_eq!(fleet["clusters"][0]["last_drill"]["result"], listed["result"]);
+        assert_eq!(on_vault(&site, "fleet").await.out.contains("passed in part"), level == 5);
+    }
+    let listed = on_vault(&site, "drills").await.out;
+    assert!(listed.contains("median 2.5"), "{listed}");
+}
+
 #[tokio::test]
 async fn every_copy_counts_for_the_verdict() {
     let (etcd, [site, replica, old]) =
         (Etcd::start(BUNDLED).await, [(); 3].map(|()| Site::on_disk()));
     prepare(&site, &etcd).await;
-    for copy in [&replica, &old] {
-        site.succeed(&site.on_vault(&["vault", "copy", "--to", copy.url()])).await;
-    }
-    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
     assert!(on_vault(&site, "drill").await.succeeded);
+    copy(&site, &old).await;
+    add_replica(&site, &replica).await;
     write(&etcd.client(), [put("later", "", 0)]).await;
     site.back_up().await;
     let all = format!("fleet --from {} --from {}", old.url(), replica.url());
@@ -177,7 +282,10 @@ async fn every_copy_counts_for_the_verdict() {
     };
     let rolled_back = json(&old, &format!("fleet --from {}", replica.url())).await;
     assert_eq!(rolled_back["clusters"][0]["verdict"], "unknown");
-    assert!(rolled_back.to_string().contains("may have been rolled back"), "{rolled_back}");
+    assert!(rolled_back.to_string().contains("was rolled back"), "{rolled_back}");
+    assert_eq!(rolled_back["ok"], false);
+    let alone = on_vault(&replica, "fleet").await;
+    assert!(!alone.succeeded && alone.out.contains("only a replica was found"), "{}", alone.out);
     assert_eq!(line().await, ("good".into(), vec![true, false, true]));
     let console = Console::logged_in(console_command(
         &site,
@@ -192,13 +300,6 @@ async fn every_copy_counts_for_the_verdict() {
     assert!(!configured(&site, "fleet").await.succeeded);
     drop(lost);
     assert!(configured(&site, "fleet").await.succeeded);
-    // A sound copy does not hide a loss, whichever of the two is taken for the primary one.
-    site.succeed(&site.on_vault(&["vault", "copy", "--to", old.url()])).await;
-    for damaged in [&site, &old] {
-        let segments = files(&damaged.path("vault"), "/seg/");
-        let _lost = Vec::from_iter(segments.keys().map(|file| Damage::Lost.to(file)));
-        assert_eq!(json(&site, &all).await["clusters"][0]["verdict"], "bad");
-    }
     // The replica serves the pages of a vault that is gone, but does not hide the loss.
     let cluster = console.first_cluster().await;
     std::fs::remove_dir_all(site.path("vault")).unwrap();
@@ -249,15 +350,9 @@ async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_va
 
 #[tokio::test]
 async fn a_verdict_is_renewed_and_an_old_one_does_not_count() {
-    let (etcd, site, mut keys) = (Etcd::start(BUNDLED).await, Site::on_disk(), Keys::default());
+    let (etcd, site) = (Etcd::start(BUNDLED).await, Site::on_disk());
     prepare(&site, &etcd).await;
-    keys.add_path(&site.keys(), &(std::sync::Arc::new(holdfast_kms::connect) as _)).unwrap();
-    let (address, (credentials, store_number, flags)) =
-        (Address::Local(site.path("vault")), Default::default());
-    let [refresh, check, timeout] = [100, 500, 60_000].map(Duration::from_millis);
-    let timings = Timings { timeout, refresh: Some(refresh), check, max_age: None };
-    let fleet =
-        Fleet::start(vec![Source { address, credentials, store_number, flags }], keys, timings);
+    let fleet = watch(&site, site.path("vault"), Duration::from_millis(100));
     let state_in =
         |later_ms: i64| fleet.lines(jiff::Timestamp::now().as_millisecond() + later_ms)[0].state;
     until("it is read", || state_in(0) == State::Unproven).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use askama::Template;
 use holdfast_fleet::{Fleet, Line, State, headline};
+use holdfast_restore::drill::DrillResult;
 use holdfast_restore::text;
 
 use crate::page::{Badge, Page};
@@ -32,7 +33,7 @@ struct Row<'a> {
     at_risk: Option<String>,
     is_late: bool,
     last_drill: Option<String>,
-    has_failed_drill: bool,
+    drill_class: &'static str,
     checked: Option<String>,
 }
 
@@ -52,9 +53,13 @@ pub(crate) fn show(
         badge: Badge::of(line),
         cause: if settings.level == Level::Browse { line.cause() } else { line.error.clone() },
         at_risk: line.at_risk_ms.map(text::span),
-        is_late: line.copies.first().is_some_and(|primary| !primary.is_current),
+        is_late: line.copies.first().is_some_and(|newest| !newest.is_current),
         last_drill: line.last_drill(now_ms),
-        has_failed_drill: line.last_drill_result().is_some_and(|(_, has_passed)| !has_passed),
+        drill_class: match line.last_drill_result() {
+            Some((_, DrillResult::Failed)) => "red",
+            Some((_, DrillResult::Partial)) => "amber",
+            _ => "plain",
+        },
         checked: line.checked_ms.map(|checked_ms| text::span(now_ms - checked_ms)),
     });
     let is_reading = lines.iter().any(|line| line.state == State::Reading);

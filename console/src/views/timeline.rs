@@ -57,13 +57,13 @@ impl Timeline<'_> {
 
 pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let (query, now_ms, catalogue) = (request.query, request.now_ms, request.chain().catalogue());
-    let copies = request.line.iter().flat_map(|line| line.copies.iter().enumerate());
+    let copies = request.line.iter().flat_map(|line| line.copies.iter());
     let compared = async {
         query.bytes("from")?;
         Point::select(request.chain(), query.text("from"), now_ms).await.ok()?.time_ms
     };
     let (lanes, choice, compared_ms) = futures::join!(
-        join_all(copies.map(|(place, copy)| Lane::read(request, copy, place == 0))),
+        join_all(copies.map(|copy| Lane::read(request, copy))),
         Choice::of(request),
         compared
     );
@@ -150,8 +150,7 @@ impl Choice {
         ];
         let mut warnings = Vec::from_iter(point.selected.warnings().map(str::to_owned));
         if point.selected.is_from_earlier_history(chain) {
-            warnings
-                .push("this state is from before the cluster's history was replaced".to_owned());
+            warnings.push("this state is from an earlier timeline of the cluster".to_owned());
         }
         let copies = request.line.iter().flat_map(|line| &line.copies);
         for copy in copies.filter(|_| matches!(request.query.text("at").trim(), "" | "now")) {

@@ -47,7 +47,7 @@ pub(super) struct Event {
 }
 
 impl Lane {
-    pub(super) async fn read(request: &Request<'_>, copy: &CopySummary, is_first: bool) -> Lane {
+    pub(super) async fn read(request: &Request<'_>, copy: &CopySummary) -> Lane {
         let address = copy.location.address().to_owned();
         let is_chosen = address == request.opened.vault.store().address();
         let other = async {
@@ -69,11 +69,7 @@ impl Lane {
             summary: text::causes(error.as_ref()),
             ..Lane::default()
         });
-        let role = match (copy.is_replica, is_first) {
-            (true, _) => "Replica",
-            (false, true) => "Primary",
-            (false, false) => "Copy",
-        };
+        let role = if copy.is_replica { "Replica" } else { "Vault" };
         Lane { role, address, id: copy_id(&copy.location), is_chosen, ..lane }
     }
 
@@ -129,7 +125,7 @@ fn events(chain: &Chain, found: &Restorable) -> Vec<Event> {
         let first = catalogue.entries().find(|entry| entry.lineage_id == lineage.lineage_id);
         if let Some(first) = first.filter(|_| !lineage.parent_id.is_empty()) {
             let title =
-                format!("Recovered or replaced: another history from snapshot {}", first.number);
+                format!("Recovered or replaced: another timeline from snapshot {}", first.number);
             add(first.moment_ms(), ('↺', "blue"), title, lineage.reason.clone());
         }
     }

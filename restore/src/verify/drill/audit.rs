@@ -203,7 +203,8 @@ impl Audit {
         let passed = self.drills.iter().filter(|drill| drill.result != DrillResult::Failed);
         let mut times = Vec::from_iter(passed.filter_map(|drill| drill.recovery_ms));
         times.sort_unstable();
-        let [longest, median] = [*times.last()?, times[times.len() / 2]].map(text::seconds);
+        let (longest, count) = (text::seconds(*times.last()?), times.len());
+        let median = text::seconds(times[(count - 1) / 2].midpoint(times[count / 2]));
         Some(format!("median {median}, longest {longest}"))
     }
 
