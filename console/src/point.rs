@@ -5,7 +5,7 @@
 //! such as `@1200`, or a time, which is in UTC here. `7@1200` is a revision in the history of a
 //! snapshot.
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use holdfast_policies::moment::{Direction, Moment};
 use holdfast_restore::Origin;
 use holdfast_restore::point::{self, Points};
@@ -35,6 +35,9 @@ impl Point {
             (Some((snapshot, revision)), _) => {
                 let (snapshot, revision) = (snapshot.parse()?, number(revision)?);
                 Points::find(chain).await?.in_history_of(snapshot, revision).await?
+            }
+            (None, Ok(Selector::Number(number))) if chain.catalogue().get(number).is_none() => {
+                bail!("there is no snapshot {number}; for the revision, write @{number}")
             }
             (None, Ok(snapshot)) => point::select(chain, Some(snapshot)).await?,
             (None, Err(_)) => {

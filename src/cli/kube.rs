@@ -26,6 +26,7 @@ use holdfast_kube::{Object, ReadError, State};
 use holdfast_policies::moment::MomentError;
 use holdfast_restore::objects::state::{self, Draft};
 use holdfast_restore::objects::{keys, search};
+use holdfast_restore::past::STALE_MS;
 use holdfast_restore::select::Selected;
 use holdfast_vault::Vault;
 use std::collections::BTreeSet;
@@ -34,8 +35,6 @@ use std::process::ExitCode;
 
 /// The most problems of one sort that are printed.
 const MOST_PRINTED: usize = 10;
-/// The age from which the newest state gets a warning.
-const OLD_MS: i64 = 60_000;
 
 /// The commands.
 #[derive(Subcommand)]
@@ -121,7 +120,7 @@ impl Source {
 
     /// The warning if the newest state, which has this time, is not that of the running cluster.
     fn age_warning(&self, time_ms: i64) -> Option<String> {
-        (super::now_ms() - time_ms > OLD_MS && !self.vault.store().is_temporary()).then(|| {
+        (super::now_ms() - time_ms > STALE_MS && !self.vault.store().is_temporary()).then(|| {
             let time = holdfast_restore::text::time(time_ms);
             format!("the backup's newest state is from {time}; it has no later change or deletion")
         })

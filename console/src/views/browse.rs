@@ -86,6 +86,10 @@ impl Browse<'_> {
             word => Some(self.select(request, "A", word).await?),
         };
         let at = self.select(request, "B", query.text("at")).await?;
+        if from.is_none() && query.bytes("changed").is_some() {
+            self.warnings
+                .push("All names are listed: \"Changed only\" needs a moment A.".to_owned());
+        }
         let names = Names::read(request, from.as_ref(), &at).await?;
         self.warnings.extend_from_slice(names.warnings());
         let layout = &request.console.settings.layout;

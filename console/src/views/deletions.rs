@@ -12,7 +12,7 @@ use askama::Template;
 use holdfast_kube::deletions::Mark;
 use holdfast_policies::duration;
 use holdfast_restore::objects::deleted::Filter;
-use holdfast_restore::past::Past;
+use holdfast_restore::past::{Past, STALE_MS};
 use holdfast_restore::point::Points;
 use holdfast_restore::{Origin, text};
 
@@ -29,8 +29,6 @@ const WINDOWS: [(&str, &str); 4] =
 /// A list that took longer to read is shown again for a while, and says if the backup has grown.
 const SLOW: Duration = Duration::from_millis(300);
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// The age from which the newest state gets a warning, as on the command line.
-const OLD_MS: i64 = 60_000;
 
 pub(crate) type DeletionCache = Cache<Kept, { 16 << 20 }>;
 
@@ -90,7 +88,7 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
         rows: &entries.shown[pager.rows.clone()],
         pager,
         end: format!("revision {}{}", end.revision - 1, time.unwrap_or_default()),
-        age: (has_times && age_ms > OLD_MS).then(|| text::span(age_ms)),
+        age: (has_times && age_ms > STALE_MS).then(|| text::span(age_ms)),
         newer: (end < past.end()).then(|| query.clone().with("reach", newest.to_string())),
     })
 }

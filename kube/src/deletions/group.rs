@@ -34,8 +34,8 @@ impl<'t> Root<'t> {
 
     /// The write that made it again. A release that is back may have other records.
     pub fn successor(&self) -> Option<Mark> {
-        let is_record = |trace: &&Trace| trace.relations().record.is_some();
-        let records = self.traces().filter(is_record).filter(|_| self.trace.is_uninstall);
+        let records =
+            self.traces().filter(|own| self.trace.is_uninstall && own.is_release_record());
         records.chain([self.trace]).filter_map(|trace| trace.successor).min()
     }
 }

@@ -203,6 +203,11 @@ impl Trace {
         self.relations().volume.as_ref()
     }
 
+    /// Whether it is one of Helm's records of a release.
+    pub fn is_release_record(&self) -> bool {
+        self.relations().record.is_some()
+    }
+
     /// The release that it uninstalls.
     pub fn uninstalled(&self) -> Option<&(String, String)> {
         self.relations().release.as_ref().filter(|_| self.is_uninstall)

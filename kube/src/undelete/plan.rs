@@ -427,10 +427,14 @@ impl<'a> Plan<'a> {
 
     /// Says what `--overwrite` does with an object that is kept or finished.
     fn explain_overwrite(&self, step: &mut Step, old: &Object, live: &Object) {
-        if !self.options.overwrite || self.differences(step, old, live).is_empty() {
+        if self.differences(step, old, live).is_empty() {
             return;
         }
         match self.reason_not_to_overwrite(step, old, live) {
+            reason if !self.options.overwrite => {
+                let hint = "--overwrite gives it its old content";
+                step.notes.extend((reason.is_none() && step.is_root).then(|| hint.to_owned()));
+            }
             None => step.notes.push("it gets its old content".to_owned()),
             Some(Untouched::Exempt(reason)) => step.notes.push(reason.to_owned()),
             Some(Untouched::Refused(reason)) => step.action = Action::Blocked(reason.to_owned()),

@@ -210,10 +210,13 @@ pub(crate) fn remarks(deletion: &Deletion<'_>) -> String {
     let exists = |root: &Root<'_>| {
         root.trace.exists || root.trace.is_uninstall && root.traces().any(|trace| trace.exists)
     };
+    // A release that is back may have other records.
+    let missing = deletion.missing().filter(|trace| !trace.is_release_record()).count();
     let since = match deletion.roots.iter().all(|root| root.successor().is_some()) {
-        true if deletion.roots.iter().all(exists) => " (exists again)",
-        true => " (created and deleted again since)",
         false => "",
+        true if !deletion.roots.iter().all(exists) => " (created and deleted again since)",
+        true if missing == 0 => " (exists again)",
+        true => &format!(" (created again, but without {missing} of its objects)"),
     };
     format!("{unseen}{since}")
 }

@@ -56,8 +56,10 @@ pub enum SearchError {
 pub enum When {
     /// Not at all: their last deletion is meant.
     Last,
-    /// The deletion began in this revision; if a state is given, in the history of that state.
-    Deletion(i64, Option<Box<Selected>>),
+    /// The deletion began in this revision.
+    Deletion(i64),
+    /// It began in this revision of the timeline that this state belongs to.
+    DeletionIn(i64, Box<Selected>),
     /// They were deleted in this time.
     Between(Period),
     /// They are wanted as this state has them.
@@ -111,7 +113,8 @@ impl Search<'_> {
         let targets = || targets(self.past.chain, self.reader, self.selection);
         match self.when {
             When::Moment(ref state) => self.matching(state, "the moment that was given").await,
-            When::Deletion(revision, ref state) => self.numbered(revision, state.as_deref()).await,
+            When::Deletion(revision) => self.numbered(revision, None).await,
+            When::DeletionIn(revision, ref state) => self.numbered(revision, Some(state)).await,
             When::Between(period) => self.between(period, targets().await?).await,
             When::Last if self.selection.has_names() => self.named(&targets().await?).await,
             When::Last => self.last_series(targets().await?).await,

@@ -41,6 +41,9 @@ pub struct Window {
     pub compares_states: bool,
 }
 
+/// A newest state of this age is not taken for that of the running cluster.
+pub const STALE_MS: i64 = 60_000;
+
 /// Reads the history of keys or objects.
 pub struct Past<'a> {
     /// The vault.

@@ -4,16 +4,17 @@ use std::fmt::Write as _;
 
 /// A command line, quoted for a shell.
 pub fn shell_line(command: &[String]) -> String {
-    let quoted = command.iter().map(|word| {
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+[]".contains(&byte);
-        // For zsh, `=ls` is the path of a program.
-        if !word.is_empty() && !word.starts_with('=') && word.bytes().all(plain) {
-            word.clone()
-        } else {
-            format!("'{}'", word.replace('\'', "'\\''"))
-        }
-    });
-    quoted.collect::<Vec<_>>().join(" ")
+    Vec::from_iter(command.iter().map(|word| quote(word))).join(" ")
+}
+
+fn quote(word: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+".contains(&byte);
+    // For zsh, `=ls` is the path of a program.
+    if !word.is_empty() && !word.starts_with('=') && word.bytes().all(plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', "'\\''"))
+    }
 }
 
 /// A key as one word of a shell. What is not printable text is written as `$'\xff'`.
@@ -21,9 +22,7 @@ pub fn shell_word(key: &[u8]) -> String {
     if let Some(text) =
         std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control))
     {
-        let word = shell_line(&[text.to_owned()]);
-        // Unquoted, `a[1]` is a pattern for file names.
-        return if word == text && text.contains('[') { format!("'{text}'") } else { word };
+        return quote(text);
     }
     let mut word = "$'".to_owned();
     for byte in key {

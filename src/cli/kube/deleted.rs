@@ -58,6 +58,9 @@ pub(super) async fn run(arguments: &DeletedArguments) -> anyhow::Result<ExitCode
     if routine > 0 {
         errln!("Not shown: {} by controllers; --all lists them.", text::count(routine, "deletion"));
     }
+    if shown.iter().any(|deletion| deletion.root_traces().any(|trace| trace.exists)) {
+        errln!("What exists again may have other content. Its command compares that first.");
+    }
     print_end(&past, warnings);
     Ok(ExitCode::SUCCESS)
 }

@@ -117,9 +117,9 @@ impl UndeleteArguments {
                 errln!("Looking for deletions from {since} to {until}.");
                 When::Between(Period { since_ms, until_ms })
             }
-            (None, Some(revision)) if self.which.is_default() => When::Deletion(revision, None),
+            (None, Some(revision)) if self.which.is_default() => When::Deletion(revision),
             (None, Some(revision)) => {
-                When::Deletion(revision, Some(self.which.select(chain).await?.into()))
+                When::DeletionIn(revision, self.which.select(chain).await?.into())
             }
             (None, None) if self.which.is_default() => When::Last,
             (None, None) => When::Moment(self.which.select(chain).await?.into()),
@@ -174,7 +174,8 @@ pub(super) async fn run(arguments: &UndeleteArguments) -> anyhow::Result<ExitCod
         is_blind: Cell::default(),
     };
     let age = source.age_warning(search.past.end().served.until_ms);
-    if let (When::Last | When::Deletion(..), Some(text)) = (&search.when, age) {
+    if let (When::Last | When::Deletion(_) | When::DeletionIn(..), Some(text)) = (&search.when, age)
+    {
         search.warn_if(true, &text);
     }
     let result = undelete(arguments, &search, &client).await;

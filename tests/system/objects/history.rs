@@ -60,9 +60,16 @@ async fn deletions_are_grouped_with_owners_that_only_a_snapshot_knows() {
     };
     assert_eq!(
         field("summary"),
-        ["namespace shop and 1 object (exists again)", "configmap other/owner and 1 object"]
+        [
+            "namespace shop and 1 object (created again, but without 1 of its objects)",
+            "configmap other/owner and 1 object"
+        ]
     );
     assert_has(field("command")[0], &[&format!("undelete --deletion {began} --from")]);
+    log.write([config_map("shop/a")]).await;
+    let whole = on_vault(&log.site, "kube deleted").await;
+    assert_has(&messages(&whole), &["may have other content"]);
+    assert_has(&out(whole), &["namespace shop and 1 object (exists again)"]);
     assert_has(field("command")[1], &["undelete configmap/owner -n other --from"]);
     assert_eq!(
         printed_json(&log.site, "kube deleted --all -n other").await.as_array().unwrap().len(),
@@ -133,7 +140,8 @@ async fn what_went_in_a_gap_is_found_by_comparing_its_ends() {
         format!("configmap x/early (exists again): --deletion {early}"),
         format!("configmap a/b {gap}: configmap/b -n a --revision {early}"),
         format!(
-            "namespace shop and 1 object {gap} (exists again): namespace/shop --revision {early}"
+            "namespace shop and 1 object {gap} (created again, but without 1 of its objects): \
+             namespace/shop --revision {early}"
         ),
         format!(
             "namespace stuck and 1 object {gap} (still terminating): namespace/stuck --revision {early}"
