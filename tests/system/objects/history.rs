@@ -235,6 +235,32 @@ async fn the_command_for_a_lost_object_means_the_history_that_had_it() {
 }
 
 #[tokio::test]
+async fn a_snapshot_chooses_between_two_deletions_with_the_same_revision() {
+    let (mut etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let newest = async || {
+        site.back_up().await;
+        let vault = holdfast_tests::recorder::open(&site.path("vault"), &site.keys()).await;
+        vault.snapshots().pop().unwrap().number
+    };
+    let namespace = object("namespaces/n", "Namespace", json!({}));
+    let fork = write(&etcd.client(), [namespace, config_map("n/kept")]).await;
+    let create_and_delete = async |etcd: &Etcd, name: &str| {
+        write(&etcd.client(), [config_map(&format!("n/{name}"))]).await;
+        write(&etcd.client(), [gone(&format!("configmaps/n/{name}"))]).await
+    };
+    let (revision, old) = (create_and_delete(&etcd, "old").await, newest().await);
+    restore_in_place(&site, &mut etcd, &format!("--revision {fork} --bump none")).await;
+    assert_eq!(create_and_delete(&etcd, "new").await, revision);
+    for (snapshot, name) in [(old, "old"), (newest().await, "new")] {
+        let plan = planned(&site, &format!("--deletion {revision} --snapshot {snapshot}")).await;
+        let steps = plan["plan"].as_array().unwrap().iter();
+        let maps = steps.filter(|step| step["type"] == "configmap").map(|step| &step["name"]);
+        assert_eq!(Vec::from_iter(maps), [name], "{plan}");
+    }
+}
+
+#[tokio::test]
 async fn each_uninstall_of_a_release_has_its_own_command() {
     let mut log = Recorded::start().await;
     let key = |version: u8| gone(&format!("secrets/h/sh.helm.release.v1.blog.v{version}"));

@@ -354,7 +354,7 @@ async fn existing_objects(cluster: &mut Cluster<'_>) {
     let line = format!("cm --all -n shop --revision {revision}");
     assert_has(
         &out(cluster.undelete(&line).await),
-        &["keep       configmap shop/settings: differs from the backup in data.a"],
+        &["keep       configmap shop/settings: differs from the backup in data.a; --overwrite"],
     );
     assert_eq!(cluster.get("cm/settings -n shop")["data"]["a"], "changed");
     out(cluster.undelete(&format!("{line} --overwrite --wait 1s")).await);

@@ -3,6 +3,8 @@
 //! Each cluster has a vault and a key of its own, a snapshot, a short log and some drills. A real
 //! store has processors of its own, so the proxy repeats MinIO's first answers from memory.
 
+mod history;
+
 use crate::Setup;
 use crate::far::{BUCKET, upload};
 use crate::figures::{self, Result, against, float, median, ratio, seconds};
@@ -34,7 +36,22 @@ const REFRESH: Duration = Duration::from_secs(100);
 type Row = [String; 5];
 
 /// Measures and prints.
-pub(crate) async fn compare(setup: &Setup, clusters: u64, runs: usize) -> Result<()> {
+pub(crate) async fn compare(
+    setup: &Setup,
+    clusters: u64,
+    windows: &[u32],
+    runs: usize,
+) -> Result<()> {
+    let mut rows = measure_new_vaults(setup, clusters, runs).await?;
+    for days in windows {
+        rows.push(history::measure_window(setup, clusters, *days, runs).await?);
+    }
+    let header = ["", "requests for each", "seconds", "CPU time", "peak RssAnon, MiB"];
+    figures::print(&format!("{clusters} clusters, {DELAY:?} away"), header, &rows);
+    Ok(())
+}
+
+async fn measure_new_vaults(setup: &Setup, clusters: u64, runs: usize) -> Result<Vec<Row>> {
     let s3 = S3::start(Kind::Minio, &[BUCKET]).await;
     let (later, proxy) = (fill(setup, &s3, clusters).await?, Proxy::caching(&s3.endpoint())?);
     let command = |name: &str| {
@@ -86,9 +103,7 @@ pub(crate) async fn compare(setup: &Setup, clusters: u64, runs: usize) -> Result
         memory,
     ]);
     console.shows("/", &all_good).await;
-    let header = ["", "requests for each", "seconds", "CPU time", "peak RssAnon, MiB"];
-    figures::print(&format!("{clusters} clusters, {DELAY:?} away"), header, &rows);
-    Ok(())
+    Ok(rows)
 }
 
 /// Uploads the vaults without the last object of each log, and gives those by name.

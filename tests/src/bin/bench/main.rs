@@ -83,7 +83,7 @@ struct Arguments {
     /// Log objects in an hour, for the store that is far away
     #[arg(long, value_name = "N", default_value_t = 720)]
     log_objects: u64,
-    /// The windows of the revision log for the part `year`, in days
+    /// The windows of the revision log for the parts `year` and `fleet`, in days
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,35,365")]
     days: Vec<u32>,
     /// Share of the operations in each load test, and of the writes in a simulated hour, in percent
@@ -192,7 +192,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         far::compare(&setup, window, arguments.runs).await?;
     }
     if !arguments.huge && wanted(Part::Fleet) {
-        fleet::compare(&setup, arguments.clusters, arguments.runs).await?;
+        fleet::compare(&setup, arguments.clusters, &arguments.days, arguments.runs).await?;
     }
     if !arguments.huge && wanted(Part::Objects) {
         objects::compare(&setup, &arguments.objects, window, arguments.runs).await?;

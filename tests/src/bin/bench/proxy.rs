@@ -15,12 +15,13 @@ use tokio::task::JoinSet;
 
 /// What is added to the time that the server takes for an answer.
 pub(crate) const DELAY: Duration = Duration::from_millis(100);
+const ALIAS: &str = "alias-";
 
 /// The method and the target of each request, with the bytes of its answer's body so far.
 type Requests = Arc<Mutex<Vec<(Method, String, Arc<AtomicU64>)>>>;
 
 /// Answers by method, target and range.
-type Cache = Arc<Mutex<HashMap<String, Response<Full<Bytes>>>>>;
+type Cache = Arc<Mutex<HashMap<String, Response<Bytes>>>>;
 type Answer<B> = std::result::Result<Response<B>, Box<dyn std::error::Error + Send + Sync>>;
 
 /// A running proxy. Dropping it ends it.
@@ -70,6 +71,11 @@ impl Proxy {
     }
 }
 
+/// A folder for which a caching proxy repeats the answers that it has for `alias(0)`.
+pub(crate) fn alias(number: u64) -> String {
+    format!("{ALIAS}{number:06}")
+}
+
 async fn serve(
     listener: TcpListener,
     server: SocketAddr,
@@ -85,7 +91,9 @@ async fn serve(
             let cache = cache.clone();
             async move {
                 let response = match cache {
-                    Some(cache) => recall(&cache, request, server).await?.map(Either::Left),
+                    Some(cache) => {
+                        recall(&cache, request, server).await?.map(Full::new).map(Either::Left)
+                    }
                     None => forward(request, server).await?.map(Either::Right),
                 };
                 tokio::time::sleep(DELAY).await;
@@ -117,19 +125,21 @@ async fn forward(request: Request<Incoming>, server: SocketAddr) -> Answer<Incom
     Ok(response)
 }
 
-async fn recall(
-    cache: &Cache,
-    request: Request<Incoming>,
-    server: SocketAddr,
-) -> Answer<Full<Bytes>> {
+async fn recall(cache: &Cache, request: Request<Incoming>, server: SocketAddr) -> Answer<Bytes> {
     let cache = || cache.lock().expect("no panic while it is held");
     let range = request.headers().get(header::RANGE);
     let key = format!("{} {} {range:?}", request.method(), request.uri());
-    if let Some(known) = cache().get(&key) {
-        return Ok(known.clone());
+    let first = alias(0);
+    let own = key.find(ALIAS).and_then(|at| key.get(at..at + first.len())).unwrap_or(&first);
+    let known = cache().get(&key.replace(own, &first)).cloned();
+    if let Some(known) = known {
+        return Ok(known.map(|body| match std::str::from_utf8(&body) {
+            Ok(listing) if own != first => listing.replace(&first, own).into(),
+            _ => body,
+        }));
     }
     let (head, body) = forward(request, server).await?.into_parts();
-    let response = Response::from_parts(head, Full::new(body.collect().await?.to_bytes()));
+    let response = Response::from_parts(head, body.collect().await?.to_bytes());
     cache().extend((!response.status().is_server_error()).then(|| (key, response.clone())));
     Ok(response)
 }

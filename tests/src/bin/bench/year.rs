@@ -4,7 +4,7 @@
 //! one write in every five seconds. A drill is counted, and then an hour with its backup.
 
 mod bill;
-mod past;
+pub(crate) mod past;
 
 use crate::Setup;
 use crate::cluster::{MEMBER, PEER_URL};
@@ -131,7 +131,7 @@ impl<'a> Site<'a> {
         let folder = Vault::of(setup, &format!("year-{days}"), &etcd.endpoint(), "1d")?;
         let objects = past::live(&etcd, &folder, days).await?;
         for bucket in BUCKETS {
-            upload(&objects, &s3.client(bucket), days).await?;
+            upload(&objects, &s3.client(bucket), &days.to_string()).await?;
         }
         println!("A vault with {days} d of log is ready at {:.0}.", Timestamp::now());
         let proxy = Proxy::start(&s3.endpoint())?;
@@ -184,11 +184,15 @@ impl<'a> Site<'a> {
     }
 }
 
-async fn upload(objects: &InMemory, bucket: &impl ObjectStore, days: u32) -> Result<()> {
+pub(crate) async fn upload(
+    objects: &InMemory,
+    bucket: &impl ObjectStore,
+    folder: &str,
+) -> Result<()> {
     let put = async |object: object_store::Result<ObjectMeta>| {
         let name = object?.location;
         let bytes = objects.get(&name).await?.bytes().await?;
-        bucket.put(&format!("{days}/{name}").into(), bytes.into()).await.map(drop)
+        bucket.put(&format!("{folder}/{name}").into(), bytes.into()).await.map(drop)
     };
     Ok(objects.list(None).map(put).buffer_unordered(16).try_collect().await?)
 }

@@ -74,7 +74,7 @@ pub(super) async fn write(client: &Client) -> Result<i64> {
 }
 
 /// The objects of a vault that has kept `days` of log until now. `folder` gives the keys.
-pub(super) async fn live(etcd: &Etcd, folder: &Folder, days: u32) -> Result<Arc<InMemory>> {
+pub(crate) async fn live(etcd: &Etcd, folder: &Folder, days: u32) -> Result<Arc<InMemory>> {
     let (client, hours) = (etcd.client(), 24 * i64::from(days) + 2);
     contents::compact(&client, write(&client).await?).await?;
     folder.backup()?;
