@@ -36,8 +36,8 @@ pub struct Timeline {
     traces: Vec<Trace>,
     /// From when on it has the deletions; 0: from the backup's beginning.
     pub since_ms: i64,
-    /// The volumes of the newest state whose disks go with their claims, by claim.
-    doomed: Vec<(Place, Place)>,
+    /// The volumes of the newest state whose disks go with their claims: claim, its UID, volume.
+    doomed: Vec<(Place, String, Place)>,
     /// The objects of the newest state among those that were looked for by name or deleted.
     newest: BTreeMap<Box<[u8]>, Version>,
 }
@@ -105,8 +105,11 @@ impl Timeline {
     ) -> Timeline {
         let mut timeline = Timeline { since_ms, ..Timeline::default() };
         for (place, key, version) in newest {
-            let claim = version.relations.as_ref().and_then(|own| own.destroyed_with.clone());
-            timeline.doomed.extend(claim.map(|claim| (claim, place)));
+            if let Some(own) = &version.relations
+                && let Some(claim) = &own.destroyed_with
+            {
+                timeline.doomed.push((claim.clone(), own.claim_uid.clone(), place));
+            }
             timeline.newest.insert(key, version);
         }
         traces.sort_unstable_by(|a, b| (&a.key, a.ended, a.began).cmp(&(&b.key, b.ended, b.began)));
@@ -149,17 +152,17 @@ impl Timeline {
 
     /// The volumes that still exist, and whose disks are destroyed if these deletions go on.
     pub fn volumes_at_risk<'t>(&self, traces: impl Iterator<Item = &'t Trace>) -> Vec<&Place> {
-        let takers = Vec::from_iter(
-            traces.filter(|own| !own.is_gone || !own.is_back() && own.volume().is_some()),
-        );
-        let is_taken = |(claim, volume): &&(Place, Place)| {
+        let takers = Vec::from_iter(traces.filter(|own| !own.is_gone || own.volume().is_some()));
+        let is_taken = |(claim, uid, volume): &&(Place, String, Place)| {
             takers.iter().any(|trace| {
-                trace.place == *claim && trace.volume() == Some(volume)
+                // A later claim of the name saves the disk only if the volume has gone over to it.
+                let is_left = !trace.is_back() || trace.relations().uid == *uid;
+                is_left && trace.place == *claim && trace.volume() == Some(volume)
                     || trace.place == *volume
                     || is_inside(&trace.place, claim.parts())
             })
         };
-        self.doomed.iter().filter(is_taken).map(|(_, volume)| volume).collect()
+        self.doomed.iter().filter(is_taken).map(|(.., volume)| volume).collect()
     }
 }
 

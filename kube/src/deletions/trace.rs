@@ -54,6 +54,8 @@ pub struct Relations {
     volume: Option<Place>,
     /// Set for a volume whose disk is destroyed along with this claim.
     pub destroyed_with: Option<Place>,
+    /// The UID of the claim that a volume is reserved for.
+    pub(super) claim_uid: String,
     /// Its labels.
     pub labels: Value,
 }
@@ -139,6 +141,7 @@ impl Relations {
             part_of: part_of(object),
             volume: volume_of(object),
             destroyed_with: destroyed_with(object),
+            claim_uid: object.text("/spec/claimRef/uid").to_owned(),
             labels: object.json["metadata"]["labels"].clone(),
         }
     }
@@ -204,8 +207,15 @@ impl Trace {
     }
 
     /// Whether it is one of Helm's records of a release.
-    pub fn is_release_record(&self) -> bool {
+    pub(super) fn is_release_record(&self) -> bool {
         self.relations().record.is_some()
+    }
+
+    /// Whether the newest state lacks it. Pods and Helm's records, for example, do not count,
+    /// because their successors have other names.
+    pub fn is_still_missing(&self) -> bool {
+        let is_replaced = self.is_routine() && REPLACED.contains(&&*self.place.folder);
+        !(self.exists || is_replaced || self.is_release_record())
     }
 
     /// The release that it uninstalls.

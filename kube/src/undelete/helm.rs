@@ -8,8 +8,8 @@ use crate::client::{ApiError, Method};
 use crate::deletions::{is_going, is_release_record, recorded_release, release_of};
 use crate::layout::Place;
 
-const REPLACED: &str =
-    "Helm has another release of this name; uninstall that first, or use `helm rollback`";
+const REPLACED: &str = "Helm has another release of this name. Try `helm rollback`, or leave this \
+    out with --exclude. `helm uninstall` makes room, but deletes that release's objects and PVCs";
 
 /// Whether `helm uninstall --keep-history` has marked the record since.
 pub(super) fn was_uninstalled(old: &Object, live: &Object) -> bool {

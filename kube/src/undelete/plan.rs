@@ -57,6 +57,8 @@ pub struct Step {
     pub(super) old_owners: Vec<String>,
     /// The UID and the owners' UIDs of the object that has its name now.
     pub(super) live: Option<(String, Vec<String>)>,
+    /// The revision of that object's last write.
+    live_revision: Option<i64>,
     /// An earlier run has created that object, and not finished.
     is_begun: bool,
     pub(super) binding: Option<Binding>,
@@ -227,6 +229,24 @@ impl<'a> Plan<'a> {
         Ok(plan)
     }
 
+    /// Warns if `--overwrite` replaces content that was written after the backup's newest revision.
+    pub fn warn_of_unsaved(&mut self, newest: i64) {
+        let is_unsaved = |step: &&Step| {
+            self.options.overwrite
+                && matches!(step.action, Action::Overwrite | Action::Finish)
+                && step.live_revision > Some(newest)
+        };
+        let unsaved = Vec::from_iter(self.steps.iter().filter(is_unsaved));
+        self.warnings.extend(unsaved.first().map(|first| {
+            format!(
+                "the backup lacks the present version of {} of these objects, such as {}; to be \
+                 able to return to it, run `holdfast backup` first",
+                unsaved.len(),
+                title(&first.place)
+            )
+        }));
+    }
+
     /// A moment in the midst of a deletion lacks what the operator is likely to want.
     fn warn_of_terminating(&mut self, steps: &[Step]) {
         let is_going = |it: &&Step| {
@@ -301,6 +321,7 @@ impl<'a> Plan<'a> {
             old_uid: String::new(),
             old_owners: Vec::new(),
             live: None,
+            live_revision: None,
             is_begun: false,
             binding: None,
             unready: None,
@@ -433,7 +454,7 @@ impl<'a> Plan<'a> {
         match self.reason_not_to_overwrite(step, old, live) {
             reason if !self.options.overwrite => {
                 let hint = "--overwrite gives it its old content";
-                step.notes.extend((reason.is_none() && step.is_root).then(|| hint.to_owned()));
+                step.notes.extend(reason.is_none().then(|| hint.to_owned()));
             }
             None => step.notes.push("it gets its old content".to_owned()),
             Some(Untouched::Exempt(reason)) => step.notes.push(reason.to_owned()),
@@ -451,16 +472,13 @@ impl<'a> Plan<'a> {
     }
 
     /// Why an object that has replaced the old one does not do its work.
-    pub(super) fn shortfall(&self, old: &Object, live: &Object) -> Option<String> {
+    pub(super) async fn shortfall(&self, old: &Object, live: &Object) -> Option<String> {
         let may_be_empty = self.options.lost_volumes == Some(LostVolumes::Empty);
         match volumes::volume_of(old) {
             _ if live.uid() == old.uid() => None,
             Some(volume) if !may_be_empty && volumes::volume_of(live).as_ref() != Some(&volume) => {
-                Some(format!(
-                    "it is a new PVC, and the old files are on volume {}; stop what makes it, \
-                     delete it, and undelete the old one with --revision {}",
-                    volume.name, self.state.revision
-                ))
+                let found = get_at(self.client, self.state, &volume).await;
+                Some(volumes::replaced(old, live, found.ok().flatten().as_ref()))
             }
             _ => rules::unready(old, live),
         }
@@ -502,13 +520,15 @@ impl<'a> Plan<'a> {
             other => other.unwrap_or_default(),
         };
         step.live = live.as_ref().map(|it| (it.uid().to_owned(), owner_uids(it)));
+        step.live_revision =
+            live.as_ref().and_then(|live| live.text("/metadata/resourceVersion").parse().ok());
         step.is_begun = live.as_ref().is_some_and(|it| has_manager(it, MANAGER));
         match (&step.action, self.old(&step), &live) {
             (Action::Blocked(_), Ok(old), Some(live))
                 if old.unknown.is_empty() && !live.is_terminating() =>
             {
                 (step.unready, step.action) =
-                    (self.shortfall(&old, live), Action::Keep(Vec::new()));
+                    (self.shortfall(&old, live).await, Action::Keep(Vec::new()));
             }
             (Action::Blocked(_), Err(_), _) if step.is_root && helm::release(&step).is_some() => {
                 step.notes
@@ -524,7 +544,7 @@ impl<'a> Plan<'a> {
                 step.action = self.decide(&step, &old, live.as_ref());
                 if let (Action::Keep(_), Some(live)) = (&step.action, live) {
                     step.notes.clear();
-                    step.unready = self.shortfall(&old, live);
+                    step.unready = self.shortfall(&old, live).await;
                 }
                 if let (Action::Keep(_) | Action::Finish, Some(live)) = (&step.action, live) {
                     self.explain_overwrite(&mut step, &old, live);

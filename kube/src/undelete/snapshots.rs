@@ -71,7 +71,9 @@ pub(super) fn unready(old: &Object, live: &Object) -> Option<String> {
     let is_new = !live.text("/spec/source/persistentVolumeClaimName").is_empty();
     Some(match live.text("/status/error/message") {
         _ if !is_ready(old) => return None,
-        _ if is_new => "it is a new snapshot; delete it, and undelete the old one".to_owned(),
+        _ if is_new => "it is another snapshot. To switch, give its content the deletion policy \
+            Retain, delete it, and undelete the old one"
+            .to_owned(),
         _ if is_ready(live) => return None,
         "" => "the snapshot controller has not reported it ready".to_owned(),
         message => format!("it is not ready: {message}"),

@@ -107,12 +107,15 @@ impl Plan<'_> {
             None if step.is_adopted => Outcome::Skipped("its controller has replaced it"),
             None if progress.is_ours => Outcome::Failed("it was deleted again".to_owned()),
             None => Outcome::Failed("it was deleted meanwhile; run the command again".to_owned()),
-            Some(live) if !progress.is_ours => self
-                .old(step)
-                .ok()
-                .and_then(|old| self.shortfall(&old, &live))
-                .or_else(|| step.earlier_volume.clone())
-                .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady),
+            Some(live) if !progress.is_ours => {
+                let shortfall = match self.old(step) {
+                    Ok(old) => self.shortfall(&old, &live).await,
+                    Err(_) => None,
+                };
+                shortfall
+                    .or_else(|| step.earlier_volume.clone())
+                    .map_or_else(|| Outcome::Kept(progress.differences.clone()), Outcome::NotReady)
+            }
             Some(live) => self.judge(step, progress, &self.old(step)?, &live),
         })
     }

@@ -72,6 +72,26 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
     }
 }
 
+/// What to do about a claim that has taken the name of `old`, but not its `volume`. It may have the
+/// only files that are left, or the better ones.
+pub(super) fn replaced(old: &Object, live: &Object, volume: Option<&Object>) -> String {
+    let name = old.text("/spec/volumeName");
+    let (present, both) = match live.text("/spec/volumeName") {
+        "" => ("without a volume".to_owned(), name.to_owned()),
+        own => (format!("on volume {own}"), format!("{own} and {name}")),
+    };
+    let advice = match binding(old, volume, None) {
+        Binding::Old => format!(
+            ". To switch to it, first give {both} the reclaim policy Retain. Then stop what makes \
+             this PVC, delete it, and undelete the old one with the command that `holdfast kube \
+             deleted` lists"
+        ),
+        _ => ", which is gone, taken or unreadable. Keep this PVC; --lost-volumes empty accepts it"
+            .to_owned(),
+    };
+    format!("it is another PVC, {present}. The one in the backup had volume {name}{advice}")
+}
+
 impl Plan<'_> {
     /// A volume that has gone after its claim under the policy Delete has most likely lost its
     /// disk. Created again, it would let that claim count as restored.
@@ -174,6 +194,17 @@ mod tests {
 
     fn volume(name: &str, uid: &str) -> Object {
         json!({"metadata": {"name": "v"}, "spec": {"claimRef": {"namespace": "shop", "name": name, "uid": uid}}}).into()
+    }
+
+    #[test]
+    fn a_claim_is_given_up_only_for_a_volume_that_is_there_and_never_with_its_disk() {
+        let live = json!({"spec": {"volumeName": "present"}}).into();
+        let advice = |found: Option<Object>| replaced(&claim("old"), &live, found.as_ref());
+        for unusable in [None, Some(volume("other", "")), Some(volume("data", "later"))] {
+            assert!(!advice(unusable).contains("delete"));
+        }
+        let switch = advice(Some(volume("data", "old")));
+        assert!(switch.contains("first give present and v the reclaim policy Retain"), "{switch}");
     }
 
     #[test]

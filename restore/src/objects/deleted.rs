@@ -210,8 +210,7 @@ pub(crate) fn remarks(deletion: &Deletion<'_>) -> String {
     let exists = |root: &Root<'_>| {
         root.trace.exists || root.trace.is_uninstall && root.traces().any(|trace| trace.exists)
     };
-    // A release that is back may have other records.
-    let missing = deletion.missing().filter(|trace| !trace.is_release_record()).count();
+    let missing = deletion.traces().filter(|trace| trace.is_still_missing()).count();
     let since = match deletion.roots.iter().all(|root| root.successor().is_some()) {
         false => "",
         true if !deletion.roots.iter().all(exists) => " (created and deleted again since)",

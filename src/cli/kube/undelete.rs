@@ -214,6 +214,7 @@ async fn undelete(
     }
     drop(progress);
     plan.check_exclusions()?;
+    plan.warn_of_unsaved(search.past.end().revision - 1);
 
     search.doubt(&search.past.damage());
     let caveat = match loss {

@@ -24,7 +24,7 @@ pub(super) fn terminating() -> Value {
     json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})
 }
 
-fn owned_by(uid: &str) -> Value {
+pub(super) fn owned_by(uid: &str) -> Value {
     json!({"metadata": {"ownerReferences": [{"uid": uid, "kind": "Any", "controller": true}]}})
 }
 

@@ -1,7 +1,7 @@
 //! The deletions that are read from a vault, compared with a model, and what the commands that
 //! `deleted` prints bring back.
 
-use super::history::{config_map, gone, object, planned, terminating};
+use super::history::{config_map, gone, object, owned_by, planned, terminating};
 use super::*;
 use crate::daemon::logged::{delete, grant};
 use crate::daemon::recorded::{Recorded, between_ms, json as printed_json, warnings};
@@ -242,6 +242,57 @@ async fn a_disk_that_can_still_be_saved_is_listed_whenever_its_deletion_began() 
         &table,
         &["AT RISK: the disk of volume a-old", "configmap c/held (still terminating)"],
     );
+}
+
+#[tokio::test]
+async fn a_namespace_that_a_sync_has_created_again_still_shows_its_losses() {
+    let mut timed = Timed::start().await;
+    let namespace = |fields| object("namespaces/n", "Namespace", fields);
+    let claim = |uid: &str, volume: &str| {
+        let fields = json!({"metadata": {"uid": uid}, "spec": {"volumeName": volume}});
+        object("persistentvolumeclaims/n/data", "PersistentVolumeClaim", fields)
+    };
+    let volume = |uid: &str| {
+        let claim = json!({"namespace": "n", "name": "data", "uid": uid});
+        let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "claimRef": claim});
+        object("persistentvolumes/disk", "PersistentVolume", json!({"spec": spec}))
+    };
+    let owned = [("secrets/n/s", "Secret"), ("pods/n/p", "Pod")];
+    timed.at(0, [namespace(json!({})), claim("old", "disk"), volume("old")]).await;
+    timed.at(0, owned.map(|(path, kind)| object(path, kind, owned_by("operator")))).await;
+    let began = timed.at(10, [namespace(terminating())]).await;
+    timed.at(11, ["secrets/n/s", "pods/n/p", "persistentvolumeclaims/n/data"].map(gone)).await;
+    timed.at(12, [gone("namespaces/n")]).await;
+    timed.at(20, [namespace(json!({})), claim("new", "empty")]).await;
+    let listed = out(on_vault(&timed.log.site, "kube deleted").await);
+    assert_has(&listed, &["without 1 of its objects", "AT RISK: the disk of volume disk"]);
+    let line = format!("--deletion {began}");
+    assert_has(&timed.plan(&line).await.to_string(), &["first give empty and disk the reclaim"]);
+
+    timed.at(30, [volume("new")]).await;
+    assert!(!out(on_vault(&timed.log.site, "kube deleted").await).contains("AT RISK"));
+    timed.at(40, [gone("persistentvolumes/disk")]).await;
+    assert_has(&timed.plan(&line).await.to_string(), &["Keep this PVC"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kube-apiserver"]
+async fn an_overwrite_warns_of_content_that_the_backup_lacks() {
+    let site = Site::on_disk();
+    let mut cluster = Cluster::empty(&site).await;
+    cluster.kubectl("create cm a --from-literal v=first");
+    let (first, config) = (cluster.stored().await, cluster.api.kubeconfig());
+    let line = format!(
+        "undelete cm/a --revision {first} --overwrite --dry-run --kubeconfig {}",
+        config.display()
+    );
+    cluster.kubectl(r#"patch cm a -p {"data":{"v":"stored"}}"#);
+    cluster.stored().await;
+    assert!(!out(cluster.kube(&line).await).contains("lacks the present version"));
+    cluster.agent.signal("TERM");
+    cluster.agent.ended().await;
+    cluster.kubectl(r#"patch cm a -p {"data":{"v":"unsaved"}}"#);
+    assert_has(&out(cluster.kube(&line).await), &["lacks the present version"]);
 }
 
 #[tokio::test]

@@ -599,7 +599,7 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
         (!claim.is_empty() && !before.contains(&claim)).then_some(()).ok_or(claim)
     })
     .await;
-    assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is a new PVC"]);
+    assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is another PVC"]);
     assert_has(&failure(&cluster.undelete("sts/db").await), &["does not have its volume"]);
     cluster.kubectl("delete sts/db --cascade=foreground");
     let made = failure(&cluster.undelete(&format!("pod/db-1 --revision {whole}")).await);

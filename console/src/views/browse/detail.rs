@@ -1,6 +1,7 @@
 //! The opened key: its value or a diff, and its history.
 
 use askama::Template;
+use holdfast_kube::layout::{CLAIMS, VOLUMES};
 use holdfast_kube::print::title;
 use holdfast_restore::browse::{KeyHistory, Keys};
 use holdfast_restore::objects::edits;
@@ -114,12 +115,13 @@ impl Detail {
     }
 }
 
-/// `None`: no command can name the key, or read it from a file.
+/// `None`: no command can name the key, read it from a file, or change such an object.
 fn revert_command(request: &Request<'_>, key: &[u8], at: &Point) -> Option<String> {
     let (settings, flags) =
         (&request.console.settings, [at.flags(), request.opened.flags.clone()].concat());
     match settings.layout.place(key) {
         _ if key.contains(&0) => None,
+        Some(place) if [CLAIMS, VOLUMES].contains(&&*place.folder) => None,
         Some(place) => Some(edits::command(&place, &[flags, settings.kube_flags.clone()].concat())),
         None => request.line.map(|_| revert::command_line(key, &flags)),
     }

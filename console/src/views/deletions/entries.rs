@@ -33,7 +33,7 @@ pub(super) struct Entries {
 pub(super) struct Entry {
     pub(super) began: Mark,
     pub(super) summary: String,
-    /// The first of its objects; never empty.
+    /// Its first object, and some more, beginning with those that are still missing.
     pub(super) links: Vec<Link>,
     pub(super) count: usize,
     pub(super) has_claims: bool,
@@ -148,7 +148,12 @@ impl Entry {
         deletion: &Deletion<'_>,
         undo: Result<String, String>,
     ) -> Entry {
+        let has_successor = deletion.roots.iter().any(|root| root.successor().is_some());
+        let mut traces = Vec::from_iter(deletion.traces());
+        traces[1..].sort_by_key(|trace| !trace.is_still_missing());
         let link = |trace: &Trace| {
+            let remark =
+                if has_successor && trace.is_still_missing() { " (still missing)" } else { "" };
             let snapshot = past.snapshot_of(trace.began).filter(|_| trace.has_whole_version());
             let before = snapshot.map(|number| format!("{number}@{}", trace.began.revision - 1));
             let query = browse::query_for(&request.console.settings.layout, &trace.key);
@@ -156,7 +161,7 @@ impl Entry {
                 text: match trace.place.folder.is_empty() {
                     true => text::printable(&trace.key).into_owned(),
                     false => title(&trace.place),
-                },
+                } + remark,
                 href: format!("browse{}", query.with("at", before.unwrap_or_default())),
                 is_current: false,
             }
@@ -164,10 +169,10 @@ impl Entry {
         Entry {
             began: deletion.began(),
             summary: String::new(),
-            links: deletion.traces().take(MAX_NAMED).map(link).collect(),
+            links: traces.into_iter().take(MAX_NAMED).map(link).collect(),
             count: deletion.traces().count(),
             has_claims: deletion.traces().any(|trace| trace.place.folder == CLAIMS),
-            has_successor: deletion.roots.iter().any(|root| root.successor().is_some()),
+            has_successor,
             volumes: Vec::new(),
             undo: undo.and_then(|command| match command.len() <= MAX_COMMAND_BYTES {
                 true => Ok(command),
