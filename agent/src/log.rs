@@ -158,7 +158,10 @@ async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool)
                 Ok((vault, spool))
             });
         match opened {
-            Ok(opened) => return opened,
+            Ok((vault, spool)) => {
+                crate::stores::replica::promote(&vault).await;
+                return (vault, spool);
+            }
             Err(error) => outage.failed(error).await,
         }
     }

@@ -55,6 +55,8 @@ pub struct Line {
     pub error: String,
     /// Empty if the cluster was not read.
     pub verdict: Verdict,
+    /// See [`Findings::notes`].
+    pub notes: Vec<String>,
     /// What the last check has found in that vault.
     pub findings: Option<Arc<Findings>>,
     /// When that check began.
@@ -215,6 +217,7 @@ fn judge((vault, reading): &RecentCopy<'_>, replicas: &[RecentCopy<'_>]) -> Line
     Line {
         address: address.to_owned(),
         state: State::of(&verdict),
+        notes: findings.notes(&verdict),
         verdict,
         findings: Some(reading.findings.clone()),
         checked_ms: Some(reading.checked_ms),
@@ -230,7 +233,10 @@ fn loss(vaults: &[RecentCopy<'_>]) -> Option<String> {
     }
     vaults.iter().all(|(vault, _)| vault.head() < vault.expected_head).then(|| {
         let (_, number) = first.expected_head.unwrap_or_default();
-        format!("the vault was rolled back, or is an old copy: only a replica has commit {number}")
+        format!(
+            "the vault was rolled back, or is an old copy: only a replica has commit {number}. \
+             `holdfast vault copy --heal` from that replica repairs it"
+        )
     })
 }
 

@@ -26,8 +26,9 @@ use crate::now_ms;
 use crate::reading::Reading;
 use crate::search::{Failure, search};
 
-/// The clusters below one address that are read at the same time.
-const AT_ONCE_IN_BUCKET: usize = 96;
+/// The clusters below one address that are read at the same time. One with a month of log takes
+/// about 3 MiB meanwhile.
+const AT_ONCE_IN_BUCKET: usize = 64;
 const AT_ONCE_IN_DIRECTORY: usize = 8;
 
 /// An address to search.
@@ -271,13 +272,15 @@ impl Fleet {
 
     async fn read(&self, copy: &mut ClusterCopy) -> anyhow::Result<Reading> {
         let now_ms = now_ms();
+        let (store, marker) = (&copy.location.store, Names::new(copy.location.cluster).replica());
         if let Some(Ok(last)) = &copy.reading
             && (0..millis(self.timings.check)).contains(&(now_ms - last.checked_ms))
+            // A replica may have become the vault.
+            && (!copy.is_replica || store.exists(&marker).await?)
             && let Some(next) = last.refresh(now_ms).await
         {
             return Ok(next);
         }
-        let (store, marker) = (&copy.location.store, Names::new(copy.location.cluster).replica());
         let (opened, is_replica) =
             futures::join!(self.keys.open(&copy.location), store.exists(&marker));
         // The marker of a replica that has vanished is gone too.
@@ -289,8 +292,8 @@ impl Fleet {
                 vault.chain().check_witness(witness).await
         {
             bail!(
-                "commit {} was seen here before, and is gone or replaced. Compare the vault with \
-                 another copy; a restart of the console accepts it as it is",
+                "commit {} was seen here before, and is gone or replaced. `holdfast vault copy \
+                 --heal` repairs that from another copy; a restart of the console accepts it as it is",
                 witness.number
             );
         }

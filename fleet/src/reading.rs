@@ -108,15 +108,20 @@ impl Reading {
             return Some(self.clone());
         };
         let (names, store) = (self.access.names(), self.access.store());
-        let after = names.log(epoch, known);
-        let added = store.list_after(&names.epoch(epoch), Some(&after), PAGE_OBJECTS).await.ok()?;
-        if added.is_empty() {
-            return Some(self.clone());
-        }
-        let mut numbered = added.iter().zip(known + 1..);
+        // The known end is listed too. After a rollback of the store, the agent goes on behind it.
+        let first = known.max(1);
+        let after = names.log(epoch, first - 1);
+        let listed =
+            store.list_after(&names.epoch(epoch), Some(&after), PAGE_OBJECTS).await.ok()?;
+        let mut numbered = listed.iter().zip(first..);
         let is_whole = numbered
             .all(|(one, number)| one.size_bytes > 0 && one.name == names.log(epoch, number));
-        let number = known + added.len() as u64;
+        let number = first - 1 + listed.len() as u64;
+        if number <= known {
+            // A log that is no longer written ends up in packs.
+            let is_same = is_whole && (number == known || self.log_limit_ms() == 0);
+            return is_same.then(|| self.clone());
+        }
         let last = self.access.read_log(epoch, number).await.ok()?;
         let revision = last.position.through_revision;
         let continues = (last.message.unbroken_after..=revision).contains(&point.revision);

@@ -127,7 +127,7 @@ fn as_json(line: &Line) -> Value {
         "recoverable": was_read.then(|| line.verdict.recoverable != Outcome::Failed),
         "error": (!was_read).then_some(&line.error),
         "problems": problems_as_json(&line.verdict),
-        "notes": Vec::from_iter(line.verdict.notes.iter().map(ToString::to_string)),
+        "notes": line.notes,
         "checked_ms": line.checked_ms,
         "at_risk_seconds": line.at_risk_ms.map(|ms| ms / 1000),
         "last_drill": line.last_drill_result().map(|(finished_ms, result)| json!({

@@ -10,7 +10,6 @@ use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint, verdict_name};
 use holdfast_restore::{evidence, text};
 use holdfast_vault::locks::WeakestLock;
-use holdfast_vault::log::Obstacle;
 use holdfast_vault::{Vault, agents};
 
 use holdfast_agent::config::VaultConfig;
@@ -97,7 +96,7 @@ fn as_json(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> V
     let moment = |ms: i64| (ms > 0).then_some(ms);
     json!({
         "verdict": verdict_name(verdict.outcome()),
-        "notes": notes(findings, verdict),
+        "notes": findings.notes(verdict),
         "broken_snapshots": verdict.broken,
         "recoverable": verdict.recoverable != Outcome::Failed,
         "ok": verdict.outcome() != Outcome::Failed,
@@ -254,26 +253,9 @@ fn proven(findings: &Findings, at: impl Fn(i64) -> String) -> String {
     format!("{}, snapshot {snapshot} up to level {level}{took}", at(report.finished_ms))
 }
 
-/// What changes no exit code.
-fn notes(findings: &Findings, verdict: &Verdict) -> Vec<String> {
-    let broken = verdict.broken.last().map(|newest| {
-        let count = text::count(verdict.broken.len(), "snapshot");
-        format!("{count} cannot be restored, the newest being {newest}; see `holdfast vault check`")
-    });
-    let holes = findings.stores.iter().filter_map(|store| {
-        let (_newest, older) = store.holdings.as_ref().ok()?.intervals.split_last()?;
-        let has_loss = older.iter().any(|one| matches!(one.obstacle, Some(Obstacle::Lost(_))));
-        has_loss.then(|| format!(
-            "{} has lost a part of its revision log; see `holdfast vault check`. `holdfast vault \
-             copy --heal` repairs it from another copy", store.address
-        ))
-    });
-    broken.into_iter().chain(holes).chain(verdict.notes.iter().map(ToString::to_string)).collect()
-}
-
 /// The first line, the problems and the notes.
 fn summary(out: &mut Screen, findings: &Findings, verdict: &Verdict, age: &str) {
-    let (count, notes) = (verdict.failures().count(), notes(findings, verdict));
+    let (count, notes) = (verdict.failures().count(), findings.notes(verdict));
     let things = if count == 1 { "one thing needs".into() } else { format!("{count} things need") };
     let is_data_only = verdict.problems.iter().any(|found| {
         matches!(

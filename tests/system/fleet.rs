@@ -1,6 +1,6 @@
 //! `holdfast fleet`, and the console's list of clusters, which keeps its lines up to date.
 
-use crate::daemon::logged::{prepare, put, switch_log_on, write};
+use crate::daemon::logged::{active, prepare, put, switch_log_on, write};
 use crate::daemon::recorded::{Damage, Recorded, configured, files, json, on_vault};
 use crate::daemon::running::configure;
 use holdfast_fleet::{Fleet, Keys, Source, State, Timings};
@@ -193,7 +193,7 @@ async fn of_two_vaults_the_worse_one_gives_the_line() {
             let _lost = Vec::from_iter(objects.keys().map(|file| Damage::Lost.to(file)));
             let (line, status) = (json(&site, &both).await, json(damaged, "status").await);
             assert_ne!(status["verdict"], "good");
-            for field in ["verdict", "ok", "recoverable", "problems"] {
+            for field in ["verdict", "ok", "recoverable", "problems", "notes"] {
                 assert_eq!(line["clusters"][0][field], status[field], "{part}");
             }
             let table = on_vault(&site, &both).await.out;
@@ -241,6 +241,23 @@ async fn after_a_failover_the_commands_name_the_new_vault() {
     write(&etcd.client(), [put("later", "", 0)]).await;
     new.back_up().await;
     console.shows(&timeline, &format!("--from {}", new.url())).await;
+}
+
+#[tokio::test]
+async fn a_replica_is_the_vault_once_an_agent_writes_its_log_there() {
+    let (etcd, site) = (Etcd::start(BUNDLED).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let vault = recorder::open(&site.path("vault"), &site.keys()).await;
+    let marker = site.path("vault").join(vault.access().names().replica());
+    std::fs::write(&marker, "").unwrap();
+    let console = Console::logged_in(console_command(&site, &site.on_vault(&["console"]))).await;
+    console.shows("/", "only a replica").await;
+    std::fs::remove_file(&marker).unwrap();
+    console.shows("/", "Not proven").await;
+
+    std::fs::write(&marker, "").unwrap();
+    let _agent = active(&site).await;
+    assert!(!marker.exists());
 }
 
 #[tokio::test]
@@ -322,11 +339,14 @@ async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_va
     let revision = write(&log.client, [put("b", "", 0)]).await;
     log.recorder.record_at(revision, (checked + 20) * 1000).await;
     signal("CONT");
-    eventually(async || {
-        let point = metric(&console, "recovery_point_timestamp_seconds").await;
-        (point == Some(checked + 20)).then_some(()).ok_or(point)
-    })
-    .await;
+    let reaches = async |seconds| {
+        eventually(async || {
+            let point = metric(&console, "recovery_point_timestamp_seconds").await;
+            (point == Some(seconds)).then_some(()).ok_or(point)
+        })
+        .await;
+    };
+    reaches(checked + 20).await;
     assert_eq!(metric(&console, "checked_timestamp_seconds").await, Some(checked));
 
     signal("STOP");
@@ -336,6 +356,21 @@ async fn a_refresh_follows_the_log_and_notices_holes_rollbacks_and_a_vanished_va
     console.shows("/", &format!("leads only to revision {revision}")).await;
     drop(hole);
     log.recorder.vault.pin(2, "one commit", 0).await.unwrap();
+    console.shows("/", "✓ Protected").await;
+
+    // The storage is put back, and the agent goes on after an object that the console has seen.
+    signal("STOP");
+    let revision = write(&log.client, [put("e", "", 0)]).await;
+    let seen = log.recorder.record_at(revision, (checked + 200) * 1000).await;
+    signal("CONT");
+    reaches(checked + 200).await;
+    signal("STOP");
+    let hole = Damage::Lost.to(&seen);
+    log.write([put("f", "", 0)]).await;
+    signal("CONT");
+    console.shows("/", &format!("leads only to revision {}", revision - 1)).await;
+    drop(hole);
+    log.recorder.vault.pin(2, "another commit", 0).await.unwrap();
     console.shows("/", "✓ Protected").await;
 
     let vault = log.site.path("vault");

@@ -114,9 +114,11 @@ fn typed_time(word: &str, now_ms: i64) -> Option<i64> {
 
 fn causes(request: &Request<'_>) -> Vec<String> {
     let Some(line) = request.line else { return Vec::new() };
-    let mut causes = Vec::from_iter(line.causes().map(ToString::to_string));
+    let mut causes = Vec::from_iter(line.verdict.failures().map(ToString::to_string));
+    causes.extend_from_slice(&line.notes);
     if !request.shows_names() && !causes.is_empty() {
-        let advice = "For the causes, run `holdfast fleet` with the addresses of this console.";
+        let advice =
+            "For details, run `holdfast fleet -o json` with the addresses of this console.";
         causes = vec![advice.to_owned()];
     }
     causes.extend((!line.error.is_empty()).then(|| format!("{}: {}", line.address, line.error)));
@@ -134,11 +136,20 @@ impl Choice {
         let file = format!("revision-{}.db", point.revision);
         let member =
             " --name default --peer-url http://localhost:2380 --data-dir default.etcd --dry-run";
+        let is_newest = matches!(request.query.text("at").trim(), "" | "now");
         let commands = [
-            (
-                "On a control-plane node, this shows the plan of its recovery.",
-                command(&["recover"], " --dry-run"),
-            ),
+            // A moment would make `recover` discard what the node has beyond the backup.
+            match is_newest && request.line.is_some() {
+                true => (
+                    "On a control-plane node, this shows the plan of its recovery. It keeps the \
+                     node's own data if that is sound and newer.",
+                    request.command(&["recover".to_owned()]) + " --dry-run",
+                ),
+                false => (
+                    "On a control-plane node, this shows the plan of a recovery to this moment.",
+                    command(&["recover"], " --dry-run"),
+                ),
+            },
             (
                 "For any other etcd, this shows the plan of a restore. Put in your member's settings.",
                 command(&["restore"], member),
@@ -153,7 +164,7 @@ impl Choice {
             warnings.push("this state is from an earlier timeline of the cluster".to_owned());
         }
         let copies = request.line.iter().flat_map(|line| &line.copies);
-        for copy in copies.filter(|_| matches!(request.query.text("at").trim(), "" | "now")) {
+        for copy in copies.filter(|_| is_newest) {
             let newer = copy.point.filter(|own| own.revision > point.revision);
             let address = copy.location.address();
             warnings

@@ -16,7 +16,7 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::locks::Locks;
-use holdfast_vault::log::{Log, Place};
+use holdfast_vault::log::{Log, Obstacle, Place};
 use holdfast_vault::proto::{CatalogueEntry, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
@@ -433,6 +433,31 @@ impl Findings {
             self.stores.iter().take(1).flat_map(|own| &own.holdings).flat_map(|own| &own.broken),
         );
         verdict
+    }
+
+    /// What is not known, and what older states have lost.
+    pub fn notes(&self, verdict: &Verdict) -> Vec<String> {
+        let broken = verdict.broken.last().map(|newest| {
+            let count = text::count(verdict.broken.len(), "snapshot");
+            format!(
+                "{count} cannot be restored, the newest being {newest}; see `holdfast vault check`"
+            )
+        });
+        let holes =
+            self.stores.iter().filter_map(|store| {
+                let (_newest, older) = store.holdings.as_ref().ok()?.intervals.split_last()?;
+                let has_loss =
+                    older.iter().any(|one| matches!(one.obstacle, Some(Obstacle::Lost(_))));
+                has_loss.then(|| format!(
+                "{} has lost a part of its revision log; see `holdfast vault check`. `holdfast \
+                 vault copy --heal` repairs it from another copy", store.address
+            ))
+            });
+        broken
+            .into_iter()
+            .chain(holes)
+            .chain(verdict.notes.iter().map(ToString::to_string))
+            .collect()
     }
 
     /// Why the newest snapshot was not opened.

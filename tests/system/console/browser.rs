@@ -37,9 +37,12 @@ async fn a_deleted_deployment_is_found_and_brought_back() {
     browser.inspect("drills").await;
 
     browser.follow("Timeline").await;
+    let lossless = browser.copy("holdfast recover").await;
+    assert!(!lossless.contains("--snapshot"), "{lossless}");
     browser.submit("//input[@name='at']", &format!("@{before}")).await;
     browser.shows(&[&format!("B is revision {before}.")]).await;
     browser.inspect("timeline").await;
+    assert!(browser.copy("holdfast recover").await.contains("--snapshot"));
     run(&mut pasted(&site, &browser.copy("vault export").await));
     let exported =
         format!("holdfast kube get deploy/checkout -n shop -o yaml --file revision-{before}.db");
