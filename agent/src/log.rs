@@ -159,7 +159,7 @@ async fn open(context: &Context, config: RevisionLogConfig) -> (Vault, LogSpool)
             });
         match opened {
             Ok((vault, spool)) => {
-                crate::stores::replica::promote(&vault).await;
+                crate::vaults::promote_replica(&vault).await;
                 return (vault, spool);
             }
             Err(error) => outage.failed(error).await,

@@ -483,3 +483,14 @@ fn with_witness(
     }
     Ok(options)
 }
+
+/// Removes the mark of a replica that has become the vault.
+pub(crate) async fn promote_replica(vault: &Vault) {
+    let (store, marker) = (vault.store(), vault.access().names().replica());
+    if store.exists(&marker).await.unwrap_or(false) {
+        match store.delete(&marker).await {
+            Ok(()) => tracing::warn!("This store was a replica, and is the vault from now on."),
+            Err(error) => tracing::warn!(%error, "Cannot remove the mark of a replica."),
+        }
+    }
+}

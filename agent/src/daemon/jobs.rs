@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::log::LogLink;
 use crate::report::notes;
 use crate::snapshot::audit::Checksums;
-use crate::stores::{findings, replica};
+use crate::stores::findings;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -193,7 +193,7 @@ impl Worker {
                      cluster's data."
                 );
             }
-            replica::promote(&opened).await;
+            crate::vaults::promote_replica(&opened).await;
             (self.vault, self.opened_boot_ms, self.key_file) =
                 (Some(opened), now_boot_ms, key_file);
         }

@@ -119,17 +119,6 @@ pub(crate) async fn keep(context: &Context, link: &LogLink) {
     .await;
 }
 
-/// Removes the mark of a replica that has become the vault.
-pub(crate) async fn promote(vault: &Vault) {
-    let (store, marker) = (vault.store(), vault.access().names().replica());
-    if store.exists(&marker).await.unwrap_or(false) {
-        match store.delete(&marker).await {
-            Ok(()) => tracing::warn!("This store was a replica, and is the vault from now on."),
-            Err(error) => tracing::warn!(%error, "Cannot remove the mark of a replica."),
-        }
-    }
-}
-
 /// Copies the vault to each replica; a text for each one that failed. The problems stay in the
 /// state, for the status and the hooks.
 pub(crate) async fn copy_once(context: &Context) -> Vec<String> {
