@@ -67,6 +67,9 @@ pub struct Options {
     pub has_names: bool,
     /// The named objects get their old content if they exist.
     pub overwrite: bool,
+    /// How to change the command so that it means the same after another deletion of its objects.
+    /// `None`: it does already.
+    pub repeat_advice: Option<String>,
     /// `None`: such a claim is not created.
     pub lost_volumes: Option<LostVolumes>,
     /// Objects are created even if fields are lost.

@@ -196,6 +196,8 @@ fn link(lives: &mut [Trace], history: usize, newest: Option<&Version>) {
         let both = trace.version.as_ref().zip(newest).filter(|_| trace.ended.history < history);
         trace.is_undone = both.is_some_and(|(old, new)| old.is_of_same_object(new, false));
         (trace.successor, trace.exists) = (successor, newest.is_some());
+        let both = trace.volume().zip(newest.and_then(|version| version.relations.as_ref()));
+        trace.lacks_volume = both.is_some_and(|(old, new)| new.volume.as_ref() != Some(old));
         let created = trace.version.as_ref().map_or(trace.began.revision, |own| own.created);
         successor = Some(Mark::new(trace.began.history, created, None));
     }

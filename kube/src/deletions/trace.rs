@@ -51,7 +51,7 @@ pub struct Relations {
     has_manual_addresses: bool,
     /// The Service whose hand-written addresses it has, or the account whose token it is.
     pub(super) part_of: Option<Place>,
-    volume: Option<Place>,
+    pub(super) volume: Option<Place>,
     /// Set for a volume whose disk is destroyed along with this claim.
     pub destroyed_with: Option<Place>,
     /// The UID of the claim that a volume is reserved for.
@@ -83,6 +83,8 @@ pub struct Trace {
     pub successor: Option<Mark>,
     /// Whether the newest state has the key, and its deletion has not begun.
     pub exists: bool,
+    /// Whether it is a claim that exists again, but not with its volume.
+    pub lacks_volume: bool,
     /// Whether a restore of the cluster has brought the object back.
     pub is_undone: bool,
     /// Set if no write shows its beginning. `began` then follows the last state that has it.

@@ -478,7 +478,7 @@ impl<'a> Plan<'a> {
             _ if live.uid() == old.uid() => None,
             Some(volume) if !may_be_empty && volumes::volume_of(live).as_ref() != Some(&volume) => {
                 let found = get_at(self.client, self.state, &volume).await;
-                Some(volumes::replaced(old, live, found.ok().flatten().as_ref()))
+                Some(volumes::replaced(old, live, found.ok().flatten().as_ref(), &self.options))
             }
             _ => rules::unready(old, live),
         }

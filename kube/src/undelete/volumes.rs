@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::LostVolumes;
 use super::cluster::get_at;
 use super::plan::{Action, Plan};
 use super::rules::remove;
+use super::{LostVolumes, Options};
 use crate::Object;
 use crate::deletions::destroyed_with;
 use crate::layout::{CLAIMS, Place, VOLUMES};
@@ -74,22 +74,29 @@ pub(super) fn binding(old: &Object, volume: Option<&Object>, lost: Option<LostVo
 
 /// What to do about a claim that has taken the name of `old`, but not its `volume`. It may have the
 /// only files that are left, or the better ones.
-pub(super) fn replaced(old: &Object, live: &Object, volume: Option<&Object>) -> String {
-    let name = old.text("/spec/volumeName");
-    let (present, both) = match live.text("/spec/volumeName") {
-        "" => ("without a volume".to_owned(), name.to_owned()),
-        own => (format!("on volume {own}"), format!("{own} and {name}")),
-    };
-    let advice = match binding(old, volume, None) {
-        Binding::Old => format!(
-            ". To switch to it, first give {both} the reclaim policy Retain. Then stop what makes \
-             this PVC, delete it, and undelete the old one with the command that `holdfast kube \
-             deleted` lists"
-        ),
-        _ => ", which is gone, taken or unreadable. Keep this PVC; --lost-volumes empty accepts it"
-            .to_owned(),
-    };
-    format!("it is another PVC, {present}. The one in the backup had volume {name}{advice}")
+pub(super) fn replaced(
+    old: &Object,
+    live: &Object,
+    volume: Option<&Object>,
+    options: &Options,
+) -> String {
+    let (name, own) = (old.text("/spec/volumeName"), live.text("/spec/volumeName"));
+    let present = if own.is_empty() { "no volume" } else { &format!("volume {own}") };
+    let found =
+        format!("it is another PVC, with {present}. The one in the backup had volume {name}");
+    if !matches!(binding(old, volume, options.lost_volumes), Binding::Old | Binding::Recreated) {
+        return format!(
+            "{found}, which is gone or cannot be bound. Keep this PVC; --lost-volumes empty \
+             accepts it. Only if that volume is gone and its disk still exists, give \
+             --lost-volumes recreate"
+        );
+    }
+    let change = options.repeat_advice.as_ref().map(|advice| format!(", but {advice}"));
+    format!(
+        "{found}. To switch to it, first make sure that each of these volumes has the reclaim \
+         policy Retain. Then stop what makes this PVC, delete it, and run this command again{}",
+        change.unwrap_or_default()
+    )
 }
 
 impl Plan<'_> {
@@ -199,12 +206,14 @@ mod tests {
     #[test]
     fn a_claim_is_given_up_only_for_a_volume_that_is_there_and_never_with_its_disk() {
         let live = json!({"spec": {"volumeName": "present"}}).into();
-        let advice = |found: Option<Object>| replaced(&claim("old"), &live, found.as_ref());
+        let advice = |found: Option<Object>| {
+            replaced(&claim("old"), &live, found.as_ref(), &Options::default())
+        };
         for unusable in [None, Some(volume("other", "")), Some(volume("data", "later"))] {
             assert!(!advice(unusable).contains("delete"));
         }
         let switch = advice(Some(volume("data", "old")));
-        assert!(switch.contains("first give present and v the reclaim policy Retain"), "{switch}");
+        assert!(switch.contains("has the reclaim policy Retain. Then"), "{switch}");
     }
 
     #[test]

@@ -211,11 +211,15 @@ pub(crate) fn remarks(deletion: &Deletion<'_>) -> String {
         root.trace.exists || root.trace.is_uninstall && root.traces().any(|trace| trace.exists)
     };
     let missing = deletion.traces().filter(|trace| trace.is_still_missing()).count();
+    let claims = deletion.traces().filter(|trace| trace.lacks_volume).count();
+    let mut lacking = Vec::from_iter((missing > 0).then(|| format!("{missing} of its objects")));
+    lacking
+        .extend((claims > 0).then(|| format!("the old volume of {}", text::count(claims, "PVC"))));
     let since = match deletion.roots.iter().all(|root| root.successor().is_some()) {
         false => "",
         true if !deletion.roots.iter().all(exists) => " (created and deleted again since)",
-        true if missing == 0 => " (exists again)",
-        true => &format!(" (created again, but without {missing} of its objects)"),
+        true if lacking.is_empty() => " (exists again)",
+        true => &format!(" (created again, but without {})", lacking.join(" and ")),
     };
     format!("{unseen}{since}")
 }

@@ -141,10 +141,11 @@ impl UndeleteArguments {
         }
     }
 
-    fn options(&self, selection: &Selection) -> Options {
+    fn options(&self, search: &Search<'_>, choice: &Choice) -> Options {
         Options {
-            has_names: selection.has_names(),
+            has_names: search.selection.has_names(),
             overwrite: self.overwrite,
+            repeat_advice: matches!(search.when, When::Last).then(|| choice.advice.clone()),
             lost_volumes: self.lost_volumes.map(|it| match it {
                 LostVolumes::Recreate => undelete::LostVolumes::Recreate,
                 LostVolumes::Empty => undelete::LostVolumes::Empty,
@@ -194,9 +195,10 @@ async fn undelete(
     search.doubt(&search.past.damage());
     let choice = choice?;
     let destination = arguments.cluster.destination(client, &choice.state, &choice.roots).await?;
-    let options = || arguments.options(search.selection);
-    search.check_is_newest(&choice, client, options()).await?;
-    let mut plan = Plan::make(&choice.state, &choice.roots, client, options()).await?;
+    search.check_is_newest(&choice, client, arguments.options(search, &choice)).await?;
+    let mut plan =
+        Plan::make(&choice.state, &choice.roots, client, arguments.options(search, &choice))
+            .await?;
     let loss = search.loss(&choice, &plan, client).await?;
 
     // Objects of these names exist, but they may be empty shells of the deleted ones.
@@ -207,7 +209,9 @@ async fn undelete(
     };
     let mut chosen = &choice;
     if let Some(earlier) = &earlier {
-        let other = Plan::make(&earlier.state, &earlier.roots, client, options()).await?;
+        let other =
+            Plan::make(&earlier.state, &earlier.roots, client, arguments.options(search, earlier))
+                .await?;
         if plan.is_ready() || other.writes() || other.is_blocked() || !other.is_ready() {
             (plan, chosen) = (other, earlier);
         }

@@ -265,14 +265,21 @@ async fn a_namespace_that_a_sync_has_created_again_still_shows_its_losses() {
     timed.at(12, [gone("namespaces/n")]).await;
     timed.at(20, [namespace(json!({})), claim("new", "empty")]).await;
     let listed = out(on_vault(&timed.log.site, "kube deleted").await);
-    assert_has(&listed, &["without 1 of its objects", "AT RISK: the disk of volume disk"]);
+    assert_has(
+        &listed,
+        &["1 of its objects and the old volume of 1 PVC)", "AT RISK: the disk of volume disk"],
+    );
     let line = format!("--deletion {began}");
-    assert_has(&timed.plan(&line).await.to_string(), &["first give empty and disk the reclaim"]);
+    assert_has(&timed.plan(&line).await.to_string(), &["Retain. Then", "command again\""]);
+    let named = timed.plan("pvc/data -n n").await.to_string();
+    assert_has(&named, &["run this command again, but add --revision"]);
 
     timed.at(30, [volume("new")]).await;
     assert!(!out(on_vault(&timed.log.site, "kube deleted").await).contains("AT RISK"));
     timed.at(40, [gone("persistentvolumes/disk")]).await;
     assert_has(&timed.plan(&line).await.to_string(), &["Keep this PVC"]);
+    let retained = timed.plan(&format!("{line} --lost-volumes recreate")).await;
+    assert_has(&retained.to_string(), &["To switch to it"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -599,11 +599,17 @@ async fn a_stateful_set_never_comes_back_on_other_volumes_unnoticed() {
         (!claim.is_empty() && !before.contains(&claim)).then_some(()).ok_or(claim)
     })
     .await;
-    assert_has(&failure(&cluster.undelete("pvc/data-db-0").await), &["it is another PVC"]);
+    let advice = failure(&cluster.undelete("pvc/data-db-0").await);
+    assert_has(&advice, &["it is another PVC", "again, but add "]);
     assert_has(&failure(&cluster.undelete("sts/db").await), &["does not have its volume"]);
     cluster.kubectl("delete sts/db --cascade=foreground");
     let made = failure(&cluster.undelete(&format!("pod/db-1 --revision {whole}")).await);
     assert_has(&made, &["BLOCKED    pod default/db-1: a controller makes it"]);
+    let option = advice.split("again, but add ").nth(1).unwrap().lines().next().unwrap();
+    cluster.kubectl("delete pvc/data-db-0 --ignore-not-found");
+    out(cluster.undelete(&format!("pvc/data-db-0 {option} --wait 60s")).await);
+    let volume = cluster.kubectl("get pvc/data-db-0 -o jsonpath={..volumeName}");
+    assert!(!volume.is_empty() && before.contains(&volume), "{volume}");
 
     // No kubelet runs its pods, so nothing protects a claim that they name.
     start_stateful_set(&cluster, "early").await;
