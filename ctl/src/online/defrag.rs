@@ -2,6 +2,8 @@
 //!
 //! With `--cluster`, a member's turn comes only while all other voters answer, and it ends when the
 //! member answers again. Alarms don't count: a full database is the usual reason to defragment.
+//! The first failure ends such a run: the members' disks are usually alike, so a copy that has
+//! filled one would fill them all.
 
 mod lock;
 
@@ -20,6 +22,10 @@ const RECOVERY: Duration = Duration::from_secs(60);
 /// How long a member may take to show that it is there, whatever `--command-timeout` allows.
 const PROBE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
+
+const LEFTOVER_ADVICE: &str = "etcd may have left a partial copy of the database on that member, \
+    as member/snap/db.tmp.* in its data directory. Once the member has stopped writing to that \
+    file, delete it, and check the free disk space";
 
 pub(super) async fn defrag(call: &Call) -> Result<(), Failure> {
     if !call.args.bool("exclusive") {
@@ -58,9 +64,11 @@ async fn defrag_each(call: &Call) -> Result<(), Failure> {
             Err(why) => Err(why),
         };
         let start = Instant::now();
+        let mut may_have_leftover = false;
         if outcome.is_ok() {
             let answer = client.maintenance().defragment(DefragmentRequest {}).await;
             outcome = answer.map(drop).map_err(|status| status_message(&status));
+            may_have_leftover = outcome.is_err();
         }
         let took = GoDuration::from(start.elapsed());
         if outcome.is_ok() && voters.len() > 1 {
@@ -75,6 +83,13 @@ async fn defrag_each(call: &Call) -> Result<(), Failure> {
                     "Failed to defragment etcd member[{endpoint}]. took {took}. ({why})"
                 ));
                 failed = true;
+                if call.args.bool("cluster") {
+                    if may_have_leftover {
+                        call.console.log(LEFTOVER_ADVICE);
+                    }
+                    call.console.log("Stopped: no further member is defragmented.");
+                    break;
+                }
             }
         }
     }

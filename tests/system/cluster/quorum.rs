@@ -77,7 +77,9 @@ async fn defragmenting_the_cluster_is_refused_while_another_voter_is_down() {
     let command = ["ctl", "--endpoints", &endpoint, "defrag", "--cluster", "--command-timeout=2s"];
     assert_eq!(holdfast::succeed(&command[..5]).matches("Finished defragmenting").count(), 3);
     cluster.members[2].kill().await;
-    assert!(holdfast::refuse(&command).contains("is down"));
+    let refused = holdfast::refuse(&command);
+    assert_eq!(refused.matches("Failed to defragment").count(), 1, "{refused}");
+    assert!(refused.contains("no further member") && !refused.contains("db.tmp"), "{refused}");
     assert_eq!(cluster.members[0].log().matches("finished defragmenting").count(), 1);
     holdfast::succeed(&command[..4]);
     let single = Etcd::start_with(options()).await;

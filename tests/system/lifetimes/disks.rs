@@ -212,6 +212,10 @@ async fn defragmentation_without_disk_space_changes_nothing() {
     let refused = etcd.ctl_refused(&["defrag"]).await;
     assert!(refused.contains("No space left on device"), "{refused}");
     assert!(refused.contains("the database is unchanged"), "{refused}");
+    let endpoint = etcd.endpoint();
+    let stopped =
+        holdfast_tests::holdfast::refuse(&["ctl", "--endpoints", &endpoint, "defrag", "--cluster"]);
+    assert!(stopped.contains("member/snap/db.tmp.*"), "{stopped}");
     assert!(files(&disk.path()).iter().all(|path| !path.to_string_lossy().contains("db.tmp")));
     before.assert_same(&State::read(&client).await.unwrap(), "not defragmented");
     std::fs::remove_file(disk.path().join("ballast")).unwrap();
