@@ -2,6 +2,7 @@
 #
 #   make demo    builds and tells the whole story on this machine; ETCD=FILE: with that etcd
 #   make test    every test that needs only Rust and a C compiler; T=WORD: those with that word in their name
+#   make one     builds and runs one test program: IN=system, IN=tidy, IN=vault (its unit tests) or IN=vault/suite; T=WORD
 #   make test-upstream   the same, and then the tests that need upstream's programs, stores or root
 #   make check   what CI runs; installs system packages. STAGES="…": only these stages of tests/check.sh
 #   make check-all   the same with all slow stages, and every test on both servers
@@ -38,7 +39,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 
 .PHONY: demo check peers packages lint test kills check-kube races differ fuzz bench conformance \
 	robustness format monitoring runbooks installing deb image development-binary faults soak check-all test-upstream \
-	lifecycle upgrade recovery reference revert salvage appliance
+	lifecycle upgrade recovery reference revert salvage appliance one
 
 # Naming the workspace and a test chooses the features of `make test`, so that nothing is compiled twice.
 BUILD := $(CARGO) build --workspace --locked --test tidy --bin holdfast
@@ -50,6 +51,16 @@ demo:
 
 test:
 	tests/run.sh bundled $(T)
+
+# Naming the binary's package beside a crate chooses the features of the workspace; see its dev-dependencies.
+one: CRATE = $(firstword $(subst /, ,$(IN)))
+one: PROGRAM = $(word 2,$(subst /, ,$(IN)))
+one: SELECTION = $(if $(filter system tidy,$(IN)),--test $(IN),$(if $(filter holdfast,$(IN)),--bin holdfast,\
+	-p holdfast-$(CRATE) $(if $(PROGRAM),--test $(PROGRAM),--lib)))
+one:
+	$(if $(IN),,$(error Name a test program: IN=system, IN=tidy, IN=CRATE or IN=CRATE/PROGRAM))
+	$(if $(filter agent/% ctl/% restore/% server/%,$(IN)),$(BUILD))
+	$(CARGO) test --locked -p holdfast $(SELECTION) -- $(T)
 
 test-upstream: peers test
 	tests/run.sh upstream || [[ $$? = 77 && -z $$CI ]]
