@@ -1,5 +1,7 @@
 //! What the log, the replicas and the jobs all need.
 
+mod keys;
+
 use crate::config::Config;
 use crate::report::alarm::{Alarm, AlarmId};
 use crate::report::health::Problem;
@@ -58,7 +60,7 @@ impl Context {
     }
 
     /// Opens the vault again if the key file is no longer the `known` one. If the new file does not
-    /// open it, backups go on with the keys in memory, and the store's monitor raises an alarm.
+    /// open it, the log goes on with the keys in memory, and the store's monitor raises an alarm.
     pub(crate) async fn open_with_new_keys(&self, known: &mut KeyFileDigest) -> Option<Vault> {
         let now = KeyFileDigest::of(&self.config.vault);
         if now == *known {

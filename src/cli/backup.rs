@@ -97,7 +97,13 @@ impl BackupArguments {
     /// Opens the vault, or with `--init` creates it.
     async fn open(&self, config: &Config) -> anyhow::Result<Vault> {
         let address = config.vault.address()?;
-        if creation::lacks_vault(config).await? {
+        let mut lacks_vault = creation::lacks_vault(config).await;
+        // If only its root object is lost, opening the vault writes that again.
+        if !matches!(lacks_vault, Ok(false)) && vaults::open(config, &connect(), None).await.is_ok()
+        {
+            lacks_vault = Ok(false);
+        }
+        if lacks_vault? {
             let was_used = !config.has_file() && config.state_directory.exists();
             let loss = format!("the vault that earlier backups used is no longer at {address}");
             match (self.init, was_used) {

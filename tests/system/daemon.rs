@@ -30,6 +30,7 @@ pub(crate) mod recorded;
 mod reload;
 mod replicas;
 mod restorable;
+mod rotation;
 pub(crate) mod running;
 mod secured;
 mod shared_status;

@@ -101,7 +101,6 @@ async fn local_key_is_rotated_and_the_old_one_removed() {
     site.write_keys(&[aesgcm(&[("first", WRONG), ("first", FIRST)])]);
     site.snapshots().await;
     site.write_keys(&[other.clone(), aesgcm(&[("second", SECOND), ("first", FIRST)])]);
-    site.back_up().await;
     let (_, remark) = key_line(&site, "aesgcm", "first").await.expect("it is needed");
     assert!(remark.contains("before you remove it"), "{remark}");
 
@@ -122,7 +121,7 @@ async fn local_key_is_rotated_and_the_old_one_removed() {
     site.write_keys(&[other]);
     assert_restores(&site, "after-the-rewrap", &expected).await;
     site.back_up().await;
-    assert_eq!(site.snapshots().await.len(), 3);
+    assert_eq!(site.snapshots().await.len(), 2);
     let keys = [FIRST, SECOND, OTHER, WRONG].map(Provider::secret);
     site.assert_not_printed(&[&keys[0], &keys[1], &keys[2], &keys[3], SECRET_VALUE.as_bytes()]);
     assert_encrypted(&site.path("vault"), SECRET_VALUE.as_bytes());
@@ -177,7 +176,7 @@ async fn key_service_can_fail_return_and_rotate_its_key() {
     plugin.restart();
     site.back_up().await;
 
-    // The key is rotated: the old one is needed until a rewrap.
+    // The key is rotated: the old one opens the vault until a rewrap.
     plugin.rotate("kek-2");
     site.back_up().await;
     for fault in ["big-key-id", "empty-key-id", "big-ciphertext", "empty-ciphertext", "old-version"]

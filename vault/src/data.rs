@@ -5,6 +5,8 @@ pub(crate) mod agent_policy;
 pub mod agents;
 pub mod files;
 pub mod log;
+#[doc(hidden)]
+pub mod readable;
 pub mod reports;
 pub mod restorable;
 pub mod snapshot;

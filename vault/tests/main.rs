@@ -25,6 +25,7 @@ mod manual_prunes;
 mod node_files;
 mod packs;
 mod races;
+mod readable;
 mod recovery;
 mod requests;
 mod status;

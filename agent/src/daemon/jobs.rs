@@ -28,8 +28,8 @@ use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::JobLabel;
 use crate::report::state::StateError;
 use crate::snapshot::{RoundError, RoundReport};
-use crate::vaults::KeyFileDigest;
 use crate::vaults::damage::{self, DamagedObject};
+use crate::vaults::{KeyFileDigest, OpenError};
 
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
@@ -132,6 +132,7 @@ impl Worker {
         self.read_catalogue();
         if let Some(vault) = &self.vault {
             self.link.saw_commit(vault.head().number);
+            self.context.hold_seeds(vault);
             let witness = vault.witness();
             let mut current = self.context.shared.lock();
             current.update_damage(vault.chain());
@@ -163,41 +164,46 @@ impl Worker {
 
     async fn opened(&mut self) -> Result<&mut Vault, RoundError> {
         let now_boot_ms = SystemClock.boot_ms();
-        if self.vault.is_some()
-            && let Some(opened) = self.context.open_with_new_keys(&mut self.key_file).await
-        {
-            (self.vault, self.opened_boot_ms) = (Some(opened), now_boot_ms);
-        }
-        if self.vault.is_none() || now_boot_ms - self.opened_boot_ms > SEED_AGE_MS {
-            let key_file = KeyFileDigest::of(&self.context.config.vault);
-            let opened = match self.context.open_vault().await {
-                Ok(opened) => opened,
-                // Without the key service the open vault stays in use, although its seeds are older
-                // than 30 days.
-                Err(error) if error.key_service().is_some() && self.vault.is_some() => {
-                    tracing::warn!(
-                        %error,
-                        "Cannot open the vault again to renew its data keys; the open one stays in \
-                         use."
-                    );
-                    return Ok(self.vault.as_mut().expect("the vault is open"));
+        let key_file = KeyFileDigest::of(&self.context.config.vault);
+        let is_old = now_boot_ms - self.opened_boot_ms > SEED_AGE_MS;
+        if self.vault.is_none() || is_old || key_file != self.key_file {
+            match self.open_again().await {
+                Ok(opened) => {
+                    if opened.is_unsealed() {
+                        tracing::warn!(
+                            "This vault is not encrypted: anybody who can read the store can read \
+                             the cluster's data."
+                        );
+                    }
+                    crate::vaults::promote_replica(&opened).await;
+                    self.vault = Some(opened);
+                    (self.opened_boot_ms, self.key_file) = (now_boot_ms, key_file);
                 }
-                Err(error) => {
-                    self.vault = None;
-                    return Err(error.into());
+                // A round checks by itself that the key file will open what it stores.
+                Err(error)
+                    if self.vault.is_some() && (!is_old || error.key_service().is_some()) =>
+                {
+                    tracing::warn!(%error, "Cannot open the vault again; the open one stays in use.");
                 }
-            };
-            if opened.is_unsealed() {
-                tracing::warn!(
-                    "This vault is not encrypted: anybody who can read the store can read the \
-                     cluster's data."
-                );
+                Err(error) => return Err(error.into()),
             }
-            crate::vaults::promote_replica(&opened).await;
-            (self.vault, self.opened_boot_ms, self.key_file) =
-                (Some(opened), now_boot_ms, key_file);
         }
         Ok(self.vault.as_mut().expect("the vault was opened above"))
+    }
+
+    /// Opens the vault from the store and the key file. If the store has lost what that needs, the
+    /// vault that is open already writes it first.
+    async fn open_again(&mut self) -> Result<Vault, OpenError> {
+        let opened = self.context.open_vault().await;
+        let Some(vault) = &mut self.vault else { return opened };
+        self.context.hold_seeds(vault);
+        if opened.as_ref().is_err_and(|error| error.key_service().is_none())
+            && let Ok(repair) = self.context.ensure_readable(vault).await
+            && (repair.has_written_root || repair.wrapped > 0)
+        {
+            return self.context.open_vault().await;
+        }
+        opened
     }
 
     /// Remembers damaged objects and writes the state file before the job goes on, so that the note

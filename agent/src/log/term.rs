@@ -108,6 +108,10 @@ impl Log<'_> {
             return Ok(None);
         }
         vault.chain().check_head().await?;
+        // The log is worth more. The next round fails for the same reason, which is an alarm.
+        if let Err(error) = self.context.ensure_readable(vault).await {
+            tracing::warn!(%error, "Cannot make sure that the key file opens the vault.");
+        }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
         let new = NewEpoch {
@@ -201,6 +205,7 @@ impl Log<'_> {
                 continue;
             }
             outage.ended();
+            self.context.hold_seeds(&open.vault);
             let head = open.vault.head();
             self.link.saw_commit(head.number);
             let listed = head.log_epochs().iter().find(|epoch| epoch.epoch == own.epoch);

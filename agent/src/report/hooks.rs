@@ -6,7 +6,7 @@
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
 //! - Receivers that forget, or that wait for a sign of life, get the state again and again, but
 //!   only while the main loop keeps it up to date.
-//! - Deletions are no state: each is told once, and not after a restart.
+//! - Deletions and new keys are no state: each is told once, and not after a restart.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
 
@@ -24,7 +24,7 @@ use crate::report::state::{AgentState, Lock, StateError};
 use command::CommandHook;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
-use message::event;
+use message::{Notice, Topic, event};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,7 +83,7 @@ impl Hook {
     }
 
     /// Sends a message once; gives the hook's answer, if there was anything to send.
-    async fn send(&self, message: &Message, notified: &[String]) -> Result<Option<String>, String> {
+    async fn send(&self, message: &Notice, notified: &[String]) -> Result<Option<String>, String> {
         let sent = match self {
             Hook::Webhook(webhook) => webhook.send(message, notified).await,
             Hook::Command(command) => command.send(message).await.map(Some),
@@ -194,12 +194,12 @@ async fn report_deletions(
         let status =
             updates.borrow().as_ref().map(|(status, _)| status.clone()).unwrap_or_default();
         let (text, now) = (texts.join("; "), jiff::Timestamp::now());
-        deliver(&hook, &Message::of_event(Event::Deletion, &text, &status, now)).await;
+        deliver(&hook, &Notice::of_event(Topic::Deletion, &text, &status, now)).await;
     }
 }
 
 /// Sends a message that is no state, until the hook takes it or has failed too often.
-async fn deliver(hook: &Hook, message: &Message) {
+async fn deliver(hook: &Hook, message: &Notice) {
     for failed in 1..=MOST_ATTEMPTS {
         let Err(error) = hook.send(message, &[]).await else { break };
         tracing::warn!(hook = hook.name(), event = ?message.event, error, "Calling the hook failed.");
@@ -211,9 +211,21 @@ async fn deliver(hook: &Hook, message: &Message) {
 pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) {
     let state = AgentState::load(&config.state_directory).unwrap_or_default();
     let status = HookStatus::of(&state, Vec::new(), config);
-    let message = Message::of_event(Event::Restore, text, &status, time);
+    let message = Notice::of_event(Topic::Restore, text, &status, time);
     let hooks = config.hooks.as_ref().map(Hook::all).unwrap_or_default();
     futures::future::join_all(hooks.iter().map(|hook| deliver(hook, &message))).await;
+}
+
+/// Tells all hooks that the vault has a new first key, without waiting for them.
+pub(crate) fn report_new_key(config: &Config, shared: &Shared, text: &str) {
+    let mut current = shared.lock();
+    let status = HookStatus::of(&current.state, Vec::new(), config);
+    let message = Notice::of_event(Topic::Key, text, &status, jiff::Timestamp::now());
+    current.key_notices.retain(|task| !task.is_finished());
+    for hook in config.hooks.as_ref().map(Hook::all).unwrap_or_default() {
+        let message = message.clone();
+        current.key_notices.push(tokio::spawn(async move { deliver(&hook, &message).await }));
+    }
 }
 
 /// Reports an alarm while no agent runs. The next agent tells the hooks that it has ended.
@@ -263,7 +275,12 @@ pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) 
             tokio::time::sleep(Duration::from_secs(failed.into())).await;
         }
     });
-    futures::future::join_all(each).await;
+    let key_notices = std::mem::take(&mut shared.lock().key_notices);
+    let limit = hooks.timeout.saturating_mul(MOST_ATTEMPTS_AT_ONCE);
+    let _ = tokio::join!(
+        futures::future::join_all(each),
+        tokio::time::timeout(limit, futures::future::join_all(key_notices))
+    );
 }
 
 /// Calls a hook if there is a change to report, and remembers what it was notified of. Gives false
@@ -277,7 +294,7 @@ async fn notify(hook: &Hook, config: &Config, shared: &Shared, status: &HookStat
         event(&notified, status)
     };
     if let Some(event) = due {
-        let message = Message::new(event, status, jiff::Timestamp::now());
+        let message = Notice::of_status(event, status, jiff::Timestamp::now());
         if format.has_alerts() {
             // It may take an alert and fail to say so. That alert must be ended too.
             let unknown = status.kinds.iter().filter(|kind| !notified.contains(kind));
@@ -364,7 +381,7 @@ pub struct HookTest {
 pub async fn test(config: &Config, state: &AgentState) -> Vec<HookTest> {
     let Some(hooks) = &config.hooks else { return Vec::new() };
     let status = HookStatus::of(state, Vec::new(), config);
-    let message = Message::new(Event::Test, &status, jiff::Timestamp::now());
+    let message = Notice::of_status(Event::Test, &status, jiff::Timestamp::now());
     let each = Hook::all(hooks).into_iter().map(async |hook| {
         let began = Instant::now();
         let answer = hook.send(&message, &[]).await.transpose()?;

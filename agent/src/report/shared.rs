@@ -8,12 +8,14 @@ use holdfast_policies::health::{Check, Observation};
 use holdfast_restore::evidence::Evidence;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::Chain;
+use holdfast_vault::keys::Keyring;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, broadcast};
+use tokio::task::JoinHandle;
 
 /// The agent's state behind a lock.
 #[derive(Debug, Default)]
@@ -61,6 +63,10 @@ pub struct CurrentState {
     pub damaged: Vec<String>,
     /// The open vault's store and keys, for what is written outside of jobs.
     pub access: Option<Arc<Access>>,
+    /// The seeds that any thread has opened or created.
+    pub(crate) seeds: Keyring,
+    /// The tasks that tell the hooks of a new first key.
+    pub(crate) key_notices: Vec<JoinHandle<()>>,
     /// What must work once before the outage of the last run counts as over.
     pub(crate) unproven: BTreeSet<Part>,
     /// Whether the [`StateGuard`] was dropped.

@@ -153,6 +153,14 @@ pub enum RoundError {
 }
 
 impl RoundError {
+    /// An error of a vault that is open already.
+    pub(crate) fn of_opening(error: OpenError) -> RoundError {
+        match error {
+            OpenError::Vault(VaultError::Chain(error)) => RoundError::Chain(error),
+            error => RoundError::Open(error),
+        }
+    }
+
     /// The kind of failure, as the metrics show it.
     pub fn kind(&self) -> &'static str {
         match self {

@@ -16,7 +16,7 @@ pub enum Need {
     Current,
     /// It is the recovery key.
     Paper,
-    /// It opens seeds of this chain.
+    /// It opens seeds of this chain that the first key does not open.
     UntilRewrap,
     /// Another cluster in the vault needs it.
     OtherCluster,
@@ -72,7 +72,7 @@ impl OtherNeeds {
                 let options =
                     VaultOptions { cluster: Some(id), cluster_text: None, ..place.options() };
                 let other = Vault::open(vault.store().clone(), options).await?;
-                Ok::<_, VaultError>(other.key_uses().await?)
+                Ok::<_, VaultError>(other.key_needs().await?)
             };
             let keys = reading.await.unwrap_or_else(|error| {
                 needs.is_unknown = true;

@@ -25,12 +25,13 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
     let replicas = replicas::of(&place)?;
     let vault = place.open().await?;
     let uses = vault.key_uses().await?;
+    let own_needs = vault.key_needs().await?;
     let mut needs = OtherNeeds::default();
     for replica in &replicas {
-        let read = replicas::read(&vault, replica, async |copy| Ok(copy.key_uses().await?)).await;
-        needs.add_replica(&replica.address, read, &uses);
+        let read = replicas::read(&vault, replica, async |copy| Ok(copy.key_needs().await?)).await;
+        needs.add_replica(&replica.address, read, &own_needs);
     }
-    let others = OtherNeeds::of_clusters(&place.place, &vault, &uses).await?;
+    let others = OtherNeeds::of_clusters(&place.place, &vault, &own_needs).await?;
     let mut table = Table::new(&[
         "provider",
         "key id",
@@ -39,12 +40,12 @@ pub(crate) async fn keys(arguments: &KeysArguments) -> anyhow::Result<ExitCode> 
         "data encrypted with it",
         "status",
     ]);
-    for line in uses {
+    for (line, need) in uses.into_iter().zip(&own_needs) {
         let provider = match (&*line.provider_kind, &*line.provider_name) {
             (kind, "") => kind.to_owned(),
             (kind, name) => format!("{kind} {name}"),
         };
-        let remark = remark(Need::of(&line, &others, &needs), &line);
+        let remark = remark(Need::of(need, &others, &needs), &line);
         table.add_row([
             provider,
             line.key_id,
@@ -76,11 +77,16 @@ fn remark(need: Need, key: &KeyUse) -> String {
     let text = match need {
         Need::Current => "in use for new data",
         Need::Paper => "on paper",
-        Need::UntilRewrap => "still needed: run `holdfast vault rewrap` before you remove it",
+        Need::UntilRewrap => {
+            "still needed: run `holdfast backup` or `holdfast vault rewrap` before you remove it"
+        }
         Need::OtherCluster => "still needed by another cluster",
         Need::Replica => "still needed by a replica",
         Need::UnreadCluster => "keep it if another cluster may need it",
         Need::UnreadReplica => "keep it until every replica can be read",
+        Need::Nobody if key.seeds > 0 => {
+            "not needed; it opens the vault until you run `holdfast vault rewrap`"
+        }
         Need::Nobody => {
             let old = text::count(key.condemned_wraps, "old wrapped key");
             return format!("not needed; {old} until the grace period ends");

@@ -263,11 +263,6 @@ async fn a_key_is_rotated_without_a_restart() {
     site.write_keys(&[Provider::Local("aesgcm", vec![("new", 0x22)])]);
     agent.stored(write(&etcd.client(), [put("new key", "", 0)]).await).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
-
-    site.write_keys(&[Provider::Local("aesgcm", vec![("wrong", 0x33)])]);
-    write(&etcd.client(), [put("keys in memory", "", 0)]).await;
-    site.back_up().await;
-    agent.says(503, "the vault cannot restore its newest state").await;
 }
 
 #[tokio::test]

@@ -41,8 +41,8 @@ pub struct Access {
     sealing: RwLock<Option<IndexSeed>>,
     providers: Providers,
     recipient: RwLock<Option<Recipient>>,
-    /// The kind of each seed that a provider has opened, and the key.
-    opened: Mutex<BTreeMap<SeedId, (&'static str, String)>>,
+    /// The key that has opened each seed.
+    opened: Mutex<BTreeMap<SeedId, wraps::Opener>>,
     /// The head's wraps with their digests, by seed; those in use come before condemned ones.
     known_wraps: RwLock<BTreeMap<SeedId, Vec<(WrapId, Bytes)>>>,
     /// The digest of the wrap of each seed that the recovery key has opened.
@@ -273,7 +273,9 @@ impl Access {
     /// that this process created are not included.
     pub fn opened_by(&self) -> Vec<String> {
         let list = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        list.iter().map(|(seed, (kind, key))| format!("{kind} seed {seed} by {key}")).collect()
+        list.iter()
+            .map(|(seed, by)| format!("{} seed {seed} by {}", by.seed_kind, by.key))
+            .collect()
     }
 
     /// The vault and cluster that the seeds belong to.

@@ -10,9 +10,10 @@ use crate::proto::{
 };
 
 use crate::chain::writer::WriterKeys;
+use crate::data::readable::KeyChecks;
 use crate::data::reports;
 use crate::data::snapshot::{
-    Outcome, SnapshotError, SnapshotOptions, SnapshotReader, Source, take,
+    Finding, Outcome, SnapshotError, SnapshotOptions, SnapshotReader, Source, take,
 };
 use crate::store::Store;
 use crate::store::doctor::probe_collision;
@@ -29,6 +30,7 @@ pub struct Vault {
     keys: Option<WriterKeys>,
     store_probed: bool,
     wraps_repaired: bool,
+    pub(super) key_checks: KeyChecks,
 }
 
 /// How often a small commit is attempted while other writers win.
@@ -37,7 +39,8 @@ const COMMIT_ATTEMPTS: u32 = 16;
 impl Vault {
     pub(crate) fn from_chain(chain: Chain, root: VaultIdentity) -> Vault {
         chain.access().adopt_recipient(chain.head());
-        Vault { chain, root, keys: None, store_probed: false, wraps_repaired: false }
+        let key_checks = KeyChecks::default();
+        Vault { chain, root, keys: None, store_probed: false, wraps_repaired: false, key_checks }
     }
 
     /// The chain as last read.
@@ -123,7 +126,17 @@ impl Vault {
             self.keys = Some(WriterKeys::create(self.access()).await?);
         }
         let Some(keys) = &self.keys else { return Err(ChainError::ReadOnly.into()) };
-        take(&mut self.chain, keys, source, &options).await
+        // The right key still opens these, so they are stored again without counting as lost.
+        let locked = objects_without_seed(&self.chain, &self.key_checks.locked);
+        let locked = BTreeSet::from_iter(locked.filter(|id| !options.damaged.contains(id)));
+        options.damaged.extend(&locked);
+        let mut outcome = take(&mut self.chain, keys, source, &options).await?;
+        if let Outcome::Committed(summary) = &mut outcome {
+            summary
+                .findings
+                .retain(|found| !matches!(found, Finding::Lost(id) if locked.contains(id)));
+        }
+        Ok(outcome)
     }
 
     /// All seeds the first time. Later those that the next snapshot may need: this process has them
@@ -325,7 +338,7 @@ impl Vault {
     }
 }
 
-/// The live objects that cannot be opened because one of their seeds has no wrap left.
+/// The live objects that are sealed under one of the seeds in `gone`.
 fn objects_without_seed(chain: &Chain, gone: &BTreeSet<Bytes>) -> impl Iterator<Item = ObjectId> {
     let lost = |object: &ObjectRef| {
         object.pack.is_none()

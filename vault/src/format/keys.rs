@@ -5,6 +5,7 @@
 //! reach.
 
 mod config;
+mod first;
 mod keyring;
 pub(crate) mod local;
 mod locked;

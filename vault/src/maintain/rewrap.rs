@@ -15,7 +15,7 @@ use crate::data::vault::Vault;
 use crate::format::SeedId;
 use crate::format::keys::{IndexSeed, Recipient};
 use crate::proto::action::Kind;
-use crate::proto::{Seed, SeedKind, WrapRef};
+use crate::proto::{Seed, WrapRef};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,25 +68,29 @@ struct Renewal {
 }
 
 impl Renewal {
-    /// `None`: the seed has a wrap under the first provider, and one for the recovery key if there
-    /// is one.
+    /// `None`: the seed has a wrap under the first provider, one for the recovery key if there is
+    /// one, and no other.
     async fn plan(access: &Access, seed: &Seed) -> Result<Option<Renewal>, AccessError> {
         let recipient = access.recipient();
         let mut plan = Renewal { first: true, recovery: recipient.is_some(), ..Renewal::default() };
-        let (mut others, needs_old) = (Vec::new(), access.needs_condemned(seed).await);
+        let needs_old = access.needs_condemned(seed).await;
+        let mut has_old_key = false;
         for wrap in &seed.wraps {
             // A lost one is made again while an old one still opens the seed.
             let current = access.is_current(wrap).await? && (!needs_old || is_recovery(wrap, None));
             plan.first &= !current;
-            if is_recovery(wrap, recipient) {
-                plan.recovery = false;
-            } else if !current {
-                others.push(wrap);
-            }
+            plan.recovery &= !is_recovery(wrap, recipient);
+            has_old_key |= !current && !is_recovery(wrap, None);
         }
-        // With a current wrap under the first provider, only old recovery wraps are replaced.
-        others.retain(|wrap| plan.first || is_recovery(wrap, None));
-        plan.replaced = others.into_iter().map(|wrap| wrap.wrap_id.clone()).collect();
+        // Old wraps give way only to one that this rewrap has made and opened. Otherwise two
+        // rewraps with different keys could each retire the wrap that the other relies on.
+        plan.first |= has_old_key && !access.providers().is_recovery_only();
+        let is_replaced = |wrap: &&WrapRef| match is_recovery(wrap, None) {
+            true => !is_recovery(wrap, recipient),
+            false => plan.first,
+        };
+        plan.replaced =
+            seed.wraps.iter().filter(is_replaced).map(|wrap| wrap.wrap_id.clone()).collect();
         Ok((plan.first || plan.recovery).then_some(plan))
     }
 
@@ -98,12 +102,7 @@ impl Renewal {
     ) -> Result<Renewal, AccessError> {
         let id = SeedId::from_bytes(&seed.seed_id).map_err(|_| AccessError::BadSeedId)?;
         access.ensure_seed(id).await?;
-        let keyring = access.keyring();
-        let open = match seed.kind() {
-            SeedKind::Data => keyring.data(&id).map(|seed| seed.seed().clone()),
-            _ => keyring.index(&id).map(|seed| seed.seed().clone()),
-        };
-        let open = open.ok_or(AccessError::NoWrap { seed: id })?;
+        let open = access.keyring().seed(&id).ok_or(AccessError::NoWrap { seed: id })?;
         if self.first {
             self.new.push(access.store_wrap(&open).await?);
         }
@@ -131,6 +130,21 @@ impl Renewal {
 impl Vault {
     /// How much each key id still opens. Call `refresh` first.
     pub async fn key_uses(&self) -> Result<Vec<KeyUse>, ChainError> {
+        self.key_uses_among(None).await
+    }
+
+    /// How much each key id is needed for: old keys count only for the seeds that the first key
+    /// does not open.
+    #[doc(hidden)]
+    pub async fn key_needs(&self) -> Result<Vec<KeyUse>, ChainError> {
+        self.key_uses_among(Some(&self.seeds_without_first_key().await?)).await
+    }
+
+    /// `lacking`: the seeds for which old keys count; `None`: all.
+    async fn key_uses_among(
+        &self,
+        lacking: Option<&BTreeSet<Bytes>>,
+    ) -> Result<Vec<KeyUse>, ChainError> {
         let mut sealed: BTreeMap<Bytes, (usize, u64)> = BTreeMap::new();
         for extant in self.chain().state().objects().values() {
             for seed in [&extant.object.data_seed_id, &extant.object.index_seed_id] {
@@ -171,6 +185,10 @@ impl Vault {
                 line.current |= current;
                 if condemned && !needs_old {
                     line.condemned_wraps += 1;
+                    continue;
+                }
+                let is_old = !current && !is_recovery(wrap, None);
+                if is_old && lacking.is_some_and(|lacking| !lacking.contains(&seed.seed_id)) {
                     continue;
                 }
                 line.seeds += 1;
@@ -226,7 +244,7 @@ impl Vault {
         })
     }
 
-    /// Wraps every seed under the first provider that has no such wrap yet.
+    /// Leaves every seed with a wrap under the first provider, and retires those under other keys.
     #[crate::boxed]
     pub async fn rewrap(&mut self) -> Result<RewrapReport, ChainError> {
         let (providers, unsealed) = (self.access().providers(), self.is_unsealed());

@@ -8,8 +8,8 @@ use crate::chain::access::sha256;
 use crate::chain::{Chain, ChainError, Names, newest_listed};
 use crate::data::vault::Vault;
 use crate::format::{
-    ClusterId, FormatError, Header, MAX_COMMIT_BYTES, ObjectName, ROOT_NAME, decode_root,
-    encode_root, hex,
+    ClearError, ClusterId, FormatError, Header, MAX_COMMIT_BYTES, ObjectName, ROOT_NAME,
+    decode_root, encode_root, hex,
 };
 use crate::open::clusters;
 use crate::open::init::{VaultError, VaultOptions, create_or_read, make_access};
@@ -42,7 +42,7 @@ impl Vault {
         let (wanted, witness) = (options.fingerprint.clone(), options.witness.clone());
         let guess = VaultIdentity { vault_id, unsealed, ..VaultIdentity::default() };
         let access = make_access(store.clone(), &guess, cluster, options)?;
-        let chain = Chain::load(Arc::new(access)).await?;
+        let chain = Chain::open(Arc::new(access)).await?;
         if let Some(witness) = witness {
             chain.check_witness(&witness).await?;
         }
@@ -93,6 +93,15 @@ impl Vault {
             }
             _ => Ok(()),
         }
+    }
+}
+
+impl VaultError {
+    /// Whether the root is missing or damaged while the vault may be intact.
+    #[doc(hidden)]
+    pub fn is_root_lost(&self) -> bool {
+        use VaultError::{Root, RootMissing};
+        matches!(self, RootMissing { .. } | Root { source: ClearError::Damaged { .. }, .. })
     }
 }
 

@@ -21,6 +21,7 @@ use crate::report::state::AgentState;
 use crate::snapshot::{MemberSnapshot, Round, RoundError, RoundReport};
 use crate::vaults;
 use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::keys::Keyring;
 use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
 
@@ -78,11 +79,15 @@ impl Worker {
                 continue;
             }
             let cluster = vault.access().cluster();
-            match vault.rewrap().await {
-                Ok(report) => {
+            let repair = vault.ensure_readable(&Keyring::new()).await;
+            match repair.and_then(|done| {
+                done.kms_failure.map_or(Ok(done.wrapped), |error| Err(error.into()))
+            }) {
+                Ok(0) => {}
+                Ok(seeds) => {
                     tracing::info!(
                         %cluster,
-                        seeds = report.rewrapped,
+                        seeds,
                         "Added the wrapped keys that were missing while the KMS was unreachable."
                     );
                 }

@@ -64,7 +64,7 @@ impl Worker {
     pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
         let context = self.context.clone();
         let vault = self.opened().await?;
-        vault.refresh().await?;
+        context.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
         let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
         if let Err(error) = findings::examine(&context, vault, newest).await {
             // A snapshot is worth more. The prune fails until they can be read.

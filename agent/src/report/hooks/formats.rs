@@ -3,7 +3,7 @@
 //! A problem's text may quote etcd, so each format gets it in a form that mentions nobody and is no
 //! markup, and cut to the receiver's limit.
 
-use super::message::{Event, Message};
+use super::message::{Notice, Topic};
 use crate::config::Format;
 use holdfast_vault::access::sha256;
 use holdfast_vault::format::hex;
@@ -24,7 +24,7 @@ pub(super) enum Request {
     /// A POST of JSON.
     Json(Value),
     /// The default payload, with its fields in their order.
-    Whole(Box<Message>),
+    Whole(Box<Notice>),
     /// A POST of text to the URL with this further part, if any.
     Text(Option<&'static str>, String),
     Get,
@@ -44,16 +44,15 @@ impl Format {
     /// `notified`: the kinds of problems that the receiver knows.
     pub(super) fn requests(
         self,
-        message: &Message,
+        message: &Notice,
         notified: &[String],
         now: Timestamp,
     ) -> Vec<Request> {
         let text = &message.text;
         let one = match self {
-            Format::Holdfast => Request::Whole(Box::new(Message {
-                text: without_mentions(text),
-                ..message.clone()
-            })),
+            Format::Holdfast => {
+                Request::Whole(Box::new(Notice { text: without_mentions(text), ..message.clone() }))
+            }
             Format::Slack => {
                 let text =
                     cut(text, 7000).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
@@ -70,13 +69,13 @@ impl Format {
             Format::Teams => Request::Json(card(&cut(text, 4000))),
             Format::Healthchecks => {
                 let part = match message.event {
-                    Event::Failure => Some("fail"),
-                    Event::Recovery => None,
-                    Event::Test | Event::Deletion | Event::Restore => Some("log"),
+                    Topic::Failure => Some("fail"),
+                    Topic::Recovery => None,
+                    Topic::Test | Topic::Deletion | Topic::Restore | Topic::Key => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
-            Format::Heartbeat if message.event == Event::Recovery => Request::Get,
+            Format::Heartbeat if message.event == Topic::Recovery => Request::Get,
             Format::Heartbeat => return Vec::new(),
             Format::Alertmanager => {
                 let alerts: Vec<_> = alerts(message, notified)
@@ -102,12 +101,13 @@ struct Alert<'m> {
 }
 
 /// The current alerts, then those that have ended.
-fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Item = Alert<'m>> {
+fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item = Alert<'m>> {
     let single = match message.event {
-        Event::Test => Some("test"),
-        Event::Deletion => Some("deletion"),
-        Event::Restore => Some("restore"),
-        Event::Failure | Event::Recovery => None,
+        Topic::Test => Some("test"),
+        Topic::Deletion => Some("deletion"),
+        Topic::Restore => Some("restore"),
+        Topic::Key => Some("key"),
+        Topic::Failure | Topic::Recovery => None,
     };
     let single = single.map(|kind| Alert { kind, text: Some(message.text.clone()) });
     let current =
@@ -116,20 +116,21 @@ fn alerts<'m>(message: &'m Message, notified: &'m [String]) -> impl Iterator<Ite
     single.into_iter().chain(current).chain(ended.map(|kind| Alert { kind, text: None }))
 }
 
-fn severity(message: &Message) -> &'static str {
+fn severity(message: &Notice) -> &'static str {
     match message.event {
-        Event::Test => "info",
-        Event::Deletion | Event::Restore => "warning",
-        Event::Failure | Event::Recovery => "critical",
+        Topic::Test => "info",
+        Topic::Deletion | Topic::Restore | Topic::Key => "warning",
+        Topic::Failure | Topic::Recovery => "critical",
     }
 }
 
 /// The cluster is no label, because its id is unknown before the first round.
-fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Value {
+fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Value {
     let (name, lasts) = match (message.event, &alert.text) {
-        (Event::Test, _) => ("HoldfastTest", TEST_LASTS),
-        (Event::Deletion, _) => ("HoldfastObjectsDeleted", EVENT_LASTS),
-        (Event::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
+        (Topic::Test, _) => ("HoldfastTest", TEST_LASTS),
+        (Topic::Deletion, _) => ("HoldfastObjectsDeleted", EVENT_LASTS),
+        (Topic::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
+        (Topic::Key, _) => ("HoldfastNewKey", EVENT_LASTS),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
         (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
@@ -147,7 +148,7 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
         "startsAt": format!("{:.3}", now.min(ends)),
         "endsAt": format!("{ends:.3}"),
     });
-    if matches!(message.event, Event::Deletion | Event::Restore) {
+    if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key) {
         // Otherwise a second event would count as the first one again.
         body["labels"]["time"] = message.time.clone().into();
     }
@@ -155,10 +156,13 @@ fn for_alertmanager(message: &Message, alert: &Alert<'_>, now: Timestamp) -> Val
 }
 
 /// Without the routing key.
-fn for_pagerduty(message: &Message, alert: &Alert<'_>) -> Value {
+fn for_pagerduty(message: &Notice, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
-    let time =
-        if matches!(message.event, Event::Deletion | Event::Restore) { &message.time } else { "" };
+    let time = if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key) {
+        &message.time
+    } else {
+        ""
+    };
     let key = format!("holdfast-{}-{}{time}", hex(&agent[..8]), alert.kind);
     let Some(text) = &alert.text else {
         return json!({"event_action": "resolve", "dedup_key": key});

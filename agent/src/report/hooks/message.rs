@@ -40,12 +40,41 @@ pub enum Event {
     Restore,
 }
 
+/// Why a hook is called: an [`Event`], or one of the later reasons, which that released type cannot
+/// gain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Topic {
+    Failure,
+    Recovery,
+    Test,
+    Deletion,
+    Restore,
+    /// The vault has a new first key.
+    Key,
+}
+
+impl From<Event> for Topic {
+    fn from(event: Event) -> Topic {
+        match event {
+            Event::Failure => Topic::Failure,
+            Event::Recovery => Topic::Recovery,
+            Event::Test => Topic::Test,
+            Event::Deletion => Topic::Deletion,
+            Event::Restore => Topic::Restore,
+        }
+    }
+}
+
+/// What hooks are sent.
+pub(super) type Notice = Message<Topic>;
+
 /// The body of a webhook, and a command's standard input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Message {
+pub struct Message<E = Event> {
     /// Why it is sent.
-    pub event: Event,
+    pub event: E,
     /// `failing` or `ok`.
     pub state: &'static str,
     /// A summary in one line.
@@ -147,13 +176,39 @@ pub(super) fn event(notified: &[String], status: &HookStatus) -> Option<Event> {
 impl Message {
     /// A message about this status.
     pub fn new(event: Event, status: &HookStatus, now: Timestamp) -> Message {
-        let text = match event {
-            Event::Failure => status.problems.join("; "),
-            Event::Recovery => "all is well again".to_owned(),
-            Event::Test => "this is a test".to_owned(),
-            Event::Deletion => "objects were deleted".to_owned(),
-            Event::Restore => "the cluster was restored".to_owned(),
-        };
+        Message::with_text(event, &usual_text(event, status), status, now)
+    }
+}
+
+fn usual_text(event: Event, status: &HookStatus) -> String {
+    match event {
+        Event::Failure => status.problems.join("; "),
+        Event::Recovery => "all is well again".to_owned(),
+        Event::Test => "this is a test".to_owned(),
+        Event::Deletion => "objects were deleted".to_owned(),
+        Event::Restore => "the cluster was restored".to_owned(),
+    }
+}
+
+impl Notice {
+    /// A message about this status.
+    pub(super) fn of_status(event: Event, status: &HookStatus, now: Timestamp) -> Notice {
+        Message::with_text(event.into(), &usual_text(event, status), status, now)
+    }
+
+    /// A message about an event that is no state. The status has no part in its text.
+    pub(super) fn of_event(
+        event: Topic,
+        text: &str,
+        status: &HookStatus,
+        now: Timestamp,
+    ) -> Notice {
+        Message { by_kind: BTreeMap::new(), ..Message::with_text(event, text, status, now) }
+    }
+}
+
+impl<E> Message<E> {
+    fn with_text(event: E, text: &str, status: &HookStatus, now: Timestamp) -> Message<E> {
         let message = Message {
             event,
             by_kind: status.by_kind.clone(),
@@ -168,18 +223,7 @@ impl Message {
             snapshot: status.snapshot.clone(),
             commit: status.commit.clone(),
         };
-        Message { text: message.about(&text), ..message }
-    }
-
-    /// A message about an event that is no state. The status has no part in its text.
-    pub(super) fn of_event(
-        event: Event,
-        text: &str,
-        status: &HookStatus,
-        now: Timestamp,
-    ) -> Message {
-        let message = Message::new(event, status, now);
-        Message { text: message.about(text), by_kind: BTreeMap::new(), ..message }
+        Message { text: message.about(text), ..message }
     }
 
     /// `text`, after the names of the machine and the cluster.

@@ -5,22 +5,31 @@
 
 use super::wraps::{COPIES, WRAP_LIMIT, is_recovery};
 use super::{Access, AccessError};
-use crate::format::keys::{NewWrap, Recipient, SealedWrap, Seed};
+use crate::format::keys::{NewWrap, Providers, Recipient, SealedWrap, Seed};
 use crate::proto::WrapRef;
 
 impl Access {
     /// Wraps a seed under the first provider, stores the wrap, reads it back and opens it.
     #[crate::boxed]
     pub async fn store_wrap(&self, seed: &Seed) -> Result<WrapRef, AccessError> {
-        let new = match self.providers.is_recovery_only() {
+        self.store_wrap_with(&self.providers, seed).await
+    }
+
+    /// Wraps a seed under the first of `providers`, stores the wrap, reads it back and opens it.
+    #[crate::boxed]
+    pub(crate) async fn store_wrap_with(
+        &self,
+        providers: &Providers,
+        seed: &Seed,
+    ) -> Result<WrapRef, AccessError> {
+        let new = match providers.is_recovery_only() {
             true => NewWrap::for_recovery(&mut **self.entropy()),
             false => NewWrap::random(&mut **self.entropy()),
         };
         let now_ms = self.clock.now_ms();
-        let wrapped = self.providers.wrap(seed, self.owner(), self.unsealed, now_ms, new).await?;
+        let wrapped = providers.wrap(seed, self.owner(), self.unsealed, now_ms, new).await?;
         let reference = self.put_wrap(seed, &wrapped).await?;
-        let opened =
-            self.providers.open_bytes(&wrapped.bytes, seed.id(), self.owner(), self.unsealed);
+        let opened = providers.open_bytes(&wrapped.bytes, seed.id(), self.owner(), self.unsealed);
         if opened.await?.seed.secret() != seed.secret() {
             return Err(AccessError::WrapMismatch { seed: seed.id() });
         }

@@ -7,7 +7,7 @@
 //! listing may be stale, and any other error may be temporary.
 
 use super::{Access, AccessError};
-use crate::format::keys::{OpenedSeed, ProviderKind, Recipient, Seed, WrapError};
+use crate::format::keys::{KeyName, OpenedSeed, ProviderKind, Recipient, Seed, WrapError};
 use crate::format::{SeedId, WrapId, decode_wrap, hex};
 use crate::proto::{Wrap, WrapRef};
 use crate::store::StoreError;
@@ -27,6 +27,21 @@ const WINDOW: usize = 8;
 
 /// A seed, with the digest of its wrap if that is for the recovery key.
 type Opened = (OpenedSeed, Option<super::Digest>);
+
+/// The configured key that has opened a seed.
+#[derive(Debug, Clone)]
+pub(crate) struct Opener {
+    pub(super) seed_kind: &'static str,
+    pub(crate) key: KeyName,
+    /// Whether that is the first provider. A KMS may have used an earlier version of its key.
+    pub(crate) is_first: bool,
+}
+
+impl Opener {
+    pub(crate) fn is_recovery_key(&self) -> bool {
+        self.key.kind == ProviderKind::Recovery
+    }
+}
 
 /// What the attempts to open wraps returned.
 #[derive(Default)]
@@ -191,20 +206,24 @@ impl Access {
     fn record_opened(&self, opened: &OpenedSeed) {
         let seed = opened.seed.id();
         let mut all = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        let by = opened.by.to_string();
-        if !opened.by_first && !all.values().any(|(_, key)| *key == by) {
+        if !opened.by_first && !all.values().any(|known| known.key == opened.by) {
             tracing::warn!(
                 %seed,
                 by = %opened.by,
-                "this data key was opened with a key that is not the first in the key file: run \
-                 `holdfast vault rewrap` before you remove that key"
+                "this data key was opened with a key that is not the first in the key file: keep \
+                 that key until `holdfast vault keys` calls it not needed"
             );
         }
-        let kind = match opened.seed.kind() {
+        let seed_kind = match opened.seed.kind() {
             crate::proto::SeedKind::Index => "index",
             _ => "data",
         };
-        all.insert(seed, (kind, by));
+        all.insert(seed, Opener { seed_kind, key: opened.by.clone(), is_first: opened.by_first });
+    }
+
+    /// The key that has opened a seed; `None`: it is not open, or this process has created it.
+    pub(crate) fn opener(&self, seed: SeedId) -> Option<Opener> {
+        self.opened.lock().unwrap_or_else(PoisonError::into_inner).get(&seed).cloned()
     }
 
     /// Reads the wraps in use of these seeds. Wraps that cannot be read under either name are left

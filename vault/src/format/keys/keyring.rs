@@ -40,6 +40,26 @@ impl Keyring {
         Keyring { data: BTreeMap::new(), ..self }
     }
 
+    /// Adds the seeds of another keyring.
+    #[doc(hidden)]
+    pub fn extend_from(&mut self, other: &Keyring) {
+        self.data.extend(other.data.clone());
+        self.index.extend(other.index.clone());
+    }
+
+    /// Forgets the seeds that are not wanted.
+    #[doc(hidden)]
+    pub fn retain(&mut self, is_wanted: impl Fn(&SeedId) -> bool) {
+        self.data.retain(|id, _| is_wanted(id));
+        self.index.retain(|id, _| is_wanted(id));
+    }
+
+    /// The seed of this id, of either kind.
+    pub(crate) fn seed(&self, id: &SeedId) -> Option<Seed> {
+        let data = self.data(id).map(DataSeed::seed);
+        data.or_else(|| self.index(id).map(IndexSeed::seed)).cloned()
+    }
+
     /// The data seed of this id.
     pub fn data(&self, id: &SeedId) -> Option<&DataSeed> {
         self.data.get(id)

@@ -145,15 +145,9 @@ impl Providers {
     ///
     /// If the first provider is a KMS plugin, this asks it for its current key id.
     pub async fn is_current(&self, wrap: &WrapRef) -> Result<bool, ServiceError> {
-        let first = self.first();
-        let key_id = match &first.backend {
-            Backend::Local(_, key) => key.key_id.clone(),
-            Backend::Identity => String::new(),
-            Backend::Kms(service) => service.status().await?.key_id,
-            Backend::Recovery(key) => key.recipient().key_id(),
-        };
-        let (kind, name) = (first.kind().as_str(), &first.name[..]);
-        let made = Key { kind, name, mark: Some(&key_id[..]) };
+        let first = self.first_key().await?;
+        let made =
+            Key { kind: first.kind.as_str(), name: &first.name, mark: first.key_id.as_deref() };
         let (kind, name) = (&wrap.provider_kind[..], &wrap.provider_name[..]);
         Ok(is_current(&Key { kind, name, mark: Some(&wrap.key_id[..]) }, &made))
     }
