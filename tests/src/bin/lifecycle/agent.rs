@@ -1,5 +1,6 @@
 //! The agent of one node: its configuration, its daemon and its pages.
 
+use crate::policy::{Policy, Retention};
 use crate::site::{self, Output, Site};
 use holdfast_peers::{free_ports, signal};
 use holdfast_tests::workload::eventually;
@@ -10,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// The daemon is killed when this is dropped.
 pub(crate) struct Agent {
     pub(crate) name: String,
+    pub(crate) policy: Policy,
     port: u16,
     daemon: Option<Child>,
 }
@@ -21,8 +23,9 @@ pub(crate) fn faketime() -> Option<PathBuf> {
 }
 
 impl Agent {
-    pub(crate) fn new(name: String) -> Agent {
-        Agent { name, port: free_ports()[0], daemon: None }
+    pub(crate) fn new(name: String, site: &Site) -> Agent {
+        let policy = Policy { retention: None, window: Some(site.window), names_replica: true };
+        Agent { name, policy, port: free_ports()[0], daemon: None }
     }
 
     /// The name of its configuration file.
@@ -31,15 +34,27 @@ impl Agent {
     }
 
     pub(crate) fn configure(&self, site: &Site, endpoint: &str, node: usize) {
-        let (vault, replicas) = (&site.stores[0], site.stores[1..].join(", "));
-        let Agent { name, port, .. } = self;
+        let Agent { name, port, policy, .. } = self;
+        let vault = &site.stores[0];
+        let replicas =
+            site.stores.get(1).filter(|_| policy.names_replica).map_or("", String::as_str);
+        let window = policy.window.map(|window| format!(", window: {}m", window.minutes));
+        let window = window.unwrap_or_default();
+        let (retention, zone) = match policy.retention {
+            None => (String::new(), String::new()),
+            Some(Retention::Last(count)) => {
+                (format!("retention: {{last: {count}}}\n"), String::new())
+            }
+            Some(Retention::Daily(count, zone)) => {
+                (format!("retention: {{daily: {count}}}\n"), format!(", timeZone: {}", zone.name))
+            }
+        };
         let mut text = format!(
             "etcd: {{endpoints: ['{endpoint}']}}\n\
              vault: {{url: {vault}, encryptionConfig: keys.yaml, replicas: [{replicas}]}}\n\
-             revisionLog: {{recoveryPoint: 1s, window: {}}}\n\
-             schedule: {{rounds: '0 0 1 1 *', retryAfter: 1s, longestRetry: 4s}}\n\
-             stateDirectory: {name}\nlisten: 127.0.0.1:{port}\n",
-            site.window
+             revisionLog: {{recoveryPoint: 1s{window}}}\n\
+             schedule: {{rounds: '0 0 1 1 *', retryAfter: 1s, longestRetry: 4s{zone}}}\n\
+             stateDirectory: {name}\nlisten: 127.0.0.1:{port}\n{retention}"
         );
         if site.has_files {
             text += &format!("controlPlane: {{root: {}{node}, node: cp{node}}}\n", site.path("cp"));
@@ -50,11 +65,9 @@ impl Agent {
     fn command(&self, site: &Site, flags: &[&str]) -> Command {
         let mut command = site.command(&self.config(), &[&["agent"], flags].concat());
         command.env("HOLDFAST_TEST_TIMINGS", "short");
-        if let Some(library) = faketime().filter(|_| site.fakes_clock) {
-            command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", site.path("clock"));
-            for name in ["FAKETIME_NO_CACHE", "FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT"] {
-                command.env(name, "1");
-            }
+        if site.fakes_clock {
+            site::fake_time(&mut command).env_remove("FAKETIME").env("FAKETIME_NO_CACHE", "1");
+            command.env("FAKETIME_TIMESTAMP_FILE", site.path("clock"));
         }
         command
     }

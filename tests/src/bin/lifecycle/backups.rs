@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 const PAUSE: Duration = Duration::from_millis(250);
 /// For so long the operator leaves it to the agents.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The first backup may find an archived object, and the second may meet a daemon's.
+const ARCHIVE_ATTEMPTS: usize = 3;
 
 /// What to wait for. Each includes those before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -48,6 +50,7 @@ impl Life {
         loop {
             let output = self.production.agents[node].once(&self.site, &[]).await;
             if output.succeeded {
+                self.note_backup(node).await?;
                 break;
             }
             let cause = self.true_cause(output.error())?;
@@ -66,10 +69,40 @@ impl Life {
         self.reach(Goal::Stored).await
     }
 
+    /// One `agent --once`, without a remedy. It may fail for a true cause.
+    pub(crate) async fn try_backup(&mut self, node: usize) -> Checked<Option<Cause>> {
+        let output = self.production.agents[node].once(&self.site, &[]).await;
+        if output.succeeded {
+            return self.note_backup(node).await.map(|()| None);
+        }
+        self.true_cause(output.error()).map(Some)
+    }
+
+    /// A backup may fail on an archived object, but the next one stores its content again.
+    pub(crate) async fn back_up_despite_archive(&mut self) -> Checked {
+        for _ in 0..ARCHIVE_ATTEMPTS {
+            if self.try_backup(0).await? != Some(Cause::Archive) {
+                return Ok(());
+            }
+        }
+        fail("an archived object stops all backups", "")
+    }
+
+    /// A backup has succeeded, so the vault knows the node's policy.
+    async fn note_backup(&mut self, node: usize) -> Checked {
+        self.promised.policies[node] = Some(self.production.agents[node].policy);
+        self.check_opens().await
+    }
+
     /// Removes the lasting causes. Then the remedies must end all alarms.
     pub(crate) async fn recover(&mut self) -> Checked {
         self.end_rehearsal();
         self.set_clock(0);
+        self.site.unarchive();
+        let policy = self.production.agents[0].policy;
+        if self.production.agents[1].policy != policy {
+            self.reconfigure(1, policy).await?;
+        }
         if !self.production.has_agent() {
             self.production.agents[0].start(&self.site).await;
         }
@@ -140,7 +173,7 @@ impl Life {
             if !has(0, since) {
                 return Ok(Some("the vault does not get the present state"));
             }
-            if self.site.stores.len() > 1 && !has(1, since) {
+            if self.site.stores.len() > 1 && !has(1, since) && !self.is_replica_alarmed().await {
                 return Ok(Some("the replica does not get the present state"));
             }
             if let Some(lack) = self.lack_of_agents().await {
@@ -174,6 +207,25 @@ impl Life {
         Some("the agent of a second cluster raises no alarm")
     }
 
+    /// Makes the agents, which must be stopped, accept the vault as it is.
+    pub(crate) fn forget_witnesses(&self) {
+        for agent in &self.production.agents {
+            let _ = std::fs::remove_file(self.site.path(&format!("{}/agent.json", agent.name)));
+        }
+    }
+
+    /// Brings archived objects back, and repairs each store from the other.
+    pub(crate) async fn heal(&self) {
+        self.site.unarchive();
+        if let [vault, replica] = &self.site.stores[..] {
+            for (from, to) in [(replica, vault), (vault, replica)] {
+                let _ =
+                    self.succeed(&["vault", "copy", "--heal", "--from", from, "--to", to]).await;
+            }
+        }
+        self.holdfast(&["vault", "check"]).await;
+    }
+
     /// Does what the manual advises. Whether that helps shows afterwards.
     async fn remedy(&mut self, cause: Cause) {
         self.site.note(&format!("  the remedy for {cause:?}"));
@@ -184,22 +236,12 @@ impl Life {
             Cause::Clock => self.set_clock(0),
             Cause::Promotion => {
                 let ran = self.production.stop_agents().await;
-                for agent in &self.production.agents {
-                    let state = self.site.path(&format!("{}/agent.json", agent.name));
-                    let _ = std::fs::remove_file(state);
-                }
+                self.forget_witnesses();
                 self.start_agents(&ran).await;
             }
             Cause::FailedDrill => drop(self.holdfast(&["drill"]).await),
-            Cause::Loss => {
-                if let [vault, replica] = &self.site.stores[..] {
-                    for (from, to) in [(replica, vault), (vault, replica)] {
-                        let args = ["vault", "copy", "--heal", "--from", from, "--to", to];
-                        let _ = self.succeed(&args).await;
-                    }
-                }
-                self.holdfast(&["vault", "check"]).await;
-            }
+            Cause::Archive | Cause::Loss => self.heal().await,
+            Cause::Rotation | Cause::ForeignKeys | Cause::Disagreement | Cause::NoWriter => {}
             Cause::Gap | Cause::NewHistory | Cause::Wiped | Cause::LostFile | Cause::Outage => {}
         }
         let first = self.production.agents.iter().take(usize::from(!self.production.has_agent()));

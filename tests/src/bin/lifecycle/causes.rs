@@ -12,6 +12,8 @@ pub(crate) enum Cause {
     Promotion,
     /// A drill failed on a lost object.
     FailedDrill,
+    /// An object was moved to an archive class. It counts as a loss too.
+    Archive,
     /// A store lost an object.
     Loss,
     /// etcd may have compacted revisions before an agent stored them.
@@ -24,10 +26,18 @@ pub(crate) enum Cause {
     LostFile,
     /// etcd was down for a while.
     Outage,
+    /// The key file got a new first key.
+    Rotation,
+    /// The key file had none of the vault's keys for a while.
+    ForeignKeys,
+    /// The nodes have had different files.
+    Disagreement,
+    /// No agent ran for a while, as at the beginning of each sequence.
+    NoWriter,
 }
 
 /// From the tables in docs/reference/messages.md.
-const WORDS: [(Cause, &[&str]); 13] = [
+const WORDS: &[(Cause, &[&str])] = &[
     (Cause::Emptied, &["this is not the cluster in the vault"]),
     (Cause::Wiped, &["this is not the cluster in the vault"]),
     (Cause::LostFile, &["the vault lacks files of this node"]),
@@ -35,8 +45,11 @@ const WORDS: [(Cause, &[&str]); 13] = [
     (Cause::Clock, &["clock", "in the future"]),
     (Cause::Promotion, &["rolled back or lost writes", "the chain was replaced"]),
     (Cause::FailedDrill, &["the last drill"]),
+    (Cause::Archive, &["archive"]),
     (Cause::Loss, &["is missing", "are missing", "damaged", "lost", "is broken", "incomplete"]),
     (Cause::Loss, &["does not exist in the store", "is empty", "but should have", ", not to "]),
+    (Cause::Loss, &["there is no vault", "is no longer at", "--rebuild-root", "has a gap"]),
+    (Cause::Loss, &["no wrapped key", "cannot be restored", "cannot restore all of its window"]),
     (Cause::Gap, &["are missing in the revision log", "compacted"]),
     (
         Cause::NewHistory,
@@ -44,10 +57,14 @@ const WORDS: [(Cause, &[&str]); 13] = [
     ),
     (Cause::Outage, &["cannot follow etcd", "no member can give", "cannot take over the"]),
     (Cause::Outage, &["check that the member runs", "had no quorum"]),
+    (Cause::Rotation, &["the first key"]),
+    (Cause::ForeignKeys, &["none of its keys", "Configured keys:", "keys do not open"]),
+    (Cause::Disagreement, &["is not kept current"]),
+    (Cause::NoWriter, &["its agent does not write it"]),
 ];
 
 /// The causes that a message names.
 pub(crate) fn named_in(message: &str) -> impl Iterator<Item = Cause> {
-    let is_named = |(_, words): &(Cause, &[&str])| words.iter().any(|word| message.contains(word));
-    WORDS.into_iter().filter(is_named).map(|(cause, _)| cause)
+    let is_named = |words: &[&str]| words.iter().any(|word| message.contains(word));
+    WORDS.iter().filter(move |(_, words)| is_named(words)).map(|(cause, _)| *cause)
 }

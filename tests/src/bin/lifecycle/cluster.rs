@@ -1,7 +1,7 @@
 //! A cluster of one member with its agents. Every write to it also goes to the model.
 
 use crate::agent::Agent;
-use crate::model::{Deletion, Model, now_ms};
+use crate::model::{Deletion, Model};
 use crate::site::Site;
 use crate::step::NODES;
 use holdfast_api::client::Client;
@@ -46,9 +46,9 @@ pub(crate) async fn read(client: &Client) -> Contents {
 
 impl Cluster {
     pub(crate) async fn new(name: &str, etcd: Etcd, site: &Site, model: &mut Model) -> Cluster {
-        let agents = std::array::from_fn(|node| Agent::new(format!("{name}-{node}")));
+        let agents = std::array::from_fn(|node| Agent::new(format!("{name}-{node}"), site));
         let client = etcd.client();
-        let states = vec![model.add(None, read(&client).await, now_ms())];
+        let states = vec![model.add(None, read(&client).await, model.now_ms())];
         let cluster = Cluster { agents, etcd, client, states, before_restore: None, copy: None };
         cluster.configure(site);
         cluster
@@ -87,7 +87,7 @@ impl Cluster {
 
     /// Starts etcd on whatever its data directory holds now, and gives that.
     pub(crate) async fn boot(&mut self, model: &mut Model) -> Contents {
-        let from_ms = now_ms();
+        let from_ms = model.now_ms();
         model.end(self.state());
         self.etcd.boot().await;
         self.client = self.etcd.client();
@@ -113,7 +113,7 @@ impl Cluster {
         number: usize,
         bytes: usize,
     ) {
-        let (mut next, from_ms) = (model.states[self.state()].contents.clone(), now_ms());
+        let (mut next, from_ms) = (model.states[self.state()].contents.clone(), model.now_ms());
         let word = format!("{number:08}");
         let value = bytes::Bytes::from(word.repeat(bytes.div_ceil(word.len())));
         next.revision += 1;
@@ -165,7 +165,7 @@ impl Cluster {
         let namespace = format!("/registry/pods/n{}", model.states.len());
         let keys: Vec<String> = (0..DELETED_KEYS).map(|at| format!("{namespace}/p{at}")).collect();
         self.put(model, &keys, 1).await;
-        let (before, from_ms) = (self.state(), now_ms());
+        let (before, from_ms) = (self.state(), model.now_ms());
         let (key, range_end) = (format!("{namespace}/").into(), format!("{namespace}0").into());
         let request = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
         self.client.kv().delete_range(request).await.expect("the source deletes");

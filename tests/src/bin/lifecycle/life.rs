@@ -3,7 +3,8 @@
 use crate::causes::Cause;
 use crate::cluster::{self, Cluster};
 use crate::failure::{Checked, Failure, fail};
-use crate::model::{Model, Moment, now_ms};
+use crate::model::{Model, Moment};
+use crate::policy::{Promised, Window};
 use crate::site::{self, Output, Site};
 use crate::status::Status;
 use crate::step::{self, Action, Step};
@@ -22,6 +23,7 @@ pub(crate) struct Life {
     /// After the clusters, so that it is removed when their processes have ended.
     pub(crate) site: Site,
     pub(crate) model: Model,
+    pub(crate) promised: Promised,
     /// All that has gone wrong so far.
     pub(crate) causes: BTreeSet<Cause>,
     /// Whether production's log was running after the last step, and nothing has disturbed it.
@@ -71,8 +73,12 @@ pub(crate) async fn run(seed: u64, steps: &[Step], deadline: Duration) -> Report
 impl Life {
     async fn new(seed: u64, steps: &[Step], deadline: Duration) -> Life {
         let has = |action| steps.iter().any(|step| step.action == action);
-        let mut site =
-            Site::new(if has(Action::PruneLog) { "1m" } else { "1d" }, has(Action::Clock));
+        let window = if has(Action::PruneLog) { Window::SHORTEST } else { Window::DAY };
+        let mut site = Site::new(window, has(Action::Clock));
+        // A directory has no archive class, and its clock cannot be moved.
+        if has(Action::Archive) || has(Action::Later) {
+            site.use_buckets().await;
+        }
         if has(Action::EditFile) || has(Action::LoseFile) {
             site.install_nodes();
         }
@@ -85,7 +91,8 @@ impl Life {
             rehearsal: None,
             site,
             model,
-            causes: BTreeSet::new(),
+            promised: Promised::default(),
+            causes: BTreeSet::from([Cause::NoWriter]),
             is_logging: false,
             is_known: false,
             history_began: 0,
@@ -113,12 +120,14 @@ impl Life {
             self.note_unrecognisable();
             self.await_backups().await?;
             self.note_moment();
+            self.check_policy().await?;
             // The same choice if other steps are dropped.
             let name = (step.action as u64) << 48 | (step.number as u64) << 32;
             self.check_promises(Random::new(seed ^ name)).await?;
         }
         self.site.note("the end: all must become well");
         self.recover().await?;
+        self.check_policy().await?;
         self.check_promises(Random::new(!seed)).await
     }
 
@@ -140,7 +149,9 @@ impl Life {
         let state = self.production.state();
         if self.is_clock_right {
             let logged = self.is_logging.then_some(state);
-            self.model.moments.push(Moment { time_ms: now_ms(), logged });
+            let time_ms = self.model.now_ms();
+            self.model.moments.push(Moment { time_ms, logged });
+            self.promised.logged.extend(logged.map(|state| (time_ms, self.model.revision(state))));
         }
     }
 

@@ -5,19 +5,26 @@
 //!    accepts a write ([`restores`]).
 //! 2. If `status`, `vault check` or a drill says ok, it is true ([`promises`]).
 //! 3. Backups go on, or an alarm names a true cause and a remedy that works ([`backups`]).
+//! 4. A backup that succeeded opens with the present key file alone ([`keys`]).
+//! 5. Each state that the policy promises is restorable or alarmed ([`nodes`]).
 //!
 //! Without libfaketime it leaves out the steps of the clock, says so and exits with 77.
 
 mod agent;
 mod backups;
+mod bucket;
 mod causes;
 mod cluster;
 mod emptied;
 mod failure;
 mod files;
+mod keys;
 mod life;
+mod losses;
 mod model;
+mod nodes;
 mod operations;
+mod policy;
 mod promises;
 mod restores;
 mod site;
@@ -31,7 +38,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
-use step::{Action, Step};
+use step::Step;
 
 const SKIPPED: u8 = 77;
 const INTERRUPTED: u8 = 130;
@@ -57,6 +64,9 @@ struct Arguments {
     /// Run only these steps, as a failure printed them, and print what happens
     #[arg(long, value_delimiter = ',')]
     steps: Vec<Step>,
+    /// Print the steps of each sequence, and run none
+    #[arg(long)]
+    list: bool,
     /// Begin no attempt to shorten a failed sequence after this time
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     shrink: u64,
@@ -68,6 +78,12 @@ struct Arguments {
 fn main() -> ExitCode {
     const BINARY: &str = "HOLDFAST_BIN";
     let arguments = Arguments::parse();
+    if arguments.list {
+        for seed in (0..arguments.sequences).map(|at| arguments.seed.wrapping_add(at)) {
+            println!("{seed} {}", step::line(&step::sequence(seed)));
+        }
+        return ExitCode::SUCCESS;
+    }
     // The shared test code finds the binary by this variable.
     if std::env::var_os(BINARY).is_none_or(|binary| binary != arguments.holdfast) {
         let mut again = Command::new(std::env::current_exe().expect("a program knows its file"));
@@ -111,7 +127,7 @@ async fn run_all(arguments: &Arguments) -> ExitCode {
 async fn run_one(arguments: &Arguments, seed: u64) -> Result<(), String> {
     let (began, is_replay) = (Instant::now(), !arguments.steps.is_empty());
     let mut steps = if is_replay { arguments.steps.clone() } else { step::sequence(seed) };
-    steps.retain(|step| step.action != Action::Clock || agent::faketime().is_some());
+    steps.retain(|step| !step.action.moves_clock() || agent::faketime().is_some());
     let deadline = Duration::from_secs(arguments.deadline);
     let mut report = life::run(seed, &steps, deadline).await;
     let Some(mut failure) = report.failure.take() else {

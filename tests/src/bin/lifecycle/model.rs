@@ -1,6 +1,7 @@
 //! The model: every state that any cluster of a sequence has had, and when.
 
 use holdfast_tests::contents::Contents;
+use std::time::{Duration, SystemTime};
 
 /// What one cluster served for some time.
 pub(crate) struct State {
@@ -36,6 +37,8 @@ pub(crate) struct Model {
     pub(crate) states: Vec<State>,
     pub(crate) moments: Vec<Moment>,
     pub(crate) deletion: Option<Deletion>,
+    /// The time that steps have let pass.
+    pub(crate) ahead: Duration,
 }
 
 impl Model {
@@ -50,8 +53,13 @@ impl Model {
 
     /// Notes that a state is no longer served.
     pub(crate) fn end(&mut self, state: usize) {
-        let until_ms = &mut self.states[state].until_ms;
-        *until_ms = now_ms().min(*until_ms);
+        self.states[state].until_ms = self.now_ms().min(self.states[state].until_ms);
+    }
+
+    /// The time of the sequence.
+    pub(crate) fn now_ms(&self) -> i64 {
+        let now = jiff::Timestamp::try_from(SystemTime::now() + self.ahead);
+        now.expect("a time of our age").as_millisecond()
     }
 
     /// The states that have exactly these records.
@@ -72,8 +80,4 @@ impl Model {
         let (differences, revision) = nearest.expect("a cluster has a first state");
         format!("compared with a state at revision {revision}: {}", differences.join(", "))
     }
-}
-
-pub(crate) fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
 }

@@ -5,18 +5,16 @@ use crate::causes::Cause;
 use crate::cluster::{self, Cluster};
 use crate::failure::{Checked, fail};
 use crate::life::Life;
+use crate::policy::{Policy, Promised};
 use crate::restores::{Choice, Kind, NEVER_HAD, PEER_URL};
 use crate::site;
 use crate::status::Status;
 use crate::step::{Action, NODES, Step};
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 /// A little more than the shortest `revisionLog.window`.
 const PAST_WINDOW: Duration = Duration::from_secs(62);
-/// How often the operator asks whether the replica still needs an old key.
-const KEY_QUESTIONS: usize = 10;
 
 impl Life {
     pub(crate) async fn take(&mut self, Step { action, number }: Step) -> Checked {
@@ -71,6 +69,14 @@ impl Life {
             Action::Wipe => self.wipe(number).await?,
             Action::EditFile => self.edit_file(node).await?,
             Action::LoseFile => self.lose_file(node).await?,
+            Action::Configure => self.reconfigure(node, Policy::any(number / NODES)).await?,
+            Action::Later => self.pass_time(number).await?,
+            Action::PruneByFlags => self.prune_by_flags(number).await?,
+            Action::RotateAsKubernetes => self.rotate_as_kubernetes(number).await?,
+            Action::OverwriteKeys => self.overwrite_keys(node).await?,
+            Action::Expire => self.expire(number).await?,
+            Action::Archive => self.archive(number).await?,
+            Action::LoseAny => self.lose_any(number).await?,
         }
         Ok(())
     }
@@ -203,6 +209,7 @@ impl Life {
     async fn take_over(&mut self) -> Checked {
         let Some(rehearsal) = &mut self.rehearsal else { return Ok(()) };
         std::mem::swap(&mut self.production, rehearsal);
+        self.promised.policies = Default::default();
         self.note_new_history();
         self.is_logging = false;
         let output = self.production.agents[0].once(&self.site, &["--take-over"]).await;
@@ -216,67 +223,23 @@ impl Life {
         Ok(())
     }
 
-    async fn rotate(&mut self, restarts: bool) -> Checked {
-        self.keys.insert(0, self.keys[0] + 1);
-        self.site.write_keys(&self.keys);
-        if restarts {
-            let ran = self.production.stop_agents().await;
-            self.start_agents(&ran).await;
-            self.is_logging = false;
-        }
-        self.succeed(&["vault", "rewrap"]).await?;
-        for _ in 0..if self.production.has_agent() { KEY_QUESTIONS } else { 1 } {
-            let keys = self.holdfast(&["vault", "keys"]).await;
-            if keys.succeeded && !keys.out.contains("still needed") {
-                self.site.note("  the old keys are not needed, and are removed");
-                self.keys.truncate(1);
-                self.site.write_keys(&self.keys);
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-        Ok(())
+    /// From now on a prune may have removed objects, also lost ones.
+    pub(crate) fn note_prune(&mut self) {
+        self.has_pruned = true;
+        self.holes.clear();
     }
 
     async fn prune(&mut self) -> Checked {
-        self.has_pruned = true;
-        self.holes.clear();
+        self.note_prune();
+        self.promised.keep_last(1);
         for line in [&["vault", "pack"][..], &["vault", "prune", "--keep-last=1", "--grace=0s"]] {
             let output = self.holdfast(line).await;
-            self.site.note(&format!("  {}", output.text.lines().last().unwrap_or_default()));
+            self.site.note(&format!("  {}", output.out.lines().last().unwrap_or_default()));
             if !output.succeeded {
                 self.true_cause(output.error())?;
             }
         }
         Ok(())
-    }
-
-    /// Removes an object, or cuts it to nothing. Small numbers choose the newest ones.
-    async fn lose(&mut self, store: usize, number: usize) -> Checked {
-        let Some(folder) = self.site.stores.get(store) else { return Ok(()) };
-        let mut objects: Vec<PathBuf> = site::files(folder.as_ref());
-        let has_packs = objects.iter().any(|path| path.to_string_lossy().contains("/pack/"));
-        let kind =
-            ["/log/", "/seg/", if has_packs { "/pack/" } else { "/log/" }, "/body/"][number % 4];
-        // Uploads that are not complete have a `#` in their name.
-        objects.retain(|path| path.to_str().is_some_and(|p| p.contains(kind) && !p.contains('#')));
-        let Some(at) = (number / 4).checked_rem(objects.len()) else { return Ok(()) };
-        let lost = &objects[objects.len() - 1 - at];
-        let is_cut = number.is_multiple_of(3);
-        let _ = if is_cut { std::fs::write(lost, "") } else { std::fs::remove_file(lost) };
-        self.site.note(&format!("  {} {}", if is_cut { "cut" } else { "removed" }, lost.display()));
-        let is_followed = objects.iter().any(|one| one.parent() == lost.parent() && one > lost);
-        if kind == "/log/" && is_followed && self.site.window == "1d" && !self.has_pruned {
-            self.holes.push(lost.clone());
-        }
-        self.causes.insert(Cause::Loss);
-        self.is_logging = false;
-        // Before any remedy.
-        self.while_unchanged(async |status| {
-            self.try_out(&Choice::newest(store, &status.store(store))).await?;
-            self.check_vault(store).await
-        })
-        .await
     }
 
     async fn promote(&mut self) -> Checked {
@@ -285,9 +248,12 @@ impl Life {
         }
         self.end_rehearsal();
         let ran = self.production.stop_agents().await;
+        let folder = self.site.folder_of(0).expect("there is a vault");
         let emptied = self.site.stores.remove(0);
-        site::remove(&emptied);
-        self.holes.retain(|hole| !hole.starts_with(&emptied));
+        site::remove(&folder);
+        self.site.unarchive();
+        self.holes.retain(|hole| !hole.starts_with(&folder));
+        self.promised = Promised { has_had_retention: true, ..Promised::default() };
         self.causes.insert(Cause::Promotion);
         self.is_logging = false;
         self.production.configure(&self.site);
@@ -300,7 +266,7 @@ impl Life {
     }
 
     pub(crate) fn set_clock(&mut self, number: usize) {
-        self.site.write("clock", ["+0", "-1h", "+1h"][number % 3]);
+        self.site.set_skew([0, -3600, 3600][number % 3]);
         self.is_clock_right = number.is_multiple_of(3);
         if !self.is_clock_right {
             self.causes.insert(Cause::Clock);

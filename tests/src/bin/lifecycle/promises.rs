@@ -64,6 +64,7 @@ impl Life {
     /// If `vault check` passes, no needed object is lost. If it fails, one was.
     pub(crate) async fn check_vault(&self, store: usize) -> Checked {
         let from = &self.site.stores[store];
+        let folder = self.site.folder_of(store).expect("the store exists");
         let output = self.holdfast(&["vault", "check", "--from", from]).await;
         if !self.has(Cause::Loss) && !output.succeeded {
             return fail("vault check fails without a cause", output.text);
@@ -72,10 +73,10 @@ impl Life {
             return Ok(());
         }
         let is_lost = |path: &&PathBuf| {
-            path.starts_with(from) && std::fs::metadata(path).map_or(0, |facts| facts.len()) == 0
+            path.starts_with(&folder) && std::fs::metadata(path).map_or(0, |facts| facts.len()) == 0
         };
         for hole in self.holes.iter().filter(is_lost) {
-            if self.is_packed(from.as_ref(), hole).await {
+            if self.is_packed(&folder, hole).await {
                 continue;
             }
             let detail = format!("{} is lost\n{}", hole.display(), output.text);

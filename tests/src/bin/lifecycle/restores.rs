@@ -6,6 +6,7 @@ use crate::cluster;
 use crate::failure::{Checked, fail};
 use crate::life::Life;
 use crate::model::{Deletion, Moment};
+use crate::policy::Window;
 use crate::site::{self, Output};
 use crate::status::{Store, items};
 use holdfast_tests::contents::{self, Contents};
@@ -113,7 +114,7 @@ impl Life {
             Kind::Snapshot => pick(&self.snapshots(store).await, number)
                 .map(|&(number, revision)| (Point::Snapshot { number, revision }, is_whole)),
             Kind::BeforeDelete => self.model.deletion.clone().map(|deletion| {
-                let is_kept = is_whole && !self.has_pruned && self.site.window == "1d";
+                let is_kept = is_whole && !self.has_pruned && self.site.window == Window::DAY;
                 let is_promised = deletion.is_logged && is_kept && store == 0;
                 (Point::BeforeDelete(deletion), is_promised)
             }),

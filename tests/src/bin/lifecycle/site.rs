@@ -1,5 +1,8 @@
 //! The files that all machines of a sequence share, and the way to run the binary among them.
 
+use crate::agent::faketime;
+use crate::bucket::Buckets;
+use crate::policy::Window;
 use holdfast_tests::holdfast;
 use holdfast_tests::site::{Provider, encryption_config};
 use std::cell::RefCell;
@@ -12,17 +15,25 @@ use tempfile::TempDir;
 const COMMAND_DEADLINE: Duration = Duration::from_secs(300);
 /// A key's name follows from its number.
 const KEY_NAMES: &str = "abcdefghijklmnopqrstuvwxyz";
+/// The number of a key that no rotation reaches.
+pub(crate) const FOREIGN_KEY: u8 = 25;
 
 pub(crate) struct Site {
+    /// The server of the stores, unless they are directories.
+    pub(crate) buckets: Option<Buckets>,
     folder: TempDir,
-    /// The vault's directory and then, if there is one, the replica's.
+    /// The vault's address and then, if there is one, the replica's.
     pub(crate) stores: Vec<String>,
-    /// `revisionLog.window`.
-    pub(crate) window: &'static str,
+    /// The `revisionLog.window` with which each node begins.
+    pub(crate) window: Window,
     /// Whether the agents read their clock from a file.
     pub(crate) fakes_clock: bool,
     /// Whether the agents store the files of their nodes.
     pub(crate) has_files: bool,
+    /// How far all clocks are ahead of the machine's.
+    ahead: Duration,
+    /// The seconds by which the agents' clock is wrong.
+    skew: i64,
     began: Instant,
     journal: RefCell<Vec<String>>,
 }
@@ -36,10 +47,13 @@ pub(crate) struct Output {
 }
 
 impl Site {
-    pub(crate) fn new(window: &'static str, fakes_clock: bool) -> Site {
+    pub(crate) fn new(window: Window, fakes_clock: bool) -> Site {
         let folder = TempDir::new().expect("a folder for a sequence");
         let (began, journal) = (Instant::now(), RefCell::default());
         let mut site = Site {
+            buckets: None,
+            ahead: Duration::ZERO,
+            skew: 0,
             folder,
             stores: Vec::new(),
             window,
@@ -50,8 +64,51 @@ impl Site {
         };
         site.stores = vec![site.path("vault"), site.path("replica")];
         site.write_keys(&[0]);
-        site.write("clock", "+0");
+        site.set_skew(0);
         site
+    }
+
+    /// Makes buckets the stores. Call it before the vault is created.
+    pub(crate) async fn use_buckets(&mut self) {
+        self.buckets = Some(Buckets::start(self.folder.path()).await);
+        self.stores = vec!["s3://vault".to_owned(), "s3://replica".to_owned()];
+    }
+
+    /// The folder with the objects of the vault (0) or the replica (1).
+    pub(crate) fn folder_of(&self, store: usize) -> Option<PathBuf> {
+        Some(self.folder.path().join(self.stores.get(store)?.trim_start_matches("s3://")))
+    }
+
+    pub(crate) fn has_archived(&self) -> bool {
+        self.buckets.as_ref().is_some_and(|buckets| !buckets.state().archived.is_empty())
+    }
+
+    /// Brings all objects back from the archive.
+    pub(crate) fn unarchive(&self) {
+        self.buckets.iter().for_each(|buckets| buckets.state().archived.clear());
+    }
+
+    /// Moves the clocks of the buckets and of all processes that start from now on.
+    pub(crate) fn set_time(&mut self, ahead: Duration) {
+        self.ahead = ahead;
+        self.buckets.iter().for_each(|buckets| buckets.state().ahead = ahead);
+        self.set_skew(self.skew);
+    }
+
+    /// Makes the agents' clock wrong by so many seconds.
+    pub(crate) fn set_skew(&mut self, skew: i64) {
+        self.skew = skew;
+        self.write("clock", &format!("{:+}", self.ahead.as_secs() as i64 + skew));
+    }
+
+    /// Writes a lost object again, as an operator does who has a copy.
+    pub(crate) fn put_back(&self, object: &Path, bytes: &[u8]) {
+        self.note(&format!("  put back {}", object.display()));
+        let draft = self.path("new");
+        let written = std::fs::create_dir_all(object.parent().unwrap_or(object))
+            .and_then(|()| std::fs::write(&draft, bytes))
+            .and_then(|()| std::fs::rename(&draft, object));
+        written.expect("the folder is ours");
     }
 
     pub(crate) fn path(&self, name: &str) -> String {
@@ -76,6 +133,10 @@ impl Site {
         let mut command = holdfast::command(args);
         command.env("HOLDFAST_CONFIG", self.path(config)).env("TMPDIR", self.folder.path());
         command.env("COLUMNS", "1000");
+        command.envs(self.buckets.iter().flat_map(Buckets::environment));
+        if !self.ahead.is_zero() {
+            fake_time(&mut command).env("FAKETIME", format!("+{}", self.ahead.as_secs()));
+        }
         command
     }
 
@@ -98,6 +159,12 @@ impl Site {
     pub(crate) fn journal(&self) -> String {
         self.journal.borrow().join("\n")
     }
+}
+
+/// Lets libfaketime, if it is installed, give a command its wall clock.
+pub(crate) fn fake_time(command: &mut Command) -> &mut Command {
+    command.envs(faketime().map(|library| ("LD_PRELOAD", library)));
+    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1")
 }
 
 /// Runs a command to its end. It must not crash or hang.

@@ -4,10 +4,13 @@ use crate::site::Output;
 use serde_json::Value;
 use std::ops::RangeInclusive;
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub(crate) struct Status {
     pub(crate) is_ok: bool,
     pub(crate) problems: Vec<String>,
+    pub(crate) notes: Vec<String>,
+    /// The numbers of the snapshots that do not restore.
+    pub(crate) broken: Vec<i64>,
     /// The vault, then the replica. Empty if the command printed no report.
     pub(crate) stores: Vec<Store>,
     commit: Option<u64>,
@@ -33,7 +36,7 @@ impl Status {
         let Ok(report) = serde_json::from_str::<Value>(&output.out) else {
             assert!(!output.succeeded, "no JSON: {}", output.text);
             let problems = vec![output.error().to_owned()];
-            return Status { is_ok: false, problems, stores: Vec::new(), commit: None };
+            return Status { problems, ..Status::default() };
         };
         assert_eq!(report["ok"], output.succeeded, "the exit code differs: {}", output.text);
         let text = |problem: &Value| problem["text"].as_str().expect("a text").to_owned();
@@ -47,7 +50,9 @@ impl Status {
         }
         let problems = items(&report["problems"]).map(text).collect();
         let commit = report["newest_commit"]["number"].as_u64();
-        Status { is_ok: output.succeeded, problems, stores, commit }
+        let notes = items(&report["notes"]).filter_map(Value::as_str).map(str::to_owned).collect();
+        let broken = items(&report["broken_snapshots"]).filter_map(Value::as_i64).collect();
+        Status { is_ok: output.succeeded, problems, notes, broken, stores, commit }
     }
 
     pub(crate) fn store(&self, number: usize) -> Store {

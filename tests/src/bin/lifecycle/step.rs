@@ -1,5 +1,6 @@
 //! The steps of a sequence, their text, and the sequence that belongs to a seed.
 
+use crate::policy::Policy;
 use clap::ValueEnum;
 use holdfast_tests::objects::Random;
 use std::str::FromStr;
@@ -78,7 +79,46 @@ pub(crate) enum Action {
     EditFile,
     /// Removes the key of the certificate authority from node `N`, and puts it back.
     LoseFile,
+    /// Gives node `N` another retention, time zone, window and list of replicas.
+    Configure,
+    /// Lets 18 to 36 hours pass, in which the nodes back up in turn.
+    Later,
+    /// `vault prune --keep-last N --keep-log 1h`.
+    PruneByFlags,
+    /// Rotates the key in Kubernetes' order, with backups on node `N`, and with or without restarts.
+    RotateAsKubernetes,
+    /// Overwrites the key file with a foreign key during a backup of node `N`.
+    OverwriteKeys,
+    /// An expiry rule deletes the vault's oldest objects.
+    Expire,
+    /// An object of the vault moves to an archive class.
+    Archive,
+    /// Loses one object of any kind, in the vault or the replica.
+    LoseAny,
 }
+
+impl Action {
+    /// Whether it needs libfaketime.
+    pub(crate) fn moves_clock(self) -> bool {
+        matches!(self, Action::Clock | Action::Later)
+    }
+}
+
+/// What befalls the vault: steps that are put between those of the cluster, in this order, and the
+/// percentage of seeds that get them. Each line has random numbers of its own, so a percentage of 0
+/// leaves the other steps of every seed as they are.
+const VAULT_EVENTS: [(&[Action], u64); 7] = {
+    use Action::*;
+    [
+        (&[Configure, Configure, Later], 25),
+        (&[PruneByFlags, Later], 15),
+        (&[RotateAsKubernetes], 20),
+        (&[OverwriteKeys], 5),
+        (&[Expire], 12),
+        (&[Archive], 15),
+        (&[LoseAny], 25),
+    ]
+};
 
 /// An action with its number: `write:3`.
 #[derive(Debug, Clone, Copy)]
@@ -126,8 +166,38 @@ struct Situation {
     rehearses: bool,
 }
 
-/// The sequence of a seed. Each seed leaves out some actions, so that the others meet more often.
+/// The sequence of a seed.
 pub(crate) fn sequence(seed: u64) -> Vec<Step> {
+    let of_cluster = cluster_steps(seed);
+    let count = of_cluster.len();
+    let mut placed: Vec<(usize, Step)> = of_cluster.into_iter().enumerate().collect();
+    let mut seeds = Random::new(!seed);
+    for (actions, percent) in VAULT_EVENTS {
+        let mut random = Random::new(seeds.next());
+        if random.below(100) >= percent {
+            continue;
+        }
+        let mut places: Vec<usize> = actions.iter().map(|_| below(&mut random, count)).collect();
+        places.sort_unstable();
+        let first_node = below(&mut random, NODES);
+        for (turn, (&action, place)) in actions.iter().zip(places).enumerate() {
+            let number = match action {
+                Action::Configure => {
+                    below(&mut random, Policy::COUNT) * NODES + (first_node + turn) % NODES
+                }
+                Action::PruneByFlags | Action::RotateAsKubernetes => below(&mut random, 4),
+                Action::Later | Action::Expire | Action::OverwriteKeys => below(&mut random, 6),
+                _ => below(&mut random, 400),
+            };
+            placed.push((place, Step { action, number }));
+        }
+    }
+    placed.sort_by_key(|(place, _)| *place);
+    placed.into_iter().map(|(_, step)| step).collect()
+}
+
+/// Each seed leaves out some actions, so that the others meet more often.
+fn cluster_steps(seed: u64) -> Vec<Step> {
     use Action::*;
     let mut random = Random::new(seed);
     let is_basic = |action| {
@@ -135,6 +205,7 @@ pub(crate) fn sequence(seed: u64) -> Vec<Step> {
             || matches!(action, RestoreBeforeDelete | Undo | ForceCopy | EndRehearsal | TakeOver)
     };
     let mut actions = Action::value_variants().to_vec();
+    actions.retain(|action| !VAULT_EVENTS.iter().any(|(event, _)| event.contains(action)));
     actions.retain(|action| is_basic(*action) || random.below(5) < 2);
     let mut situation = Situation::default();
     let mut steps = Vec::new();
@@ -188,6 +259,8 @@ impl Situation {
             Churn | Delete | Compact | Rotate | Prune | Lose | LoseInReplica => 10,
             Promote | Clock | Drill | DrillOutside | Wipe => 8,
             EditFile | LoseFile => 5,
+            Configure | Later | PruneByFlags | RotateAsKubernetes | OverwriteKeys => 0,
+            Expire | Archive | LoseAny => 0,
         }
     }
 
