@@ -10,6 +10,7 @@ use crate::pki::Pki;
 use crate::s3::S3;
 use base64::Engine;
 use serde_json::Value;
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -176,8 +177,13 @@ impl Site {
     pub async fn init(&self) -> String {
         let keys = text(&self.keys());
         let mut line = vec!["vault", "init", &self.url, "--keys", &keys];
-        // `make upgrade` shares the vault with a release that has no packs.
-        line.extend(std::env::var_os("HOLDFAST_RELEASED").map(|_| "--no-packs"));
+        // `make upgrade` shares the vault with a release, which may have no packs.
+        let lacks_packs = |released: &OsString| {
+            let mut help = holdfast::command_of(released.as_ref(), &["vault", "init", "--help"]);
+            !holdfast_peers::run(&mut help).contains("--no-packs")
+        };
+        let released = std::env::var_os("HOLDFAST_RELEASED");
+        line.extend(released.filter(lacks_packs).map(|_| "--no-packs"));
         self.succeed(&line).await.out
     }
 
