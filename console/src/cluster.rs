@@ -116,7 +116,9 @@ impl Request<'_> {
         let (status, records) = futures::join!(status::read(access), agents::read(access));
         let status = match status {
             Err(AccessError::Store(StoreError::NotFound { .. })) => None,
-            Err(AccessError::Store(error)) if !error.is_loss() => return Err(error.into()),
+            Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
+                return Err(error.into());
+            }
             status => Some(status.map_err(|error| error.to_string())),
         };
         let mut all = given.clone();

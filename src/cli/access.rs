@@ -306,6 +306,14 @@ impl VaultPlace {
         self.config.as_ref().map(noted).unwrap_or_default()
     }
 
+    /// Reports the objects that this node has found damaged to the account of a vault or replica.
+    pub(crate) fn report_damage(&self, vault: &Vault) {
+        if let Some(config) = &self.config {
+            let chain = vault.chain();
+            chain.damage().report(notes::suspects(&config.state_directory, chain));
+        }
+    }
+
     /// Whether the configuration names it as a replica or, if it does not name it, an agent has
     /// marked it as one.
     pub(crate) async fn is_replica(&self, vault: &Vault) -> anyhow::Result<bool> {

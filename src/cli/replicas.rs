@@ -31,7 +31,8 @@ pub(super) async fn read<T>(
     }
 }
 
-async fn open(vault: &Vault, replica: &vaults::VaultPlace) -> anyhow::Result<Vault> {
+/// Opens the cluster of `vault` in another store.
+pub(super) async fn open(vault: &Vault, replica: &vaults::VaultPlace) -> anyhow::Result<Vault> {
     let options = VaultOptions { cluster: Some(vault.access().cluster()), ..replica.options() };
     let no_vault = || anyhow::anyhow!("there is no vault; {}", replica.first_copy_advice());
     if replica.is_unused_folder() {

@@ -1,18 +1,19 @@
-//! `holdfast snapshots`: lists the snapshots of a vault and how far each was verified.
+//! `holdfast snapshots`: lists the snapshots of a vault, how far each was verified, and which of
+//! them do not restore.
 
 use super::input::{Backup, InputArguments};
 use super::store::Output;
 use super::{intervals, runtime, table::Table};
 use clap::Args;
 use holdfast_policies::level;
+use holdfast_restore::evidence::failed_snapshots;
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
-use holdfast_vault::log::Log;
 use holdfast_vault::proto::CatalogueEntry;
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Interval, Restorable, Scope};
 use holdfast_vault::vault::Vault;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 /// Arguments of `holdfast snapshots`.
@@ -28,27 +29,84 @@ pub(crate) struct SnapshotsArguments {
 pub(crate) fn run(arguments: &SnapshotsArguments) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(async {
         let Backup { vault, place, .. } = arguments.backup.open().await?;
+        if let Some(place) = &place {
+            place.report_damage(&vault);
+        }
+        let found = Found::look(&vault).await;
         match arguments.output {
-            Output::Json => println!("{}", serde_json::to_string_pretty(&as_json(&vault))?),
+            Output::Json => println!("{:#}", as_json(&vault, &found)),
             Output::Table => {
-                print(&vault);
-                if let Some(place) = place.filter(|_| !vault.head().log_epochs().is_empty()) {
-                    let (chain, suspects) = (vault.chain(), place.suspects(&vault));
-                    let found =
-                        Restorable::suspecting(chain, Log::list_ends(chain), &suspects).await;
-                    let lines = found.map_or_else(
-                        |error| vec![format!("unknown: {error}")],
-                        |found| intervals::lines(&found.intervals()),
-                    );
-                    lines.iter().for_each(|line| outln!("Restorable: {line}"));
-                }
+                print(&vault, &found);
+                let has_log = !vault.head().log_epochs().is_empty();
+                let lines = match &found.intervals {
+                    Ok(intervals) if has_log => intervals::lines(intervals),
+                    Ok(_) => Vec::new(),
+                    Err(error) => vec![format!("unknown: {error}")],
+                };
+                lines.iter().for_each(|line| outln!("Restorable: {line}"));
             }
         }
         Ok(ExitCode::SUCCESS)
     })
 }
 
-fn as_json(vault: &Vault) -> Value {
+/// What the store can restore.
+struct Found {
+    /// The snapshots that do not restore, with the reason.
+    broken: BTreeMap<u64, String>,
+    /// Those of them that restore again when the store returns their objects.
+    unavailable: BTreeSet<u64>,
+    /// The revisions that restore, or why that is not known.
+    intervals: Result<Vec<Interval>, String>,
+    /// Whether all objects of the snapshots were looked for. A chain with a gap names no segments.
+    is_complete: bool,
+}
+
+impl Found {
+    async fn look(vault: &Vault) -> Found {
+        let chain = vault.chain();
+        let mut broken = BTreeMap::new();
+        let look = async {
+            // A view of the past would list every version of the findings.
+            if vault.store().past_ms().is_none() {
+                broken = failed_snapshots(chain, super::now_ms()).await?;
+            }
+            let found = Restorable::of(chain, Scope::All).await?;
+            let intervals = found.intervals();
+            broken.extend(found.broken);
+            anyhow::Ok(intervals)
+        };
+        let intervals = look.await.map_err(|error| error.to_string());
+        // The account keeps what a look has found before it failed.
+        for (number, condition) in chain.broken_snapshots() {
+            broken.extend(condition.fault().map(|reason| (number, reason.to_owned())));
+        }
+        let is_complete = intervals.is_ok() && chain.gaps().is_empty();
+        Found { broken, unavailable: chain.unavailable_snapshots(), intervals, is_complete }
+    }
+
+    fn condition(&self, number: u64) -> &'static str {
+        match self.broken.contains_key(&number) {
+            true if self.unavailable.contains(&number) => "unavailable",
+            true => "broken",
+            false if self.is_complete => "restorable",
+            false => "unknown",
+        }
+    }
+
+    /// A line for each cause, with the snapshots that it breaks.
+    fn print_causes(&self) {
+        let mut causes = BTreeMap::<&str, Vec<String>>::new();
+        for (number, reason) in &self.broken {
+            causes.entry(reason).or_default().push(number.to_string());
+        }
+        for (reason, numbers) in causes {
+            outln!("Cannot restore snapshot {}: {reason}", numbers.join(", "));
+        }
+    }
+}
+
+fn as_json(vault: &Vault, found: &Found) -> Value {
     let pins = &vault.head().pins;
     let entry = |entry: CatalogueEntry| {
         let pin = pins.iter().find(|pin| pin.snapshot == entry.number);
@@ -68,12 +126,14 @@ fn as_json(vault: &Vault) -> Value {
             "contested": entry.contested,
             "source_version": entry.source_version,
             "pinned": pin.map(|pin| pin.reason.as_str()),
+            "condition": found.condition(entry.number),
+            "damage": found.broken.get(&entry.number),
         })
     };
     Value::Array(vault.snapshots().into_iter().map(entry).collect())
 }
 
-fn print(vault: &Vault) {
+fn print(vault: &Vault, found: &Found) {
     let now = super::now_ms();
     let header =
         ["snapshot", "taken", "age", "revision", "records", "size", "added", "proven", "etcd", ""];
@@ -97,7 +157,10 @@ fn print(vault: &Vault) {
             entry.record_count.to_string(),
             text::bytes(entry.live_bytes),
             text::bytes(entry.uploaded_bytes),
-            proven(entry),
+            match found.broken.contains_key(&entry.number) {
+                true => found.condition(entry.number).to_uppercase(),
+                false => proven(entry),
+            },
             entry.source_version.clone(),
             remark,
         ]);
@@ -106,7 +169,9 @@ fn print(vault: &Vault) {
         outln!("{} has no snapshot yet; `holdfast backup` takes one", vault.store().address());
     } else {
         outln!("{table}");
-        let levels = snapshots.iter().filter_map(|entry| entry.proven_level.checked_sub(1));
+        found.print_causes();
+        let sound = snapshots.iter().filter(|entry| !found.broken.contains_key(&entry.number));
+        let levels = sound.filter_map(|entry| entry.proven_level.checked_sub(1));
         for level in BTreeSet::from_iter(levels) {
             outln!("L{level}: a drill has proven \"{}\".", level::meaning(level));
         }

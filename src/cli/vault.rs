@@ -3,6 +3,7 @@
 pub(super) mod check;
 mod copy;
 mod export;
+mod healed;
 mod keys;
 mod pack;
 mod prune;

@@ -33,7 +33,7 @@ pub use witness::Witness;
 
 use crate::chain::access::{Access, AccessError};
 use crate::proto::{CatalogueEntry, Commit, PageRef};
-use crate::store::StoreError;
+use crate::store::{Condition, StoreError};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -198,6 +198,31 @@ impl ChainError {
             }
             ChainError::Keys(AccessError::Format(error)) => error.is_damage(),
             _ => false,
+        }
+    }
+
+    /// Whether the store has an object but does not return it; see [`StoreError::is_unavailable`].
+    #[doc(hidden)]
+    pub fn is_unavailable(&self) -> bool {
+        matches!(
+            self,
+            ChainError::Store(error) | ChainError::Keys(AccessError::Store(error))
+                if error.is_unavailable()
+        )
+    }
+
+    /// Whether a reader must do without an object. Who deletes asks [`ChainError::is_loss`].
+    #[doc(hidden)]
+    pub fn is_lost_or_unavailable(&self) -> bool {
+        self.is_loss() || self.is_unavailable()
+    }
+
+    /// The condition of the object `name` that gave this error; `None`: the error is not its own.
+    pub(crate) fn condition(&self, name: &str) -> Option<Condition> {
+        match self {
+            ChainError::Store(error) if error.is_unavailable() => error.unavailability(name),
+            _ if self.is_unavailable() => Some(Condition::Unavailable(self.to_string())),
+            _ => self.is_loss().then(|| Condition::Lost(self.to_string())),
         }
     }
 }

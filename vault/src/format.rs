@@ -66,6 +66,7 @@ pub use open::{
     Expected, IndexSlice, OpenedObject, TRAILER_BYTES, Trailer, has_sound_trailer, open_message,
     open_object,
 };
+pub(crate) use pack::describe_pack;
 pub use pack::{OpenedPack, PackBuilder, PackedKey, PackedRecord, open_pack, open_pack_index};
 pub use padding::padme;
 pub use record::{FrameRecords, LiveHash, OwnedRecord, Record, RecordError, TagKey};

@@ -4,6 +4,7 @@ pub mod check;
 pub mod copy;
 pub mod hidden;
 pub mod locks;
+mod needs;
 pub mod prune;
 pub mod rewrap;
 pub mod stats;

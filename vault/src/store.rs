@@ -8,9 +8,11 @@
 //! bounded.
 
 mod address;
+mod archive;
 mod azure;
 pub mod clock;
 mod connection;
+mod damage;
 mod deletions;
 pub(crate) mod digest;
 mod directory;
@@ -35,12 +37,15 @@ mod retry_policy;
 mod s3;
 mod small_objects;
 mod temporary;
+mod unavailable;
 mod unfinished;
 mod upload;
 mod versions;
 
 pub use address::{Address, PathContext, Service};
 pub use connection::Settings;
+#[doc(hidden)]
+pub use damage::{Condition, Damage};
 pub(crate) use deletions::Deletions;
 pub use environment::Environment;
 pub use error::StoreError;
@@ -138,6 +143,7 @@ pub struct Store {
     retry_policy: Arc<retry_policy::RetryPolicy>,
     rate_limit: Arc<rate_limit::RateLimit>,
     read: Arc<AtomicU64>,
+    damage: Arc<Damage>,
     refuses_conditions: Arc<AtomicBool>,
     /// Number of abandoned uploads that are being aborted at the store.
     aborting: watch::Sender<usize>,
@@ -203,7 +209,14 @@ impl Store {
         let prefix = Path::parse(prefix)
             .map_err(|error| StoreError::Configuration { detail: error.to_string() })?;
         let address = address.to_string().into();
-        Ok(Store { prefix, address, small_objects: None, read: Arc::default(), ..self.clone() })
+        Ok(Store {
+            prefix,
+            address,
+            small_objects: None,
+            read: Arc::default(),
+            damage: Arc::default(),
+            ..self.clone()
+        })
     }
 
     /// A store with any back end, called `address` in messages. For tests and fault injection.
@@ -244,6 +257,7 @@ impl Store {
             parts: Arc::new(Semaphore::new(2)),
             rate_limit,
             read: Arc::default(),
+            damage: Arc::default(),
             refuses_conditions: Arc::default(),
             aborting: watch::Sender::new(0),
         }
@@ -381,8 +395,7 @@ impl Store {
     ) -> Result<GetResult, StoreError> {
         let version = self.in_past(name).await?.and_then(|info| info.version);
         let options = GetOptions { version, range: range.map(Into::into), ..GetOptions::default() };
-        let answer = self.objects().get_opts(&self.path(name), options).await;
-        answer.map_err(|error| classify_read(&self.full(name), &error))
+        self.request(name, options).await
     }
 
     /// Size and time of `name`.
@@ -391,8 +404,8 @@ impl Store {
         if let Some(info) = self.in_past(name).await? {
             return Ok(info);
         }
-        let (path, objects) = (self.path(name), self.objects());
-        let meta = self.retry(name, || objects.head(&path)).await?;
+        let head = || self.request(name, GetOptions { head: true, ..GetOptions::default() });
+        let meta = self.retry_call(name, head).await?.meta;
         // Google numbers the generations of an object whether it keeps the old ones or not.
         let version = meta.version.clone().filter(|_| self.service != Some(Service::Google));
         Ok(ObjectInfo { version, ..info(name.to_owned(), &meta) })
@@ -416,6 +429,7 @@ impl Store {
         match self.head(name).await {
             Ok(_) => Ok(true),
             Err(StoreError::NotFound { .. }) => Ok(false),
+            Err(error) if error.is_unavailable() => Ok(true),
             Err(error) => Err(error),
         }
     }

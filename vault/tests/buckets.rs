@@ -1,6 +1,7 @@
 //! Errors and special cases of S3, from a server that answers as S3's documentation says:
 //! slow-downs, refusals, unfinished uploads, and credentials from several places.
 
+mod archives;
 mod cheap;
 mod clouds;
 mod renewal;

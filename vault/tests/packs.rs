@@ -1,5 +1,9 @@
 //! Packs: a reader sees the same log before and after, and no original goes without a sound pack.
 
+mod deletions;
+mod gaps;
+mod unavailable;
+
 use crate::faults::{NEW, only_new};
 use crate::log::{FAULTS, append, append_with, begin, between, follow};
 use crate::support::*;

@@ -71,7 +71,7 @@ impl HistoryEnd {
             let view = SnapshotView::open(vault.chain(), latest.number).await;
             match async { view?.last_records(vault.access(), MARKS).await }.await {
                 // The log must go on without a damaged snapshot.
-                Err(error) if error.is_loss() => {}
+                Err(error) if error.is_lost_or_unavailable() => {}
                 read => records = read?,
             }
         }

@@ -10,7 +10,7 @@ use holdfast_restore::recover::contents::Contents;
 use holdfast_restore::text;
 use holdfast_vault::Vault;
 use holdfast_vault::log::{LogTail, Until};
-use holdfast_vault::restorable::{Restorable, Span};
+use holdfast_vault::restorable::{Restorable, Scope, Span};
 use holdfast_vault::snapshot::{SnapshotError, SourceError, SourceItem};
 
 /// How many of the cluster's oldest records are looked up in the vault.
@@ -30,7 +30,7 @@ impl Recognition {
         vault: &mut Vault,
         taken: &MemberSnapshot,
     ) -> Result<Recognition, RoundError> {
-        let stored = Restorable::find(vault.chain()).await?;
+        let stored = Restorable::of(vault.chain(), Scope::All).await?;
         let contents = newest_contents(vault, &stored).await?;
         let member = taken.client.member(&taken.choice.endpoint)?;
         let is_current = taken.linearizable && member.linearizable_header().await.is_ok();
@@ -96,7 +96,7 @@ async fn newest_contents(vault: &mut Vault, stored: &Restorable) -> Result<Conte
             Contents::read(&reader.with_tail((end > base.revision).then_some(tail)), end).await
         };
         match read.await {
-            Err(FetchError::Snapshot(error)) if error.is_loss() => {}
+            Err(FetchError::Snapshot(error)) if error.is_lost_or_unavailable() => {}
             Err(FetchError::Snapshot(error)) => return Err((*error).into()),
             read => return read.map_err(|error| RoundError::Thread(error.to_string())),
         }

@@ -17,7 +17,7 @@ use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::log::Log;
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::{StoreError, Vault};
 use std::time::Duration;
@@ -67,7 +67,7 @@ enum CheckError {
 
 impl CheckError {
     fn is_temporary(&self) -> bool {
-        let of_store = |error: &StoreError| !error.is_loss();
+        let of_store = |error: &StoreError| !error.is_lost_or_unavailable();
         match self {
             Self::Open(OpenError::Store(error)) => of_store(error),
             Self::Open(OpenError::Vault(VaultError::Chain(error)))
@@ -140,13 +140,9 @@ impl<'a> Monitor<'a> {
             log = log.knowing(earlier);
         }
         self.log = Some(log.clone());
-        let mut suspects = notes::suspects(&config.state_directory, vault.chain());
-        let known = self.context.shared.lock().state.damaged.clone();
-        suspects.extend(known.iter().filter_map(|one| object_name(vault.chain(), &one.id)));
-        suspects.sort();
-        suspects.dedup();
-        suspects.retain(|name| !is_only_of_older_snapshots(vault.chain(), name));
-        let found = Restorable::newest_only(vault.chain(), async { Ok(log) }, &suspects).await?;
+        self.report_damage(vault.chain());
+        let found =
+            Restorable::with_listing(vault.chain(), Scope::Newest, async { Ok(log) }).await?;
         found.check_keys(vault.chain()).await?;
         let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
         // The upload knows a newer time for the vault itself.
@@ -172,6 +168,16 @@ impl<'a> Monitor<'a> {
             self.chain = Some((vault.into_chain(), read_ms.unwrap_or(now_ms)));
         }
         Ok(problem.map_or(Verdict::Sound, Verdict::Problem))
+    }
+
+    /// Gives the store's account the damage that this agent knows. It has read the vault's findings
+    /// already.
+    fn report_damage(&self, chain: &Chain) {
+        let mut names = notes::suspects(&self.context.config.state_directory, chain);
+        let known = self.context.shared.lock().state.damaged.clone();
+        names.extend(known.iter().filter_map(|one| object_name(chain, &one.id)));
+        names.retain(|name| !is_only_of_older_snapshots(chain, name));
+        chain.damage().adopt_findings(names);
     }
 
     /// Records the holes in the older part of the log, so that commands know of them too.

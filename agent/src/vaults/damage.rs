@@ -8,11 +8,11 @@ use holdfast_restore::evidence::{inventory, object_name};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::check::{CheckFinding, CheckOptions, Level};
 use holdfast_vault::clock::{Clock, SystemClock};
-use holdfast_vault::copy::has_digest;
 use holdfast_vault::format::ObjectId;
 use holdfast_vault::log::{Log, Place};
 use holdfast_vault::proto::ObjectKind;
 use holdfast_vault::restorable::KINDS;
+use holdfast_vault::store::Condition;
 use holdfast_vault::vault::Vault;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -201,9 +201,9 @@ pub async fn confirm(vault: &Vault, known: &[DamagedObject]) -> (Vec<DamagedObje
         if broken(std::slice::from_ref(one), vault.chain()).is_empty() {
             continue;
         }
-        match has_digest(vault.store(), &name, &extant.object.sha256).await {
-            Ok(true) => intact.push(one.id.clone()),
-            Ok(false) => confirmed.push(one.clone()),
+        match vault.store().examine(&name, &extant.object.sha256).await {
+            Ok(Condition::Readable) => intact.push(one.id.clone()),
+            Ok(_) => confirmed.push(one.clone()),
             Err(_) => {}
         }
     }

@@ -59,7 +59,9 @@ impl VerifyError {
             VerifyError::Snapshot { number, .. } | VerifyError::Changed { number, .. } => {
                 Some(*number)
             }
-            VerifyError::Store { number, source } => source.is_loss().then_some(*number),
+            VerifyError::Store { number, source } => {
+                source.is_lost_or_unavailable().then_some(*number)
+            }
             VerifyError::Stopped => None,
         }
     }

@@ -7,11 +7,10 @@
 mod deletion;
 
 use holdfast_vault::Vault;
-use holdfast_vault::agents::recorded_damage;
 use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
 use holdfast_vault::proto::{CatalogueEntry, HighWater};
-use holdfast_vault::restorable::{Restorable, Span, open_newest_seeds};
+use holdfast_vault::restorable::{Restorable, Scope, Span, open_newest_seeds};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
 use crate::read::browse::BrowseError;
@@ -177,8 +176,10 @@ impl<'a> Points<'a> {
     #[holdfast_vault::boxed]
     pub async fn find(chain: &'a Chain) -> Result<Points<'a>, PointError> {
         let log = async { Ok(Log::list_ends(chain).await?.caching()) };
-        let (found, ()) =
-            futures::join!(Restorable::with_recorded_damage(chain, log), open_newest_seeds(chain));
+        let (found, ()) = futures::join!(
+            Restorable::with_listing(chain, Scope::All, log),
+            open_newest_seeds(chain)
+        );
         Ok(Points { chain, restorable: found? })
     }
 
@@ -186,17 +187,9 @@ impl<'a> Points<'a> {
     #[holdfast_vault::boxed]
     async fn of_newest(chain: &'a Chain) -> Result<Points<'a>, PointError> {
         let log = async { Ok(Log::list_ends_for_newest(chain).await?.caching()) };
-        let (found, suspects, ()) = futures::join!(
-            Restorable::newest_only(chain, log, &[]),
-            recorded_damage(chain, chain.access().store()),
-            open_newest_seeds(chain)
-        );
-        let mut restorable = found?;
-        if !suspects.is_empty() {
-            let log = restorable.log;
-            restorable = Restorable::newest_only(chain, async { Ok(log) }, &suspects).await?;
-        }
-        Ok(Points { chain, restorable })
+        let found = Restorable::with_listing(chain, Scope::Newest, log);
+        let (found, ()) = futures::join!(found, open_newest_seeds(chain));
+        Ok(Points { chain, restorable: found? })
     }
 
     /// The newest state.

@@ -2,8 +2,7 @@
 //! cluster that is cut off from this machine still writes to the vault.
 
 use holdfast_vault::Vault;
-use holdfast_vault::log::Log;
-use holdfast_vault::restorable::{RecoveryPoint, Restorable, Span};
+use holdfast_vault::restorable::{RecoveryPoint, Restorable, Scope, Span};
 use holdfast_vault::snapshot::SnapshotError;
 
 use super::decide::{Situation, Way};
@@ -77,7 +76,7 @@ pub async fn check_silence<E: std::error::Error + Send + Sync + 'static>(
 /// # Errors
 /// It cannot be read.
 pub async fn newest_state(vault: &Vault) -> Result<Restorable, SnapshotError> {
-    Restorable::newest_only(vault.chain(), Log::list_ends_for_newest(vault.chain()), &[]).await
+    Restorable::of(vault.chain(), Scope::Newest).await
 }
 
 /// The end of `copy`, if it lies beyond the `newest` span of `vault`.

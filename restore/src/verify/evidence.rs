@@ -1,7 +1,9 @@
 //! The observations that a vault holds: those of each agent, those of the drills, and the problems
 //! that agents of earlier versions have put into the status.
 
-use holdfast_policies::health::{Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict};
+use holdfast_policies::health::{
+    Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
+};
 use holdfast_vault::access::AccessError;
 use holdfast_vault::agents::{self, AgentRecord, damaged_object};
 pub use holdfast_vault::agents::{object_name, suspects};
@@ -10,6 +12,7 @@ use holdfast_vault::proto::{ObjectKind, Problem, Status};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::snapshot::view::SnapshotView;
 use holdfast_vault::status;
+use std::collections::BTreeMap;
 
 use super::drill::Reports;
 use crate::node::control_plane::coverage::Coverage;
@@ -198,6 +201,23 @@ pub fn inventory(chain: &Chain, observations: &[Observation]) -> Inventory {
     };
     let objects = observations.iter().filter_map(needed_by).collect();
     Inventory { snapshots: chain.catalogue().numbers(), objects }
+}
+
+/// The snapshots that a drill or a check has found broken as a whole, with the reason. Reports the
+/// damaged objects to the store's account.
+#[doc(hidden)]
+pub async fn failed_snapshots(
+    chain: &Chain,
+    now_ms: i64,
+) -> Result<BTreeMap<u64, String>, ChainError> {
+    let observations = Evidence::read_current(chain, now_ms).await?.observations(chain, now_ms);
+    let verdict = assess(&observations, &inventory(chain, &observations), now_ms);
+    chain.damage().adopt_findings(damaged_objects(chain, &verdict));
+    let of_snapshot = |found: Observation| match found.subject {
+        Subject::Snapshot(number) => Some((number, found.text)),
+        _ => None,
+    };
+    Ok(verdict.damage.into_iter().filter_map(of_snapshot).collect())
 }
 
 /// The names of the objects that a verdict calls damaged.

@@ -14,7 +14,7 @@ use holdfast_restore::check::{check_snapshot, faults_line};
 use holdfast_restore::text;
 use holdfast_vault::check::{CheckOptions, CheckReport, Level};
 use holdfast_vault::hidden::LogSearch;
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
@@ -60,8 +60,8 @@ pub(crate) async fn check(arguments: &CheckArguments) -> anyhow::Result<ExitCode
     if let Some(log) =
         report.log.clone().filter(|log| log.objects() > 0 || log.packs().iter().next().is_some())
     {
-        let damaged: Vec<String> = report.findings.iter().map(|one| one.object.clone()).collect();
-        match Restorable::suspecting(vault.chain(), async { Ok(log) }, &damaged).await {
+        vault.chain().damage().adopt_findings(report.findings.iter().map(|one| one.object.clone()));
+        match Restorable::with_listing(vault.chain(), Scope::All, async { Ok(log) }).await {
             Ok(found) => intervals::lines(&found.intervals())
                 .iter()
                 .for_each(|line| outln!("Restorable: {line}")),

@@ -32,15 +32,17 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
     anyhow::ensure!(address != source.place.address, "--to is the vault itself: {address}");
     let store_number =
         source.configured.as_ref().and_then(|vault| vault.store_number(&address)).unwrap_or(1);
-    let target = VaultPlace { address, store_number, ..source.place.clone() };
+    let place = VaultPlace { address, store_number, ..source.place.clone() };
     let mut vault = source.open().await?;
     crate::cli::access::VaultPlace::warn_of_hidden(&vault, LogSearch::Missing).await;
-    let target = target.store(!arguments.heal)?;
+    let target = place.store(!arguments.heal)?;
     let progress = Progress::reading("Copying", vault.store(), 0);
-    let mut suspects = recorded_damage(vault.chain(), vault.store()).await;
-    suspects.extend(recorded_damage(vault.chain(), &target).await);
+    // Either store may be the one that a check has found damaged.
+    for store in [vault.store(), &target] {
+        target.damage().report(recorded_damage(vault.chain(), store).await);
+    }
     let mode = if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror };
-    let report = vault.copy_suspecting(&target, mode, &suspects).await?;
+    let report = vault.copy_to(&target, mode).await?;
     drop(progress);
     if arguments.heal {
         let (era, number) = (vault.head().era, vault.head().number);
@@ -72,6 +74,9 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
         vault.head().number,
         text::count(report.deleted, "object")
     );
-    let is_sound = report.unavailable.is_empty() && report.unsound_packs.is_empty();
+    let mut is_sound = report.unavailable.is_empty() && report.unsound_packs.is_empty();
+    if arguments.heal {
+        is_sound &= super::healed::print(&vault, &place, &report.unavailable).await;
+    }
     Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -148,3 +148,69 @@ async fn status_does_not_promise_what_lies_behind_a_cut_log_object_in_a_replica(
         assert!(!status.succeeded, "revision {revision} is cut: {}", status.out);
     }
 }
+
+/// The condition of each snapshot, oldest first.
+async fn conditions(site: &Site) -> Vec<String> {
+    let snapshots = site.snapshots().await;
+    snapshots.iter().map(|entry| entry["condition"].as_str().unwrap().to_owned()).collect()
+}
+
+#[tokio::test]
+async fn snapshots_marks_a_snapshot_that_does_not_restore_until_its_object_is_back() {
+    let mut log = Recorded::start().await;
+    let body = files(&log.site.path("vault"), "/body/").pop_first().unwrap().0;
+    log.write([put("key", "newer", 0)]).await;
+    log.site.back_up().await;
+    for damage in [Damage::Lost, Damage::Flipped] {
+        let damaged = damage.to(&body);
+        // No listing shows changed bytes.
+        if damage == Damage::Flipped {
+            assert!(!on_vault(&log.site, "vault check").await.succeeded);
+        }
+        assert_eq!(conditions(&log.site).await, ["broken", "restorable"], "{damage:?}");
+        let table = printed(&log.site, "snapshots").await;
+        let name = body.file_name().unwrap().to_str().unwrap();
+        assert!(table.contains("BROKEN") && table.contains(name), "{table}");
+        drop(damaged);
+        assert_eq!(conditions(&log.site).await, ["restorable"; 2], "{damage:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_heal_fails_while_damage_remains_that_its_source_does_not_know() {
+    let (mut log, _, replica) = with_replica().await;
+    let vault = log.site.path("vault");
+    let copied = files(&vault, "/body/");
+    log.write([put("key", "newer", 0)]).await;
+    log.site.back_up().await;
+    let heal = format!("vault copy --heal --to {}", log.site.url());
+    for body in files(&vault, "/body/").into_keys() {
+        let _damaged = Damage::Lost.to(&body);
+        let healed = on_vault(&replica, &heal).await;
+        assert_eq!(healed.succeeded, copied.contains_key(&body), "{}", healed.out);
+        assert_eq!(healed.out.contains("NOT HEALED"), !healed.succeeded, "{}", healed.out);
+    }
+}
+
+#[tokio::test]
+async fn a_file_without_read_permission_is_unavailable_and_the_next_backup_stores_it_again() {
+    use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
+    use std::os::unix::fs::PermissionsExt;
+    if holdfast_peers::passed_in_child(&[]) {
+        return;
+    }
+    // Root reads every file. Other users may not drop these capabilities, and do not have them.
+    for capability in [CapabilitySet::DAC_OVERRIDE, CapabilitySet::DAC_READ_SEARCH] {
+        let _ = remove_capability_from_bounding_set(capability);
+    }
+    let log = Recorded::start().await;
+    for file in files(&log.site.path("vault"), "/seg/").keys() {
+        std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o000)).unwrap();
+    }
+    assert_eq!(conditions(&log.site).await, ["unavailable"]);
+    assert_eq!(json(&log.site, "status").await["recoverable"], false);
+    write(&log.etcd.client(), [put("key", "newer", 0)]).await;
+    configured(&log.site, "backup").await;
+    assert_eq!(conditions(&log.site).await, ["unavailable", "restorable"]);
+    State::of(&log.etcd).await.assert_restored(&log.site, &[]).await;
+}

@@ -2,12 +2,15 @@
 //!
 //! The head alone names every snapshot with its body's digest, and a body names everything else. So
 //! older commits, ledgers and pages are not needed to restore. What can be derived only with a gap
-//! (the interval in which an object is live) is never used to delete or commit anything.
+//! (the interval in which an object is live, and the [`packs`]) is never used to delete or commit
+//! anything.
 //!
 //! A delayed request can create a commit under a number that was deleted long ago. Such a commit
 //! must not be taken for the head. All commits below it are deleted, while below the head of a
 //! chain with a gap only one is missing. If a chain has few commits or lost several, the hint
 //! decides: a prune writes the head's number there before it deletes anything.
+
+mod packs;
 
 use super::load::{self, Recent};
 use super::{Catalogue, Chain, ChainError, State, StoredCommit};
@@ -42,11 +45,11 @@ impl Gap {
     /// Turns the error from reading `name` into a gap, if the object is lost or damaged; returns
     /// any other error.
     pub(super) fn of(name: String, error: ChainError) -> Result<Gap, ChainError> {
-        if !error.is_loss() {
+        if !error.is_lost_or_unavailable() {
             return Err(error);
         }
         let of_store = match &error {
-            ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)) => error.loss(),
+            ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)) => error.fault(),
             _ => None,
         };
         let detail = match error {
@@ -123,7 +126,7 @@ async fn has_commits_below(access: &Access, head: &Commit) -> Result<bool, Chain
     for number in lowest..head.number {
         match load::read(access, head.era, number).await {
             Ok(_) => there += 1,
-            Err(error) if error.is_loss() => lost += 1,
+            Err(error) if error.is_lost_or_unavailable() => lost += 1,
             Err(error) => return Err(error),
         }
     }
@@ -140,7 +143,7 @@ async fn was_never_deleted(access: &Access, head: &Commit) -> Result<bool, Chain
         }
         // There was no prune yet.
         Err(StoreError::NotFound { .. }) => Ok(head.floor == 1),
-        Err(error) if error.is_loss() => Ok(false),
+        Err(error) if error.is_lost_or_unavailable() => Ok(false),
         Err(error) => Err(error.into()),
     }
 }
@@ -151,7 +154,7 @@ fn add_gap(gaps: &mut Vec<Gap>, gap: Gap) {
     }
 }
 
-/// The state that `head` alone gives, and the pages of its catalogue that can be read.
+/// The state that `head` gives with the packs, and the pages of its catalogue that can be read.
 async fn read_head_only(
     access: &Access,
     head: StoredCommit,
@@ -177,8 +180,13 @@ async fn read_head_only(
     })?;
     let entries: Vec<CatalogueEntry> = catalogue.entries().cloned().collect();
     let bodies = bodies(access, &head.commit, entries).await;
+    let packs = packs::find(access, &head.commit).await?;
     let recent = Recent::from([(head.commit.number, head.sha256)]);
-    Ok((State::from_head(head.commit, head.sha256, bodies), recent, catalogue))
+    Ok((
+        State::from_head(head.commit, head.sha256, bodies.into_iter().chain(packs)),
+        recent,
+        catalogue,
+    ))
 }
 
 /// References to the bodies of `entries`. The catalogue has their digests, their own headers name

@@ -63,7 +63,7 @@ impl Chain {
     #[crate::boxed]
     pub async fn open(access: Arc<Access>) -> Result<Chain, ChainError> {
         match Chain::load(access.clone()).await {
-            Err(error) if error.is_loss() => gap::open(access).await?.ok_or(error),
+            Err(error) if error.is_lost_or_unavailable() => gap::open(access).await?.ok_or(error),
             loaded => loaded,
         }
     }
@@ -156,7 +156,9 @@ impl Chain {
         if newer.is_none() || !has_header_of(&self.access, state.head()).await {
             match read(&self.access, era, state.number()).await {
                 Ok(stored) if stored.sha256 == *state.sha256() => {}
-                Err(ChainError::Store(error)) if !error.is_loss() => return Err(error.into()),
+                Err(ChainError::Store(error)) if !error.is_lost_or_unavailable() => {
+                    return Err(error.into());
+                }
                 _ => return self.reload().await,
             }
         }
@@ -174,6 +176,20 @@ impl Chain {
         let (gaps, etags) = (Vec::new(), std::mem::take(&mut self.etags));
         *self = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags };
         Ok(())
+    }
+
+    /// An earlier commit of this chain with its catalogue, from a copy of the store. Pages that
+    /// this chain still has are not read.
+    #[crate::boxed]
+    pub(crate) async fn catalogue_in(
+        &self,
+        copy: &Store,
+        place: (u64, u64),
+    ) -> Result<(Commit, Catalogue), ChainError> {
+        let access = self.access.index_only(copy.clone());
+        let commit = read(&access, place.0, place.1).await?.commit;
+        let catalogue = load_catalogue(&access, &self.catalogue, &commit).await;
+        Ok((commit, catalogue.map_err(|(_, error)| error)?))
     }
 
     /// Reads the whole chain again. If the head is lower than the known one, that is an error.

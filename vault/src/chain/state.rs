@@ -117,19 +117,19 @@ impl State {
         Ok(state)
     }
 
-    /// The state that a head alone gives: the bodies of its snapshots. Other objects are unknown,
-    /// so nothing may be written after this state.
+    /// The state that a head gives with the bodies of its snapshots and the live packs, each with
+    /// its commit. Other objects are unknown, so nothing may be written after this state.
     pub(super) fn from_head(
         head: Commit,
         sha256: Digest,
-        bodies: impl IntoIterator<Item = (u64, ObjectRef)>,
+        objects: impl IntoIterator<Item = (u64, ObjectRef)>,
     ) -> State {
         let stored = |(number, object): (u64, ObjectRef)| {
-            let removed = Some(number + 1);
+            let removed = (object.kind() == ObjectKind::Body).then_some(number + 1);
             let id = object_id(&object).ok()?;
             Some((id, StoredObject { object, added: number, removed, condemned: None }))
         };
-        State { head, sha256, objects: bodies.into_iter().filter_map(stored).collect() }
+        State { head, sha256, objects: objects.into_iter().filter_map(stored).collect() }
     }
 
     /// Number of the head.

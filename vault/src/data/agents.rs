@@ -48,7 +48,7 @@ pub async fn read_in(access: &Access, store: &Store) -> Result<Vec<AgentRecord>,
     let reads = listed.into_iter().take(MAX_AGENTS).map(|(agent, object)| async move {
         let content = match store.get(&object.name, STATUS_LIMIT_BYTES).await {
             Ok(bytes) => open(access, &bytes).await.map_err(|error| error.to_string()),
-            Err(error) if error.is_loss() => Err(error.to_string()),
+            Err(error) if error.is_lost_or_unavailable() => Err(error.to_string()),
             Err(error) => return Err(error),
         };
         Ok(AgentRecord { agent, object, content })

@@ -109,7 +109,7 @@ impl Vault {
                 Ok(old) if is_unchanged(&old, node) => return Ok(None),
                 Ok(_) => {}
                 Err(ChainError::Keys(AccessError::WrapsGone { .. })) => lost = Some(object.clone()),
-                Err(error) if error.is_loss() => lost = Some(object.clone()),
+                Err(error) if error.is_lost_or_unavailable() => lost = Some(object.clone()),
                 Err(error) => return Err(error.into()),
             }
         }

@@ -1,29 +1,39 @@
 //! What can be restored from a store: the revisions and times of each history, and the gaps.
 //!
-//! Every command and the agent ask this one function. It lists the snapshots' objects, the packs
-//! and the log after the newest snapshot, so it sees which of them are missing or have the wrong
-//! length. It reads the few log objects at which routes begin and end. Other losses show only to
-//! `vault check`, the agent's daily check, a drill or a restore. They count here too if the caller
-//! names them, or if they were met through the same [`Log`].
+//! Every command and the agent ask [`Restorable::of`]. It lists the snapshots' objects, the packs
+//! and the log after the newest snapshot, so it sees which of them are missing, have the wrong
+//! length or are archived. It reads the few log objects at which routes begin and end. Other losses
+//! show only to `vault check`, the agent's daily check, a drill or a restore. They count here too,
+//! through the store's account of [`damage`].
 
-use crate::chain::state::StoredObject;
+mod compat;
+mod damage;
+
+pub use damage::KINDS;
+pub(crate) use damage::list_objects;
+
 use crate::chain::{Chain, ChainError};
-use crate::data::agents;
 use crate::data::log::{Log, Obstacle, Place, Route};
 use crate::data::snapshot::SnapshotError;
-use crate::format::{ObjectId, SeedId};
-use crate::proto::{CatalogueEntry, LogEpoch, ObjectKind};
-use crate::store::digest::has_digest;
-use crate::store::{MAX_LISTED, StoreError};
+use crate::format::SeedId;
+use crate::proto::{CatalogueEntry, LogEpoch};
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::{OptionFuture, join_all, try_join_all};
 use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use std::collections::BTreeMap;
 
-/// After this many objects that are really lost, the listing is believed.
-const LOSSES_ASKED: usize = 16;
-/// Up to so many objects of a snapshot are asked for by name; for more, a listing is cheaper.
-const OBJECTS_ASKED: usize = 32;
+/// Which states a caller of [`Restorable::of`] needs.
+#[doc(hidden)]
+#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Only the newest state. Unless something is wrong with that, `spans` and `broken` say nothing
+    /// of older snapshots.
+    Newest,
+    /// All of them.
+    All,
+}
 
 /// What a store holds.
 #[derive(Debug, Clone)]
@@ -34,7 +44,7 @@ pub struct Restorable {
     /// The newest state, which a restore gives by default; `None`: there is no snapshot, or it is
     /// broken.
     pub newest: Option<Span>,
-    /// The snapshots that need a lost object, with the reason.
+    /// The snapshots that need a lost or unavailable object, with the reason.
     pub broken: BTreeMap<u64, String>,
     /// What hides a newer state than `newest`.
     pub problem: Option<String>,
@@ -86,14 +96,6 @@ impl CatalogueEntry {
     }
 }
 
-impl StoredObject {
-    /// Whether a snapshot needs it.
-    pub fn is_needed_by(&self, snapshot: u64) -> bool {
-        let interval = self.added..self.removed.unwrap_or(u64::MAX);
-        self.object.kind() != ObjectKind::Pack && interval.contains(&snapshot)
-    }
-}
-
 impl Span {
     /// Its newest state.
     pub fn end(&self) -> RecoveryPoint {
@@ -103,74 +105,63 @@ impl Span {
 }
 
 impl Restorable {
-    /// Lists the store and finds out.
-    pub async fn find(chain: &Chain) -> Result<Restorable, SnapshotError> {
-        Restorable::with_log(chain, Log::list_ends(chain)).await
+    /// Looks at the store, with all damage that is recorded there or was reported to its account.
+    #[doc(hidden)]
+    pub async fn of(chain: &Chain, scope: Scope) -> Result<Restorable, SnapshotError> {
+        match scope {
+            Scope::Newest => {
+                Restorable::with_listing(chain, scope, Log::list_ends_for_newest(chain)).await
+            }
+            Scope::All => Restorable::with_listing(chain, scope, Log::list_ends(chain)).await,
+        }
     }
 
-    /// Like [`Restorable::suspecting`], for a caller who wants only the newest state. Unless
-    /// something is wrong with that, `spans` and `broken` say nothing of older snapshots.
-    pub async fn newest_only(
+    /// Like [`Restorable::of`], with a log that the caller lists.
+    #[doc(hidden)]
+    pub async fn with_listing(
         chain: &Chain,
+        scope: Scope,
         log: impl Future<Output = Result<Log, ChainError>>,
-        suspects: &[String],
     ) -> Result<Restorable, SnapshotError> {
-        let Some(latest) = latest(chain) else {
-            return Restorable::suspecting(chain, log, suspects).await;
+        chain.begin_look();
+        let findings = chain.read_findings().map(Ok);
+        let Some(latest) = latest(chain).filter(|_| scope == Scope::Newest) else {
+            let (log, (), ()) = futures::try_join!(log, chain.list_snapshots(), findings)?;
+            return Restorable::of_all(chain, log).await;
         };
-        let (log, is_whole) = futures::try_join!(log, has_objects(chain, latest.number))?;
-        if is_whole && let Some(span) = sound_span(chain, &log, latest, suspects).await {
+        let (log, (), ()) = futures::try_join!(log, chain.find_objects(latest.number), findings)?;
+        Restorable::of_newest(chain, log, latest).await
+    }
+
+    #[crate::boxed]
+    async fn of_newest(
+        chain: &Chain,
+        log: Log,
+        latest: &CatalogueEntry,
+    ) -> Result<Restorable, SnapshotError> {
+        if let Some(span) = sound_span(chain, &log, latest).await {
             let (spans, newest) = (vec![span.clone()], Some(span));
             return Ok(Restorable { spans, newest, broken: BTreeMap::new(), problem: None, log });
         }
-        let log = async {
+        let whole = async {
             match log.runs().len() == chain.head().log_epochs().len() {
                 true => Ok(log),
                 false => Ok(Log::list_ends(chain).await?.knowing(&log)),
             }
         };
-        Restorable::suspecting(chain, log, suspects).await
-    }
-
-    /// Like [`Restorable::find`], with a log that the caller lists.
-    pub async fn with_log(
-        chain: &Chain,
-        log: impl Future<Output = Result<Log, ChainError>>,
-    ) -> Result<Restorable, SnapshotError> {
-        Restorable::suspecting(chain, log, &[]).await
-    }
-
-    /// Like [`Restorable::with_log`], but reads the named objects, which were found damaged before.
-    pub async fn suspecting(
-        chain: &Chain,
-        log: impl Future<Output = Result<Log, ChainError>>,
-        suspects: &[String],
-    ) -> Result<Restorable, SnapshotError> {
-        let (log, broken) = futures::try_join!(log, broken_snapshots(chain))?;
-        Restorable::of(chain, log, broken, suspects).await
-    }
-
-    /// Like [`Restorable::suspecting`], with the damage that agents and checks have recorded.
-    pub async fn with_recorded_damage(
-        chain: &Chain,
-        log: impl Future<Output = Result<Log, ChainError>>,
-    ) -> Result<Restorable, SnapshotError> {
-        let recorded = async { Ok(agents::recorded_damage(chain, chain.access().store()).await) };
-        let (log, broken, suspects) = futures::try_join!(log, broken_snapshots(chain), recorded)?;
-        Restorable::of(chain, log, broken, &suspects).await
+        let (log, ()) = futures::try_join!(whole, chain.list_snapshots())?;
+        Restorable::of_all(chain, log).await
     }
 
     #[crate::boxed]
-    async fn of(
-        chain: &Chain,
-        log: Log,
-        mut broken: BTreeMap<u64, String>,
-        suspects: &[String],
-    ) -> Result<Restorable, SnapshotError> {
-        log.reread_packs(suspects).await?;
+    async fn of_all(chain: &Chain, log: Log) -> Result<Restorable, SnapshotError> {
         log.list_packs().await?;
-        log.reread(log_places(chain, suspects)).await?;
-        reread(chain, suspects, &mut broken).await.map_err(ChainError::from)?;
+        log.verify_doubted(&|_| true).await?;
+        chain.verify_doubted(&chain.catalogue().numbers()).await?;
+        let mut broken = BTreeMap::new();
+        for (number, condition) in chain.broken_snapshots() {
+            broken.extend(condition.fault().map(|reason| (number, reason.to_owned())));
+        }
         let entries: Vec<&CatalogueEntry> = chain.catalogue().entries().collect();
         let latest = latest(chain);
         if let Some(latest) = latest {
@@ -189,7 +180,7 @@ impl Restorable {
             }
             match log.route(chain, base).await {
                 Ok(route) => spans.push(Span { base: base.clone(), route }),
-                Err(error) if error.is_loss() => {
+                Err(error) if error.is_lost_or_unavailable() => {
                     drop(broken.insert(base.number, error.to_string()));
                 }
                 // A missing key of an old snapshot must not hide the newer ones.
@@ -315,76 +306,20 @@ pub(crate) fn latest(chain: &Chain) -> Option<&CatalogueEntry> {
     chain.catalogue().entries().rfind(|entry| entry.moment_ms() <= horizon_ms)
 }
 
-fn log_places(chain: &Chain, names: &[String]) -> Vec<Place> {
-    names.iter().filter_map(|name| chain.access().names().parse_log(name)).collect()
-}
-
-/// Whether each object of a snapshot exists with its length.
-#[crate::boxed]
-async fn has_objects(chain: &Chain, number: u64) -> Result<bool, ChainError> {
-    let (store, names) = (chain.access().store(), chain.access().names());
-    let objects = chain.state().objects().iter().filter(|(_, one)| is_of_snapshot(one, number));
-    let ask = |(id, one): (&ObjectId, &StoredObject)| {
-        let (name, size_bytes) = (names.object(one.object.kind(), *id), one.object.size_bytes);
-        let sha256 = one.object.sha256.clone();
-        async move {
-            store.keep(&name, size_bytes, &sha256).await
-                || store.head(&name).await.is_ok_and(|found| found.size_bytes == size_bytes)
-        }
-    };
-    let asked: Vec<_> = objects.map(ask).collect();
-    Ok(match asked.len() <= OBJECTS_ASKED {
-        true => join_all(asked).await.into_iter().all(|is_there| is_there),
-        false => !broken_snapshots(chain).await?.contains_key(&number),
-    })
-}
-
 /// The span of a snapshot; `None`: something is wrong with it, or cannot be read.
 #[crate::boxed]
-async fn sound_span(
-    chain: &Chain,
-    log: &Log,
-    base: &CatalogueEntry,
-    suspects: &[String],
-) -> Option<Span> {
+async fn sound_span(chain: &Chain, log: &Log, base: &CatalogueEntry) -> Option<Span> {
+    chain.verify_doubted(&[base.number].into()).await.ok()?;
+    if chain.broken_snapshots().contains_key(&base.number) {
+        return None;
+    }
     let has_log = log.runs().iter().any(|run| run.listed.lineage_id == base.lineage_id);
     // Only read ahead; the route asks for it again.
     let digest = OptionFuture::from(has_log.then(|| log.last_record_digest(chain, base)));
     let listed = futures::join!(log.find_listed(base), digest).0.ok()?;
-    let (mut places, mut broken) = (log_places(chain, suspects), BTreeMap::new());
-    places.retain(|place| listed.has(*place));
-    log.reread(places).await.ok()?;
-    let is_needed = |name: &&String| {
-        let id = chain.access().names().parse_object(name).map(|(_, id)| id);
-        let object = id.and_then(|id| chain.state().objects().get(&id));
-        object.is_some_and(|object| object.is_needed_by(base.number))
-    };
-    let needed = Vec::from_iter(suspects.iter().filter(is_needed).cloned());
-    reread(chain, &needed, &mut broken).await.ok()?;
+    log.verify_doubted(&|place| listed.has(place)).await.ok()?;
     let route = log.route(chain, base).await.ok()?;
-    let is_sound = route.obstacle.is_none() && !broken.contains_key(&base.number);
-    is_sound.then(|| Span { base: base.clone(), route })
-}
-
-/// Reads those of `suspects` that a snapshot needs which is not known to be broken yet.
-async fn reread(
-    chain: &Chain,
-    suspects: &[String],
-    broken: &mut BTreeMap<u64, String>,
-) -> Result<(), StoreError> {
-    let (access, numbers) = (chain.access(), chain.catalogue().numbers());
-    for name in suspects {
-        let object = access.names().parse_object(name);
-        let id = object.filter(|(kind, _)| *kind != ObjectKind::Pack).map(|(_, id)| id);
-        let Some(stored) = id.and_then(|id| chain.state().objects().get(&id)) else { continue };
-        let needing = numbers.range(stored.added..stored.removed.unwrap_or(u64::MAX));
-        if needing.clone().any(|number| !broken.contains_key(number))
-            && !has_digest(access.store(), name, &stored.object.sha256).await?
-        {
-            broken.extend(needing.map(|number| (*number, format!("{name} is damaged"))));
-        }
-    }
-    Ok(())
+    route.obstacle.is_none().then(|| Span { base: base.clone(), route })
 }
 
 /// Opens the seeds of a snapshot and of some epochs.
@@ -393,7 +328,7 @@ async fn open_seeds(
     base: &CatalogueEntry,
     is_wanted: impl Fn(&LogEpoch) -> bool,
 ) -> Result<(), ChainError> {
-    let needed = chain.state().objects().values().filter(|one| is_of_snapshot(one, base.number));
+    let needed = chain.state().objects().values().filter(|one| one.is_part_of(base.number));
     let mut seeds: Vec<&Bytes> =
         needed.flat_map(|one| [&one.object.data_seed_id, &one.object.index_seed_id]).collect();
     let epochs = chain.head().log_epochs().iter().filter(|listed| is_wanted(listed));
@@ -425,55 +360,4 @@ async fn warm_up(chain: &Chain, log: &Log, latest: &CatalogueEntry) {
     let oldest = entries().rfind(|entry| entry.number < first).or_else(|| entries().next());
     let both = async |base| futures::join!(log.last_record_digest(chain, base), log.find(base));
     join_all(oldest.into_iter().chain([latest]).map(both)).await;
-}
-
-fn is_of_snapshot(stored: &StoredObject, number: u64) -> bool {
-    KINDS.contains(&stored.object.kind()) && stored.is_needed_by(number)
-}
-
-/// The objects of snapshot `number` that the `other` one does not need.
-pub(crate) fn unshared_objects(chain: &Chain, number: u64, other: u64) -> Vec<ObjectId> {
-    let own = chain.state().objects().iter().filter(|(_, stored)| is_of_snapshot(stored, number));
-    own.filter(|(_, stored)| !stored.is_needed_by(other)).map(|(id, _)| *id).collect()
-}
-
-/// The objects that snapshots consist of.
-pub const KINDS: [ObjectKind; 3] = [ObjectKind::Segment, ObjectKind::Body, ObjectKind::Spill];
-
-/// The snapshots that need an object which is missing or has the wrong length.
-#[crate::boxed]
-pub(crate) async fn broken_snapshots(chain: &Chain) -> Result<BTreeMap<u64, String>, ChainError> {
-    let (store, names) = (chain.access().store(), chain.access().names());
-    let objects = chain.state().objects();
-    let has = |kind: &ObjectKind| objects.values().any(|stored| stored.object.kind() == *kind);
-    let folders: Vec<String> =
-        KINDS.into_iter().filter(has).map(|kind| names.objects(kind)).collect();
-    let listings: Vec<_> =
-        folders.iter().map(|folder| store.list_all(folder, MAX_LISTED)).collect();
-    let listed = try_join_all(listings).await?.into_iter().flatten();
-    let sizes: BTreeMap<String, u64> = listed.map(|item| (item.name, item.size_bytes)).collect();
-    let (numbers, mut broken, mut losses) = (chain.catalogue().numbers(), BTreeMap::new(), 0);
-    for (id, stored) in objects.iter().filter(|(_, one)| KINDS.contains(&one.object.kind())) {
-        let (name, expected) = (names.object(stored.object.kind(), *id), stored.object.size_bytes);
-        let needing = numbers.range(stored.added..stored.removed.unwrap_or(u64::MAX));
-        let mut size = sizes.get(&name).copied();
-        if size == Some(expected) || needing.clone().next().is_none() {
-            continue;
-        }
-        // The listing may be out of date.
-        if losses < LOSSES_ASKED {
-            size = match store.head(&name).await {
-                Err(error) if error.is_loss() => None,
-                found => Some(found?.size_bytes),
-            };
-        }
-        let reason = match size {
-            Some(size) if size == expected => continue,
-            Some(size) => format!("{name} has {size} bytes, but should have {expected}"),
-            None => format!("{name} is missing"),
-        };
-        losses += 1;
-        broken.extend(needing.map(|number| (*number, reason.clone())));
-    }
-    Ok(broken)
 }

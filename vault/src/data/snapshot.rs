@@ -126,6 +126,12 @@ impl SnapshotError {
             _ => false,
         }
     }
+
+    /// Whether a reader must do without an object, which may also be archived or forbidden.
+    #[doc(hidden)]
+    pub fn is_lost_or_unavailable(&self) -> bool {
+        self.is_loss() || matches!(self, SnapshotError::Chain(error) if error.is_unavailable())
+    }
 }
 
 fn why_missing(was_there: bool) -> &'static str {

@@ -16,7 +16,7 @@ use super::open::open_index;
 use super::varint::Cursor;
 use super::{
     Bound, Expected, FormatError, FrameBuffer, FrameClass, FrameEntry, HEADER_BYTES, IndexSlice,
-    OpenedLog, OpenedObject, OwnedRecord, TRAILER_BYTES, open_object,
+    OpenedLog, OpenedObject, OwnedRecord, TRAILER_BYTES, Trailer, open_object, sha256,
 };
 use crate::format::keys::Keyring;
 use crate::proto::{LogObject, LogPosition, ObjectRef, PackIndex, PackRange};
@@ -59,6 +59,36 @@ pub fn open_pack(
     keyring: &Keyring,
 ) -> Result<OpenedPack, FormatError> {
     OpenedPack::of(open_object(bytes, expected, keyring)?, expected)
+}
+
+/// The reference of a whole pack whose commit is lost.
+pub(crate) fn describe_pack(
+    bytes: &[u8],
+    expected: &Expected<'_>,
+    keyring: &Keyring,
+    packed_ms: i64,
+) -> Result<ObjectRef, FormatError> {
+    let OpenedPack { object, messages, .. } = open_pack(bytes, expected, keyring)?;
+    let size_bytes = bytes.len() as u64;
+    let Trailer { index_offset, index_length, .. } =
+        Trailer::parse(bytes, size_bytes, object.name)?;
+    let index = usize::try_from(index_offset).ok();
+    let index = index.and_then(|offset| bytes.get(offset..bytes.len() - TRAILER_BYTES));
+    let (index, range) = index
+        .zip(range_of(&messages))
+        .ok_or_else(|| object.index_error("it describes no log objects"))?;
+    let index_sha256 = Bytes::copy_from_slice(&sha256(index));
+    let range = PackRange { packed_ms, index_offset, index_length, index_sha256, ..range };
+    let header = &object.header;
+    Ok(ObjectRef {
+        kind: header.kind.into(),
+        object_id: header.object.to_bytes(),
+        size_bytes,
+        sha256: Bytes::copy_from_slice(&sha256(bytes)),
+        data_seed_id: header.data_seed.map(|seed| seed.to_bytes()).unwrap_or_default(),
+        index_seed_id: header.index_seed.to_bytes(),
+        pack: Some(Box::new(range)),
+    })
 }
 
 /// Opens the header and the index section of a range read.

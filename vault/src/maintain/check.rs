@@ -125,7 +125,21 @@ impl Checker<'_> {
         self.vault.chain().catalogue().numbers().into_iter().collect()
     }
 
-    /// Reads an object whole. A missing or unreadable object becomes a finding.
+    /// Adds a finding for each of these listed objects that the store does not return.
+    async fn find_unavailable(
+        &mut self,
+        names: Vec<String>,
+        snapshots: &[u64],
+    ) -> Result<(), ChainError> {
+        for (name, condition) in self.vault.store().unavailable(names).await? {
+            let reason = condition.fault().unwrap_or_default();
+            let detail = reason.strip_prefix(&format!("{name}: ")).unwrap_or(reason);
+            self.add_finding(&name, detail.to_owned(), snapshots.to_vec());
+        }
+        Ok(())
+    }
+
+    /// Reads an object whole. A lost or unavailable object becomes a finding.
     async fn read(
         &mut self,
         name: &str,
@@ -139,7 +153,7 @@ impl Checker<'_> {
                 Ok(Some(bytes))
             }
             Err(error) => {
-                let Some(detail) = error.loss() else { return Err(error.into()) };
+                let Some(detail) = error.fault() else { return Err(error.into()) };
                 self.add_finding(name, detail, snapshots.to_vec());
                 Ok(None)
             }

@@ -6,6 +6,7 @@
 //!
 //! The log has by far the most objects, so a copy can go on where an earlier one has ended.
 
+mod compat;
 mod deletion;
 mod log;
 mod thinned;
@@ -14,7 +15,7 @@ mod transfer;
 use crate::chain::inventory::{commits, list_outside_log, objects};
 use crate::chain::{Chain, ChainError};
 use crate::data::log::{Log, Place};
-use crate::data::restorable::{KINDS, Restorable};
+use crate::data::restorable::{KINDS, Restorable, Scope};
 use crate::data::status;
 use crate::data::vault::Vault;
 use crate::format::{MAX_CLEAR_BYTES, ROOT_NAME, decode_root};
@@ -24,7 +25,7 @@ pub use crate::store::digest::has_digest;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use transfer::Transfer;
+use transfer::{Transfer, unless_unavailable};
 
 /// What a copy is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +47,7 @@ pub struct CopyReport {
     pub copied_bytes: u64,
     /// Objects that were deleted.
     pub deleted: usize,
-    /// Objects that the target needs, and that are lost or damaged in the source.
+    /// Objects that the target needs, and that are lost or unavailable in the source.
     pub unavailable: Vec<String>,
     /// Why pruned objects stay in the target: these credentials may not delete there.
     pub denied: Option<StoreError>,
@@ -93,39 +94,31 @@ pub enum CopyError {
 
 impl Vault {
     /// Copies this cluster to `target`. A copy that was interrupted continues with the next call.
+    /// In any mode it reads the objects that the target's account of damage doubts.
     pub async fn copy_to(
         &mut self,
         target: &Store,
         mode: CopyMode,
     ) -> Result<CopyReport, CopyError> {
-        self.copy_suspecting(target, mode, &[]).await
+        self.copy_after(target, mode, CopyMark::default()).await
     }
 
-    /// Like [`Vault::copy_to`], but reads the named objects in the target in any mode.
-    pub async fn copy_suspecting(
-        &mut self,
-        target: &Store,
-        mode: CopyMode,
-        suspects: &[String],
-    ) -> Result<CopyReport, CopyError> {
-        self.copy_since(target, mode, suspects, CopyMark::default()).await
-    }
-
-    /// Like [`Vault::copy_suspecting`], but takes the log and the packs before the mark of an
-    /// earlier copy to be in the target, unless the objects at that mark are gone. Without a new
-    /// commit, it takes all other objects to be there too.
+    /// Like [`Vault::copy_to`], but takes the log and the packs before the mark of an earlier copy
+    /// to be in the target, unless the objects at that mark are gone. Without a new commit, it
+    /// takes all other objects to be there too.
+    #[doc(hidden)]
     #[crate::boxed(?Send)]
-    pub async fn copy_since(
+    pub async fn copy_after(
         &mut self,
         target: &Store,
         mode: CopyMode,
-        suspects: &[String],
         earlier: CopyMark,
     ) -> Result<CopyReport, CopyError> {
         let earlier = log::confirmed(self.chain(), target, earlier).await?;
         // Read before the chain and the log, so that it names nothing that the target lacks.
         let status = status::read_bytes(self.access()).await;
-        let is_routine = earlier.commit > 0 && mode == CopyMode::Mirror && suspects.is_empty();
+        let doubted = target.damage().doubted();
+        let is_routine = earlier.commit > 0 && mode == CopyMode::Mirror && doubted.is_empty();
         let is_current = is_routine && self.is_last_commit(earlier.commit, target).await?;
         let mut listed = Vec::new();
         if !is_current {
@@ -140,7 +133,7 @@ impl Vault {
         if let Some(stands_for) = self.relief_of() {
             Relief { cluster: chain.access().cluster(), stands_for }.mark(target).await?;
         }
-        let mut log = log::compare(chain, target, earlier, suspects).await?;
+        let mut log = log::compare(chain, target, earlier, &doubted).await?;
         let (objects, commits) = match is_current {
             true => Default::default(),
             false => small_sizes(chain)
@@ -149,9 +142,9 @@ impl Vault {
         };
         let mark = CopyMark { commit: chain.head().number, log: log.last };
         let mut report = CopyReport { mark, ..CopyReport::default() };
-        let replacements = thinned::replacements(chain, &listed);
+        let needed = thinned::newly_needed(chain, target, &listed).await?;
         let is_doubted = |name: &String| {
-            mode == CopyMode::Heal || suspects.contains(name) || replacements.contains(name)
+            mode == CopyMode::Heal || doubted.contains(name) || needed.contains(name)
         };
         let transfer = Transfer { source, target, is_doubted: &is_doubted };
         transfer.all(&objects, &[&listed[..], &log.present].concat(), 1, &mut report).await?;
@@ -213,7 +206,8 @@ pub async fn newest_may_need(chain: &Chain, lost: &[String]) -> bool {
     if lost.is_empty() {
         return false;
     }
-    let found = Restorable::newest_only(chain, Log::list_ends(chain), lost).await;
+    chain.damage().adopt_findings(lost.clone());
+    let found = Restorable::with_listing(chain, Scope::Newest, Log::list_ends(chain)).await;
     !(lost.iter().all(is_data) && found.is_ok_and(|found| found.problem.is_none()))
 }
 
@@ -252,8 +246,8 @@ async fn check_same_chain(
                 return Err(branch());
             }
         } else if number >= head.floor
-            && let Some(theirs) = target.get_sealed(&item.name).await?
-            && let Some(ours) = access.store().get_sealed(&item.name).await?
+            && let Some(theirs) = unless_unavailable(target.get_sealed(&item.name).await)?
+            && let Some(ours) = unless_unavailable(access.store().get_sealed(&item.name).await)?
         {
             return if ours == theirs { Ok(()) } else { Err(branch()) };
         }

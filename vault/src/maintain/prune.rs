@@ -24,7 +24,6 @@ pub(crate) use sweep::unnamed;
 
 use crate::chain::{Chain, ChainError};
 use crate::data::log::Log;
-use crate::data::restorable::broken_snapshots;
 use crate::data::vault::Vault;
 use crate::store::{ABANDONED_MS, Deletions, ObjectInfo, StoreError};
 use bytes::Bytes;
@@ -299,8 +298,12 @@ impl Vault {
         clocks: Clocks,
     ) -> Result<(PruneOptions, Vec<String>), ChainError> {
         let mut options = options.clone();
-        options.broken.extend(broken_snapshots(self.chain()).await?.into_keys());
-        let damaged = thinning::thin(self.chain(), log, &mut options, clocks).await?;
+        let chain = self.chain();
+        chain.begin_look();
+        chain.damage().report(std::mem::take(&mut options.suspects));
+        chain.list_snapshots().await?;
+        chain.verify_doubted(&chain.catalogue().numbers()).await?;
+        let damaged = thinning::thin(chain, log, &mut options, clocks).await?;
         Ok((options, damaged))
     }
 

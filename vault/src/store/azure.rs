@@ -1,5 +1,6 @@
 //! Connects to a container of Azure Blob Storage.
 
+use super::archive::{SignReader, Signs};
 use super::connection::Connection;
 use super::{Environment, StoreError, error, http};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
@@ -20,12 +21,16 @@ pub(super) fn connect(
         builder = builder.with_config(key, value);
     }
     let server = endpoint.or_else(|| builder.get_config_value(&Key::AccountName));
+    let signs = Arc::<Signs>::default();
+    let builder = builder.with_http_connector(SignReader(signs.clone()));
     let client = builder.with_container_name(container).build().map_err(|cause| {
         let cause = error::brief(&cause);
         let detail = format!("{cause}; check AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY");
         StoreError::Configuration { detail }
     })?;
-    Ok(Connection::of(Arc::new(client), server))
+    let mut connection = Connection::of(Arc::new(client), server);
+    connection.signs = signs;
+    Ok(connection)
 }
 
 /// The settings under the names of Azure's own command line. Single variables win over the

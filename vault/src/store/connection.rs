@@ -3,6 +3,7 @@
 //! A running process never follows the settings to another server, and keeps its client if the new
 //! settings are unusable: their file may be half written.
 
+use super::archive::Signs;
 use super::{Environment, Service, StoreError, azure, google, http, s3};
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
@@ -26,6 +27,8 @@ pub(super) struct Connection {
     pub(super) objects: Arc<dyn ObjectStore>,
     pub(super) parts: Option<Arc<dyn MultipartStore>>,
     pub(super) bucket: Option<Arc<s3::Bucket>>,
+    /// What the responses have said of archived objects.
+    pub(super) signs: Arc<Signs>,
     /// The URL or the account; `None`: the service's own server.
     server: Option<String>,
 }
@@ -35,7 +38,13 @@ impl Connection {
         client: Arc<C>,
         server: Option<String>,
     ) -> Connection {
-        Connection { objects: client.clone(), parts: Some(client), bucket: None, server }
+        Connection {
+            objects: client.clone(),
+            parts: Some(client),
+            bucket: None,
+            signs: Arc::default(),
+            server,
+        }
     }
 
     /// Writes a whole object.
@@ -63,7 +72,7 @@ impl Connection {
             Service::S3 => {
                 let bucket = Arc::new(s3::connect(bucket, settings)?);
                 let plain = Connection::of(Arc::new(bucket.s3.clone()), bucket.endpoint.clone());
-                Ok(Connection { bucket: Some(bucket), ..plain })
+                Ok(Connection { signs: bucket.signs.clone(), bucket: Some(bucket), ..plain })
             }
         }
     }
@@ -93,7 +102,13 @@ struct Current {
 
 impl Connector {
     pub(super) fn fixed(objects: Arc<dyn ObjectStore>) -> Connector {
-        Connector::Fixed(Connection { objects, parts: None, bucket: None, server: None })
+        Connector::Fixed(Connection {
+            objects,
+            parts: None,
+            bucket: None,
+            signs: Arc::default(),
+            server: None,
+        })
     }
 
     pub(super) fn open(

@@ -3,8 +3,19 @@
 //! A message names the cause and then what to do. It never contains credentials or a URL with its
 //! query.
 
+use super::damage::Condition;
 use super::error_response::{CREDENTIALS, ErrorResponse, server};
 use std::error::Error as _;
+
+// `StoreError` is released and takes no further variant, so the advice tells these kinds of
+// `Denied` apart.
+/// What to do about an object in an archive.
+const ARCHIVED: &str = "restore it from the archive first, and exclude vaults from such rules";
+/// What to do about an object that is refused while others are returned.
+const FORBIDDEN: &str = "other objects can be read, so check the permissions of this one";
+/// What to do if a directory refuses a call.
+const PERMISSIONS: &str =
+    "check owner and permissions of the directory, and the user of this process";
 
 /// Why a call to a store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -133,6 +144,58 @@ impl StoreError {
         }
     }
 
+    /// Whether the store has the object but does not return it: it is archived, or forbidden while
+    /// other objects can be read. That is no loss.
+    #[doc(hidden)]
+    pub fn is_unavailable(&self) -> bool {
+        self.is_denied_with(&[ARCHIVED, FORBIDDEN])
+    }
+
+    /// Whether a reader must do without the object. Who deletes asks [`StoreError::is_loss`].
+    #[doc(hidden)]
+    pub fn is_lost_or_unavailable(&self) -> bool {
+        self.is_loss() || self.is_unavailable()
+    }
+
+    /// Describes why an object is lost or unavailable; `None` for other errors.
+    pub(crate) fn fault(&self) -> Option<String> {
+        match self {
+            StoreError::Denied { detail, advice, .. } if self.is_unavailable() => {
+                Some(format!("it is unavailable ({detail}); {advice}"))
+            }
+            error => error.loss(),
+        }
+    }
+
+    /// The condition of the object `name`, if this error says that it is unavailable.
+    pub(crate) fn unavailability(&self, name: &str) -> Option<Condition> {
+        let fault = self.fault().filter(|_| self.is_unavailable())?;
+        Some(Condition::Unavailable(format!("{name}: {fault}")))
+    }
+
+    /// The error of an object in an archive.
+    pub(super) fn archived(name: String) -> StoreError {
+        let detail = "a lifecycle rule moved it to an archive".to_owned();
+        StoreError::Denied { name, detail, advice: ARCHIVED.to_owned() }
+    }
+
+    /// Whether it is a refusal that may concern the credentials or only one object.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.is_denied_with(&[CREDENTIALS, PERMISSIONS])
+    }
+
+    /// Turns a refusal into that of a single object.
+    pub(super) fn into_forbidden(mut self) -> StoreError {
+        if let StoreError::Denied { advice, .. } = &mut self {
+            FORBIDDEN.clone_into(advice);
+        }
+        self
+    }
+
+    fn is_denied_with(&self, kinds: &[&str]) -> bool {
+        matches!(self, StoreError::Denied { advice, .. } if kinds.contains(&advice.as_str()))
+    }
+
     /// Whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, StoreError::NotFound { .. })
@@ -241,12 +304,7 @@ fn classify_io(name: String, error: &std::io::Error, server: Option<&str>) -> St
     match error.kind() {
         K::StorageFull | K::QuotaExceeded | K::FileTooLarge => StoreError::Full { name, detail },
         K::PermissionDenied | K::ReadOnlyFilesystem => {
-            let advice = match server {
-                Some(_) => CREDENTIALS,
-                None => {
-                    "check owner and permissions of the directory, and the user of this process"
-                }
-            };
+            let advice = if server.is_some() { CREDENTIALS } else { PERMISSIONS };
             StoreError::Denied { name, detail, advice: advice.to_owned() }
         }
         K::Unsupported => StoreError::Unsupported { name, detail },

@@ -156,10 +156,9 @@ impl<'a> ErrorResponse<'a> {
                 | "SnapshotsPresent"
                 | "PathConflict",
             ) => denied(self.brief(), "check the state of the container and the blob".to_owned()),
-            (_, "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated") => denied(
-                "a lifecycle rule moved it to an archive".to_owned(),
-                "restore it from the archive first, and exclude vaults from such rules".to_owned(),
-            ),
+            (_, "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated") => {
+                Some(StoreError::archived(name))
+            }
             (_, "SlowDown" | "ServiceUnavailable" | "TooManyRequests" | "Throttling")
             | (429 | 503, _) => Some(StoreError::Busy { name, detail: self.brief() }),
             _ if self.is_full(code) => Some(StoreError::Full { name, detail: self.brief() }),

@@ -162,7 +162,12 @@ impl Store {
     }
 
     fn showing(&self, past: Past) -> Store {
-        Store { past: Some(Arc::new(past)), small_objects: None, ..self.clone() }
+        Store {
+            past: Some(Arc::new(past)),
+            small_objects: None,
+            damage: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// The earlier moment that it shows, if any.

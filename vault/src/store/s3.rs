@@ -8,6 +8,7 @@ mod bulk_delete;
 pub(super) mod checksums;
 mod profile;
 
+use super::archive::{SignReader, Signs};
 use super::error::{classify, shorten};
 use super::error_response::ErrorResponse;
 use super::{Environment, StoreError, error, http};
@@ -24,6 +25,7 @@ use profile::Profile;
 use serde::de::DeserializeOwned;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use url::Url;
 
@@ -57,6 +59,7 @@ pub(super) struct Bucket {
     pub(super) s3: AmazonS3,
     pub(super) checksums: Checksums,
     pub(super) endpoint: Option<String>,
+    pub(super) signs: Arc<Signs>,
     client: HttpClient,
     url: Url,
     region: String,
@@ -92,7 +95,9 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     }
     let endpoint = endpoint.map(|(_, url)| url);
     let options = http::client_options(environment, endpoint.as_deref(), Some("AWS_CA_BUNDLE"))?;
+    let signs = Arc::<Signs>::default();
     let mut builder = builder
+        .with_http_connector(SignReader(signs.clone()))
         .with_bucket_name(bucket)
         .with_client_options(options.clone())
         .with_virtual_hosted_style_request(hosted)
@@ -110,7 +115,7 @@ pub(super) fn connect(bucket: &str, environment: &Environment) -> Result<Bucket,
     let client = client.map_err(|error| wrong(error::brief(&error)))?;
     let (checksums, s3) =
         Checksums::new(builder).map_err(|error| wrong(client_error(environment, &error)))?;
-    Ok(Bucket { s3, checksums, endpoint, client, url, region })
+    Ok(Bucket { s3, checksums, endpoint, signs, client, url, region })
 }
 
 /// The bucket's URL, by the same rule as in object_store.

@@ -59,6 +59,8 @@ pub struct State {
     pub written: BTreeMap<String, jiff::Timestamp>,
     /// Younger objects can be neither replaced nor deleted.
     pub retention: Duration,
+    /// The objects in an archive class, and whether each was restored for reading.
+    pub archived: BTreeMap<String, bool>,
     /// Azure's parts, by key and block id.
     blocks: BTreeMap<(String, String), Vec<u8>>,
     /// The key and parts of each upload, by the upload's id.
@@ -280,13 +282,35 @@ impl State {
             _ if request.has("versions") => ok("<R/>".to_owned()),
             _ if key.is_empty() => ok(self.list(request)),
             _ => match self.objects.get(&key) {
-                Some(bytes) => read(bytes, self.written[&key], request),
+                Some(_) if request.method == "GET" && self.archived.get(&key) == Some(&false) => {
+                    match request.is_azure() {
+                        true => refused(409, "BlobArchived"),
+                        false => refused(403, "InvalidObjectState"),
+                    }
+                }
+                Some(bytes) => {
+                    let (status, headers, body) = read(bytes, self.written[&key], request);
+                    let name =
+                        if request.is_azure() { "x-ms-access-tier" } else { "x-amz-storage-class" };
+                    (status, format!("{headers}{name}: {}\r\n", self.class(&key, request)), body)
+                }
                 None => refused(404, "NoSuchKey"),
             },
         }
     }
 
+    /// A restored object keeps its class in S3, and leaves the archive tier in Azure.
+    fn class(&self, key: &str, request: &Request) -> &'static str {
+        match (request.is_azure(), self.archived.get(key)) {
+            (true, Some(false)) => "Archive",
+            (true, _) => "Hot",
+            (false, Some(_)) => "DEEP_ARCHIVE",
+            (false, None) => "STANDARD",
+        }
+    }
+
     fn write(&mut self, key: String, bytes: Vec<u8>) {
+        self.archived.remove(&key);
         self.written.insert(key.clone(), jiff::Timestamp::now());
         self.objects.insert(key, bytes);
     }
@@ -316,7 +340,8 @@ impl State {
         for key in keys {
             let (size, time) = (self.objects[key].len(), self.written[key]);
             let about = format!("<LastModified>{time}</LastModified><Size>{size}</Size>");
-            write!(text, "<Contents><Key>{key}</Key>{about}</Contents>").unwrap();
+            let class = format!("<StorageClass>{}</StorageClass>", self.class(key, request));
+            write!(text, "<Contents><Key>{key}</Key>{about}{class}</Contents>").unwrap();
         }
         for folder in folders {
             write!(text, "<CommonPrefixes><Prefix>{folder}</Prefix></CommonPrefixes>").unwrap();

@@ -17,7 +17,7 @@ use holdfast_restore::point;
 use holdfast_restore::select::Selector;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::CopyMode;
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::vault::Vault;
 use std::error::Error;
 
@@ -138,7 +138,7 @@ impl Worker {
 
     async fn next_target(&self, vault: &Vault) -> Result<Option<DrillTarget>, Box<dyn Error>> {
         let (chain, state) = (vault.chain(), self.context.shared.lock().state.clone());
-        let found = Restorable::find(chain).await?;
+        let found = Restorable::of(chain, Scope::All).await?;
         let logged = found.intervals().pop().filter(|last| last.has_log && last.first < last.last);
         let broken = damage::broken(&state.damaged, chain);
         let mut older = chain.catalogue().numbers();

@@ -8,8 +8,8 @@ use holdfast_fleet::CopySummary;
 use holdfast_restore::drill::SnapshotTime;
 use holdfast_restore::text;
 use holdfast_vault::chain::Chain;
-use holdfast_vault::log::{Log, Obstacle};
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::log::Obstacle;
+use holdfast_vault::restorable::{Restorable, Scope};
 
 use super::axis::Axis;
 use crate::cluster::{Request, copy_id};
@@ -74,7 +74,7 @@ impl Lane {
     }
 
     async fn of(chain: &Chain, now_ms: i64) -> anyhow::Result<Lane> {
-        let found = Restorable::with_recorded_damage(chain, Log::list_ends(chain)).await?;
+        let found = Restorable::of(chain, Scope::All).await?;
         let snapshots = Vec::from_iter(chain.catalogue().entries().map(|entry| SnapshotTime {
             number: entry.number,
             taken_ms: entry.moment_ms(),

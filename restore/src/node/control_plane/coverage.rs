@@ -97,7 +97,7 @@ impl StoredNodes {
 }
 
 fn is_away(error: &ChainError) -> bool {
-    matches!(error, ChainError::Store(error) if !error.is_loss())
+    matches!(error, ChainError::Store(error) if !error.is_lost_or_unavailable())
 }
 
 /// The API server's keys in the files of a node.

@@ -295,7 +295,9 @@ impl<'a> KeyHistory<'a> {
                     match objects.next().await {
                         None => continue,
                         Some(Ok((log, records))) => self.take(span, through, &log, &records),
-                        Some(Err(error)) if !error.is_loss() => return Err(error.into()),
+                        Some(Err(error)) if !error.is_lost_or_unavailable() => {
+                            return Err(error.into());
+                        }
                         Some(Err(error)) if self.obstacles.len() < 10 => {
                             self.obstacles.push(error.to_string());
                         }

@@ -5,7 +5,7 @@ use crate::verify::evidence::{Evidence, inventory};
 use holdfast_policies::health::{Check, Inventory, Observation, Subject};
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::proto::{CatalogueEntry, Report};
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::vault::Vault;
 
 /// The surroundings of a drill, for its page.
@@ -69,7 +69,7 @@ impl History {
             drills: evidence.iter().flat_map(|read| read.reports.iter().cloned()).collect(),
             ..History::default()
         };
-        let found = match Restorable::find(vault.chain()).await {
+        let found = match Restorable::of(vault.chain(), Scope::All).await {
             Ok(found) => found,
             Err(error) => return History { problem: Some(error.to_string()), ..known },
         };

@@ -98,7 +98,7 @@ impl Log {
                 Err(error) => Err(error),
             };
             match found {
-                Err(error) if error.is_loss() => {}
+                Err(error) if error.is_lost_or_unavailable() => {}
                 found => drop(changed.insert(place, found?)),
             }
         }

@@ -96,7 +96,9 @@ impl Log {
         let read = async { selected_objects(found?, after).await };
         match self.note_pack(pack_of(&stretch), read.await) {
             Ok(objects) => stream::iter(objects.into_iter().rev()).map(Ok).boxed(),
-            Err(error) if error.is_loss() => self.objects_backward(&[(stretch, after)], wanted, 0),
+            Err(error) if error.is_lost_or_unavailable() => {
+                self.objects_backward(&[(stretch, after)], wanted, 0)
+            }
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }

@@ -60,7 +60,7 @@ impl LogCursor {
             match objects.next().await {
                 None => return Ok(None),
                 Some(Ok(object)) => return self.accept(&object.0).map(|()| Some(object)),
-                Some(Err(error)) if error.is_loss() => {
+                Some(Err(error)) if error.is_lost_or_unavailable() => {
                     (self.objects, self.previous) = (None, None);
                     self.route = self.log.route_from(self.at.clone()).await?;
                 }

@@ -107,7 +107,8 @@ impl Run {
     ) -> Result<Run, StoreError> {
         let (access, epoch) = (chain.access(), listed.epoch);
         let end = Some(&known.end).filter(|end| end.epoch == epoch).cloned().unwrap_or_default();
-        let (first, stored) = (first_number(chain, listed).await?, end.number.min(MAX_NUMBER - 1));
+        let (first, stored) =
+            (first_number(chain, listed, &known.packs).await?, end.number.min(MAX_NUMBER - 1));
         let unpacked = known.packs.end_of(epoch).clamp(first, MAX_NUMBER);
         let among = |pack: &Arc<Pack>| {
             (first.max(pack.numbers().start)..unpacked.min(pack.numbers().end)).count() as u64
@@ -161,9 +162,9 @@ impl Run {
     }
 }
 
-/// The first number that must exist. A chain with a gap does not know its packs, so there the log
-/// begins with the first object that is left.
-async fn first_number(chain: &Chain, listed: &LogEpoch) -> Result<u64, StoreError> {
+/// The first number that must exist. A chain with a gap may not know all its packs, so there the
+/// log begins with the first pack or object that is left.
+async fn first_number(chain: &Chain, listed: &LogEpoch, packs: &Packs) -> Result<u64, StoreError> {
     let (first, names) = (listed.first_number.clamp(1, MAX_NUMBER), chain.access().names());
     if chain.gaps().is_empty() || !chain.head().packs_log {
         return Ok(first);
@@ -171,12 +172,14 @@ async fn first_number(chain: &Chain, listed: &LogEpoch) -> Result<u64, StoreErro
     let (after, last) = (names.log(listed.epoch, first - 1), names.log(listed.epoch, MAX_NUMBER));
     let left =
         chain.access().store().list_between(&names.epoch(listed.epoch), (&after, &last), 1).await?;
-    Ok(left.first().and_then(|item| names.parse_log(&item.name)).map_or(first, |place| place.1))
+    let object = left.first().and_then(|item| names.parse_log(&item.name)).map(|place| place.1);
+    let pack = packs.among(listed.epoch, first..MAX_NUMBER).next().map(|pack| pack.numbers().start);
+    Ok(object.into_iter().chain(pack).min().map_or(first, |number| number.max(first)))
 }
 
 async fn size_of(access: &Access, (epoch, number): Place) -> Result<Option<u64>, StoreError> {
     match access.store().head(&access.names().log(epoch, number)).await {
-        Err(error) if error.is_loss() => Ok(None),
+        Err(error) if error.is_lost_or_unavailable() => Ok(None),
         found => Ok(Some(found?.size_bytes)),
     }
 }

@@ -13,8 +13,7 @@ use crate::format::{
     Header, MAX_LOG_BYTES, ObjectName, OpenedLog, OwnedRecord, has_sound_trailer, open_log,
 };
 use crate::proto::{LogObject, LogPosition, ObjectKind};
-use crate::store::digest::has_digest;
-use crate::store::{Store, StoreError};
+use crate::store::{Condition, Store, StoreError};
 use bytes::Bytes;
 use futures::future::RemoteHandle;
 use futures::stream::BoxStream;
@@ -150,37 +149,52 @@ impl Log {
         });
         let snapshots =
             earlier.learned().snapshots.iter().next_back().map(|(n, d)| (*n, d.clone()));
-        *self.learned() =
-            Learned { summaries, snapshots: snapshots.into_iter().collect(), ..Learned::default() };
+        let damaged = self.damaged();
+        let snapshots = snapshots.into_iter().collect();
+        *self.learned() = Learned { summaries, snapshots, damaged, ..Learned::default() };
         if earlier.cache.is_some() { self.caching() } else { self }
     }
 
-    /// Reads these objects, so that routes avoid those that are damaged. No listing shows that.
-    pub(crate) async fn reread(&self, mut places: Vec<Place>) -> Result<(), ChainError> {
+    /// Reads the `wanted` ones of the log objects and packs that the account of damage doubts, so
+    /// that routes avoid those that are damaged. No listing shows that.
+    #[crate::boxed]
+    pub(crate) async fn verify_doubted(
+        &self,
+        wanted: &(dyn Fn(Place) -> bool + Sync),
+    ) -> Result<(), ChainError> {
+        let damage = self.access.store().damage();
+        let doubted = damage.doubted();
+        for pack in self.packs().iter().filter(|pack| doubted.contains(&pack.name)) {
+            let epoch = pack.range.epoch;
+            if pack.numbers().any(|number| wanted((epoch, number)))
+                && !self.verify_pack(pack).await?
+            {
+                self.list_part(epoch, pack.numbers()).await?;
+            }
+        }
+        let names = self.access.names();
+        let mut places = Vec::from_iter(doubted.iter().filter_map(|name| names.parse_log(name)));
         places.retain(|place| self.is_early(*place) || self.size(*place).is_some());
-        places.retain(|place| self.pack_of(*place).is_none());
+        places.retain(|place| wanted(*place) && self.pack_of(*place).is_none());
         let mut reads = self.read_ahead(places.into_iter());
-        while let Some((_, read)) = reads.next().await {
-            read.err().filter(|error| !error.is_loss()).map_or(Ok(()), Err)?;
+        while let Some(((epoch, number), read)) = reads.next().await {
+            match read {
+                Ok(_) => damage.note(&names.log(epoch, number), Condition::Readable),
+                Err(error) if error.is_lost_or_unavailable() => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }
 
-    /// The same for the packs among these names.
-    pub(crate) async fn reread_packs(&self, names: &[String]) -> Result<(), ChainError> {
-        for pack in self.packs().iter().filter(|pack| names.contains(&pack.name)) {
-            self.verify_pack(pack).await?;
-        }
-        Ok(())
-    }
-
-    /// Whether a pack has the digest that the chain names. If not, it counts as lost.
+    /// Whether the store returns a pack with the digest that the chain names. If not, readers do
+    /// without it.
     pub(crate) async fn verify_pack(&self, pack: &Pack) -> Result<bool, ChainError> {
-        let is_sound = has_digest(self.access.store(), &pack.name, &pack.object.sha256).await?;
-        if !is_sound {
-            self.lose_pack(pack, format!("{} is missing or damaged", pack.name));
+        let condition = self.access.store().verify(&pack.name, &pack.object.sha256).await?;
+        if let Some(reason) = condition.fault() {
+            self.lose_pack(pack, reason.to_owned());
         }
-        Ok(is_sound)
+        Ok(condition == Condition::Readable)
     }
 
     /// The objects that reading has shown to be lost or damaged, oldest first, with the reason.
@@ -263,12 +277,16 @@ impl Log {
         place: Place,
         read: Result<T, ChainError>,
     ) -> Result<T, ChainError> {
-        if let Err(error) = &read
-            && error.is_loss()
-        {
+        let Err(error) = &read else { return read };
+        let name = self.access.names().log(place.0, place.1);
+        if let Some(condition) = error.condition(&name) {
             let mut learned = self.learned();
             learned.summaries.remove(&place);
-            learned.damaged.insert(place, error.to_string());
+            learned.damaged.extend(condition.fault().map(|reason| (place, reason.to_owned())));
+            // With a pack, the object itself is gone as planned.
+            if self.packs().of(place).is_none() {
+                self.access.store().damage().note_met(&name, condition);
+            }
         }
         read
     }
@@ -276,7 +294,7 @@ impl Log {
     pub(super) async fn read(&self, place: Place) -> Result<OpenedLog, ChainError> {
         if let Some(pack) = self.pack_of(place) {
             match self.open_pack(pack).await {
-                Err(error) if error.is_loss() => {}
+                Err(error) if error.is_lost_or_unavailable() => {}
                 reader => return Ok(reader?.object(place.1)),
             }
         }
@@ -288,19 +306,20 @@ impl Log {
             Some(log) => Ok(log),
             None => self.note(place, self.access.read_log(place.0, place.1).await),
         };
-        if read.as_ref().is_err_and(ChainError::is_loss) {
+        if read.as_ref().is_err_and(ChainError::is_lost_or_unavailable) {
             // Its neighbours may be lost too.
             self.list_part(place.0, place.1..place.1 + 1).await?;
         }
         // With a pack, the object itself is gone as planned.
-        let log =
-            read.map_err(|error| match self.packs().of(place).filter(|_| error.is_loss()) {
+        let log = read.map_err(|error| {
+            match self.packs().of(place).filter(|_| error.is_lost_or_unavailable()) {
                 Some(pack) => ChainError::Damaged {
                     name: pack.name.clone(),
                     detail: "this pack is lost or cannot be read".to_owned(),
                 },
                 None => error,
-            })?;
+            }
+        })?;
         if let Some(cache) = &self.cache {
             let mut cache = lock(cache);
             cache.note(place, &log);
@@ -391,7 +410,7 @@ impl Log {
             return Ok(Some(known.clone()));
         }
         let summary = match self.read(place).await {
-            Err(error) if error.is_loss() => return Ok(None),
+            Err(error) if error.is_lost_or_unavailable() => return Ok(None),
             read => Arc::new(LogSummary::of(read?)),
         };
         let summaries = &mut self.learned().summaries;

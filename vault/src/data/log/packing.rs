@@ -200,7 +200,7 @@ impl Packer<'_> {
             (self.log.read_ahead(places.map(move |number| (epoch, number))), Open::default());
         while let Some((_, read)) = reads.next().await {
             let (object, records) = match self.with_records(read).await {
-                Err(error) if error.is_loss() => continue,
+                Err(error) if error.is_lost_or_unavailable() => continue,
                 read => read?,
             };
             let began_ms = open.builder.first().map_or(i64::MAX, |first| first.sealed_ms);

@@ -8,9 +8,9 @@ use super::listing::{Extent, Listing, Run, list_numbers};
 use super::objects::Log;
 use super::packs::Pack;
 use crate::chain::{Chain, ChainError};
-use crate::proto::{CatalogueEntry, ObjectKind};
-use crate::store::{MAX_LISTED, PAGE_OBJECTS, StoreError};
-use std::collections::BTreeMap;
+use crate::data::restorable::list_objects;
+use crate::proto::CatalogueEntry;
+use crate::store::{PAGE_OBJECTS, StoreError};
 use std::ops::Range;
 
 /// A page has the numbers from its index times this.
@@ -67,7 +67,26 @@ impl Log {
 
     #[crate::boxed]
     async fn listed(chain: &Chain, extent: Extent) -> Result<Log, ChainError> {
-        Ok(Log::new(chain, Listing::of(chain, extent).await?))
+        let log = Log::new(chain, Listing::of(chain, extent).await?);
+        let places =
+            log.runs().iter().flat_map(|run| run.sizes.keys().map(|at| (run.epoch(), *at)));
+        log.note_unavailable(places.collect()).await?;
+        Ok(log)
+    }
+
+    /// Makes routes avoid those of the listed objects that the store does not return.
+    async fn note_unavailable(&self, places: Vec<Place>) -> Result<(), StoreError> {
+        let store = self.access.store();
+        if !store.may_show_unavailable() {
+            return Ok(());
+        }
+        let names = self.access.names();
+        let listed = places.into_iter().map(|(epoch, number)| names.log(epoch, number)).collect();
+        for (name, condition) in store.unavailable(listed).await? {
+            let reason = condition.fault().map(str::to_owned);
+            self.learned().damaged.extend(names.parse_log(&name).zip(reason));
+        }
+        Ok(())
     }
 
     /// Lists all that was not listed yet. What is missing there counts as [`Log::damaged`], or
@@ -80,32 +99,18 @@ impl Log {
         Ok(())
     }
 
-    /// Finds the packs that are missing or have the wrong length, and what is left of the objects
-    /// that lie between the other packs.
+    /// Finds the packs that are missing, have the wrong length or are archived, and what is left of
+    /// the objects that lie between the other packs.
     #[crate::boxed]
     pub(crate) async fn list_packs(&self) -> Result<(), ChainError> {
         if self.packs().iter().next().is_none() {
             return Ok(());
         }
-        let (store, folder) = (self.access.store(), self.access.names().objects(ObjectKind::Pack));
-        let listed = store.list_all(&folder, MAX_LISTED).await?;
-        let sizes = BTreeMap::from_iter(listed.iter().map(|item| (&item.name, item.size_bytes)));
+        let packs = self.packs().iter().map(|pack| (pack.name.clone(), &pack.object)).collect();
+        let faults = list_objects(&self.access, &packs).await?;
         for pack in self.packs().iter() {
-            let (name, expected) = (&pack.name, pack.object.size_bytes);
-            if sizes.get(name) == Some(&expected) {
-                continue;
-            }
-            // The listing may be out of date.
-            match store.head(name).await.map(|found| found.size_bytes) {
-                Ok(size) if size == expected => {}
-                Ok(size) => {
-                    self.lose_pack(
-                        pack,
-                        format!("{name} has {size} bytes, but should have {expected}"),
-                    );
-                }
-                Err(error) if error.is_loss() => self.lose_pack(pack, format!("{name} is missing")),
-                Err(error) => return Err(error.into()),
+            if let Some(reason) = faults.get(&pack.name).and_then(|condition| condition.fault()) {
+                self.lose_pack(pack, reason.to_owned());
             }
         }
         for run in self.runs() {
@@ -120,7 +125,7 @@ impl Log {
     }
 
     /// From now on its objects are looked for under their own names.
-    pub(super) fn lose_pack(&self, pack: &Pack, reason: String) {
+    pub(crate) fn lose_pack(&self, pack: &Pack, reason: String) {
         let (mut learned, epoch, numbers) = (self.learned(), pack.range.epoch, pack.numbers());
         if learned.lost_packs.insert(pack.name.clone(), reason).is_none() {
             let pages = numbers.start / PAGE..numbers.end.div_ceil(PAGE);
@@ -147,6 +152,8 @@ impl Log {
             let end = run.listed_from.min((pages[pages.len() - 1] + 1) * PAGE);
             for numbers in self.unpacked(epoch, first..end) {
                 let sizes = list_numbers(&self.access, epoch, numbers.clone()).await?;
+                self.note_unavailable(sizes.keys().map(|number| (epoch, *number)).collect())
+                    .await?;
                 let mut learned = self.learned();
                 for number in numbers {
                     let (place, size) = ((epoch, number), sizes.get(&number).copied());

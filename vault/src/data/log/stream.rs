@@ -80,8 +80,9 @@ impl Log {
         pack: &Pack,
         read: Result<T, ChainError>,
     ) -> Result<T, ChainError> {
-        if let Some(error) = read.as_ref().err().filter(|error| error.is_loss()) {
-            self.lose_pack(pack, error.to_string());
+        if let Some(condition) = read.as_ref().err().and_then(|error| error.condition(&pack.name)) {
+            self.lose_pack(pack, condition.fault().unwrap_or_default().to_owned());
+            self.access.store().damage().note(&pack.name, condition);
         }
         read
     }
@@ -94,7 +95,7 @@ impl Log {
                 Ok((reader.object(place.1), reader.records(place.1..place.1 + 1).await?))
             };
             match self.note_pack(pack, read.await) {
-                Err(error) if error.is_loss() => {}
+                Err(error) if error.is_lost_or_unavailable() => {}
                 read => return read,
             }
         }

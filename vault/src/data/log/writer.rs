@@ -220,6 +220,10 @@ pub async fn store_verified(store: &Store, name: &str, bytes: &Bytes) -> Result<
             Ok(Some(found)) if found == bytes => return Ok(()),
             Ok(Some(_)) => return Err(StoreError::AlreadyExists { name: name.to_owned() }),
             Err(StoreError::NotFound { .. }) => store.pause(attempt).await,
+            // A new write takes an object out of an archive.
+            Err(error) if error.is_unavailable() && attempt == 1 => {
+                store.put(name, bytes.clone()).await?;
+            }
             Err(error) if !error.is_loss() => return Err(error),
             Ok(None) | Err(_) => store.put(name, bytes.clone()).await?,
         }

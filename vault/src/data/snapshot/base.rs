@@ -40,9 +40,9 @@ impl Base {
         };
         let body = match super::read_body(chain, &entry).await {
             Ok(opened) => opened.body,
-            Err(error) if error.is_loss() => {
+            Err(error) if error.is_lost_or_unavailable() => {
                 let number = entry.number;
-                tracing::error!(snapshot = number, %error, "the newest snapshot's body is lost");
+                tracing::error!(snapshot = number, %error, "the newest snapshot's body cannot be read");
                 let id = ObjectId::from_bytes(&entry.body_id);
                 let id = id.map_err(|error| SnapshotError::Base { detail: error.to_string() })?;
                 let (entry, body, lost) = (Some(entry), Body::default(), Some(id));
@@ -171,8 +171,8 @@ impl Base {
         made.collect()
     }
 
-    /// Reads and opens the index of the segment at `place`; `None`: the segment is lost or is one
-    /// of `damaged`.
+    /// Reads and opens the index of the segment at `place`; `None`: the segment is lost,
+    /// unavailable or one of `damaged`.
     pub async fn index(
         &self,
         access: &Access,
@@ -189,8 +189,8 @@ impl Base {
         }
         match read_index(access, segment).await {
             Ok(index) => Ok(Some(OpenIndex::of(&index))),
-            Err(error) if error.is_loss() => {
-                tracing::error!(%error, "a segment is lost; its records are uploaded again");
+            Err(error) if error.is_lost_or_unavailable() => {
+                tracing::error!(%error, "a segment cannot be read; its records are uploaded again");
                 Ok(None)
             }
             Err(error) => Err(error),

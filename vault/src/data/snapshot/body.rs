@@ -101,8 +101,9 @@ async fn is_sound(
     let id = id.map_err(|detail| SnapshotError::Base { detail })?;
     let name = access.names().object(ObjectKind::Spill, id);
     let there = match access.store().head(&name).await {
-        Ok(found) => found.size_bytes == object.size_bytes,
-        Err(error) if error.is_not_found() => false,
+        Ok(found) if found.size_bytes != object.size_bytes => false,
+        Ok(_) => access.store().unavailable(vec![name]).await?.is_empty(),
+        Err(error) if error.is_not_found() || error.is_unavailable() => false,
         Err(error) => return Err(error.into()),
     };
     let sound = there && !options.damaged.contains(&id);

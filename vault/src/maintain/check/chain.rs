@@ -71,7 +71,7 @@ impl Checker<'_> {
                 // Vaults of early versions have one copy of each wrap, until a writer adds the
                 // second.
                 Err(StoreError::NotFound { .. }) if copy > wrap.copies.max(1) => {}
-                Err(error) => match error.loss() {
+                Err(error) => match error.fault() {
                     Some(detail) => bad.push((name, detail)),
                     None => return Err(error.into()),
                 },

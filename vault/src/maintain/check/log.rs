@@ -21,6 +21,10 @@ impl Checker<'_> {
             }
             if self.level > Level::L0 {
                 self.read_run(log, run, places).await?;
+            } else {
+                let names = self.vault.access().names();
+                let listed = places.into_iter().map(|(epoch, number)| names.log(epoch, number));
+                self.find_unavailable(listed.collect(), &[]).await?;
             }
         }
         // Without its seeds, the log's objects were reported above.
@@ -57,9 +61,10 @@ impl Checker<'_> {
                     (!follows).then(|| "it does not follow the object before it".to_owned())
                 }
                 Err(ChainError::Damaged { detail, .. }) => Some(detail),
-                Err(ChainError::Store(error)) if error.is_loss() => error.loss(),
+                Err(ChainError::Store(error)) if error.is_lost_or_unavailable() => error.fault(),
                 Err(error)
-                    if error.is_loss() || self.lost_seeds.contains(&run.listed.data_seed_id) =>
+                    if error.is_lost_or_unavailable()
+                        || self.lost_seeds.contains(&run.listed.data_seed_id) =>
                 {
                     Some(error.to_string())
                 }

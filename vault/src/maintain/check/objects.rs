@@ -13,7 +13,6 @@ use crate::format::{
     FormatError, ObjectDescription, ObjectId, open_body, open_files, open_object, open_pack,
 };
 use crate::proto::{ObjectKind, ObjectRef};
-use crate::store::StoreError;
 use std::collections::BTreeSet;
 
 impl Checker<'_> {
@@ -82,16 +81,18 @@ impl Checker<'_> {
         if self.level == Level::L0 && !deep {
             self.report.objects += 1;
             match access.store().head(&name).await {
-                Ok(info) if info.size_bytes == object.size_bytes => {}
+                Ok(info) if info.size_bytes == object.size_bytes => {
+                    self.find_unavailable(vec![name], snapshots).await?;
+                }
                 Ok(info) => {
                     let detail =
                         format!("{} bytes instead of {}", info.size_bytes, object.size_bytes);
                     self.add_finding(&name, detail, snapshots.to_vec());
                 }
-                Err(StoreError::NotFound { .. }) => {
-                    self.add_finding(&name, "it is missing".to_owned(), snapshots.to_vec());
+                Err(error) => {
+                    let Some(detail) = error.fault() else { return Err(error.into()) };
+                    self.add_finding(&name, detail, snapshots.to_vec());
                 }
-                Err(error) => return Err(error.into()),
             }
             return Ok(());
         }
@@ -102,6 +103,14 @@ impl Checker<'_> {
         match opened {
             Err(error @ AccessError::WrapsGone { .. }) => {
                 self.add_finding(&name, error.to_string(), snapshots.to_vec());
+                return Ok(());
+            }
+            Err(AccessError::Store(error)) if error.is_unavailable() => {
+                self.add_finding(
+                    &name,
+                    format!("its key cannot be read: {error}"),
+                    snapshots.to_vec(),
+                );
                 return Ok(());
             }
             opened => opened?,
@@ -146,7 +155,7 @@ impl Checker<'_> {
                 Ok(checked)
             }
             Err(ChainError::Store(error)) => {
-                let Some(detail) = error.loss() else { return Err(error.into()) };
+                let Some(detail) = error.fault() else { return Err(error.into()) };
                 self.add_finding(name, detail, snapshots.to_vec());
                 Ok(Ok(()))
             }

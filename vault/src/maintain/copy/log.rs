@@ -7,6 +7,7 @@ use crate::data::log::{Log, Place};
 use crate::proto::ObjectKind;
 use crate::store::{ObjectInfo, Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// That part, in both stores.
@@ -55,12 +56,12 @@ pub(super) async fn confirmed(
     Ok(if is_same { mark } else { CopyMark::default() })
 }
 
-/// Lists the log from the mark on, and adds the suspects before it.
+/// Lists the log from the mark on, and adds the `doubted` objects before it.
 pub(super) async fn compare(
     chain: &Chain,
     target: &Store,
     earlier: CopyMark,
-    suspects: &[String],
+    doubted: &BTreeSet<String>,
 ) -> Result<Comparison, ChainError> {
     let (names, first) = (chain.access().names(), earlier.log);
     let log = Log::list_from(chain, first).await?;
@@ -93,10 +94,10 @@ pub(super) async fn compare(
     let is_earlier = |place: Place| {
         place < first && !chain.head().has_expired(place) && log.packs().of(place).is_none()
     };
-    for name in suspects.iter().filter(|name| names.parse_log(name).is_some_and(is_earlier)) {
+    for name in doubted.iter().filter(|name| names.parse_log(name).is_some_and(is_earlier)) {
         found.items.push(Item::sealed(name.clone(), None));
         match target.head(name).await {
-            Err(error) if error.is_loss() => {}
+            Err(error) if error.is_lost_or_unavailable() => {}
             present => found.present.push(present?),
         }
     }
@@ -119,7 +120,7 @@ async fn present_packs(
             continue;
         }
         match target.head(&name).await {
-            Err(error) if error.is_loss() => {}
+            Err(error) if error.is_lost_or_unavailable() => {}
             found => present.push(found?),
         }
     }

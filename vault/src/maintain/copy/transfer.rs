@@ -17,7 +17,8 @@ pub(super) struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    /// Copies the items that are not among the target's `listed` objects, or are damaged there.
+    /// Copies the items that are not among the target's `listed` objects, or are damaged or
+    /// unavailable there.
     pub(super) async fn all(
         &self,
         items: &[Item],
@@ -26,8 +27,14 @@ impl Transfer<'_> {
         report: &mut CopyReport,
     ) -> Result<(), StoreError> {
         let present = BTreeMap::from_iter(listed.iter().map(|item| (&*item.name, item.size_bytes)));
-        let wanted =
-            items.iter().filter(|item| !item.is_in(&present) || (self.is_doubted)(&item.name));
+        let needed = items.iter().filter(|item| item.needed && item.is_in(&present));
+        let needed = needed.map(|item| item.name.clone()).collect();
+        let unavailable = self.target.unavailable(needed).await?;
+        let wanted = items.iter().filter(|item| {
+            !item.is_in(&present)
+                || (self.is_doubted)(&item.name)
+                || unavailable.contains_key(&item.name)
+        });
         let copies = wanted.map(|item| transfer(item, self.source, self.target, &present));
         let mut copies = futures::stream::iter(copies).buffered(at_once);
         while let Some(transferred) = copies.next().await {
@@ -69,14 +76,15 @@ impl Item {
     async fn copy(&self, source: &Store, target: &Store) -> Result<Option<u64>, StoreError> {
         let name = &self.name;
         let Proof::Digest(digest) = &self.proof else {
-            let Some(bytes) = unless_lost(source.get_sealed(name).await)?.flatten() else {
+            let read = unless_unavailable(source.get_sealed(name).await);
+            let Some(bytes) = unless_lost(read)?.flatten() else {
                 return Ok(None);
             };
             store_verified(target, name, &bytes).await?;
             return Ok(Some(bytes.len() as u64));
         };
         let mut upload = target.upload(name);
-        if !read(source, name, digest, Some(&mut upload)).await? {
+        if !unless_unavailable(read(source, name, digest, Some(&mut upload)).await)? {
             upload.abort().await;
             return Ok(None);
         }
@@ -89,6 +97,11 @@ impl Item {
         target.delete(name).await?;
         Err(not_returned(target, name))
     }
+}
+
+/// Gives `None` or `false` for an object that the store does not return.
+pub(super) fn unless_unavailable<T: Default>(read: Result<T, StoreError>) -> Result<T, StoreError> {
+    read.or_else(|error| if error.is_unavailable() { Ok(T::default()) } else { Err(error) })
 }
 
 pub(super) fn not_returned(target: &Store, name: &str) -> StoreError {
@@ -105,12 +118,15 @@ async fn transfer(
     target: &Store,
     present: &BTreeMap<&str, u64>,
 ) -> Result<Transferred, StoreError> {
-    if present.contains_key(item.name.as_str()) && item.is_sound(target).await? {
+    if present.contains_key(item.name.as_str()) && unless_unavailable(item.is_sound(target).await)?
+    {
+        target.damage().clear(&item.name);
         return Ok(Transferred::Nothing);
     }
     // Twice, because the damage may have happened on the way.
     for _ in 0..2 {
         if let Some(bytes) = item.copy(source, target).await? {
+            target.damage().clear(&item.name);
             return Ok(Transferred::Bytes(bytes));
         }
     }

@@ -91,6 +91,10 @@ impl<'a> Unneeded<'a> {
             match self.compare_with(pack, items).await {
                 Ok(()) => equal.extend_from_slice(items),
                 Err(error) if error.is_loss() => unsound.push((pack.clone(), error.to_string())),
+                // Nothing is wrong with the pack, but its originals stay until they are compared.
+                Err(error) if error.is_unavailable() => {
+                    tracing::warn!(%error, "log objects stay, since they cannot be compared");
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -106,8 +110,10 @@ impl<'a> Unneeded<'a> {
             return Ok(false);
         }
         let reads: Vec<_> = left.iter().map(|item| self.read(item)).collect();
-        let read: Vec<_> = futures::stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
-        Ok(read.iter().all(Option::is_some))
+        match futures::stream::iter(reads).buffered(AT_ONCE).try_collect::<Vec<_>>().await {
+            Err(error) if error.is_unavailable() => Ok(false),
+            read => Ok(read?.iter().all(Option::is_some)),
+        }
     }
 
     async fn compare_with(&self, pack: &Arc<Pack>, items: &[ObjectInfo]) -> Result<(), ChainError> {

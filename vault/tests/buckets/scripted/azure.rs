@@ -53,7 +53,8 @@ impl State {
                 text,
                 "<Blob><Name>{key}</Name><Properties><Last-Modified>{time}</Last-Modified>\
                  <Content-Length>{size}</Content-Length><Content-Type>a/b</Content-Type>\
-                 </Properties></Blob>"
+                 <AccessTier>{}</AccessTier></Properties></Blob>",
+                self.class(key, request)
             )
             .unwrap();
         }

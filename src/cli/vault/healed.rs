@@ -1,0 +1,48 @@
+//! What `holdfast vault copy --heal` says of the healed store. The copy itself knows only the
+//! objects that its source has.
+
+use crate::cli::{intervals, replicas};
+use holdfast_agent::vaults::VaultPlace;
+use holdfast_vault::Vault;
+use holdfast_vault::log::Obstacle;
+use holdfast_vault::restorable::{Restorable, Scope};
+use holdfast_vault::store::Condition;
+use std::collections::BTreeSet;
+
+/// Prints what the healed store restores, and the damage that remains; whether there is none.
+/// `named`: the damaged objects that were printed already.
+pub(super) async fn print(source: &Vault, healed: &VaultPlace, named: &[String]) -> bool {
+    let remaining = remaining_damage(source, healed, named).await.unwrap_or_else(|error| {
+        BTreeSet::from([format!("cannot tell what it restores: {}", crate::cli::describe(&error))])
+    });
+    for reason in &remaining {
+        outln!("NOT HEALED in {}: {reason}", healed.address);
+    }
+    if !remaining.is_empty() {
+        outln!("Heal it from another copy, or take a new backup; `holdfast vault check` says more");
+    }
+    remaining.is_empty()
+}
+
+async fn remaining_damage(
+    source: &Vault,
+    healed: &VaultPlace,
+    named: &[String],
+) -> anyhow::Result<BTreeSet<String>> {
+    let vault = replicas::open(source, healed).await?;
+    let chain = vault.chain();
+    let found = Restorable::of(chain, Scope::All).await?;
+    for line in intervals::lines(&found.intervals()) {
+        outln!("Restorable: {line}");
+    }
+    let mut remaining = BTreeSet::from_iter(chain.gaps().iter().map(ToString::to_string));
+    remaining.extend(chain.lost_head().await.map(|gap| gap.to_string()));
+    remaining.extend(found.broken.values().cloned());
+    let faults = chain.damage().faults();
+    remaining.extend(faults.values().filter_map(Condition::fault).map(str::to_owned));
+    if let Some(Obstacle::Lost(reason)) = found.newest.and_then(|span| span.route.obstacle) {
+        remaining.insert(reason);
+    }
+    remaining.retain(|reason| !named.iter().any(|name| reason.contains(name)));
+    Ok(remaining)
+}
