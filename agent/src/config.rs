@@ -8,6 +8,7 @@
 //! - `fields.rs` lists every field, for the messages and for the manual.
 
 mod check;
+mod compat;
 mod control_plane;
 pub mod credentials;
 pub mod detect;
@@ -17,6 +18,7 @@ mod fields;
 mod hooks;
 pub mod machine;
 mod object_lock;
+mod policy;
 mod reference;
 mod revision_log;
 mod run;
@@ -127,7 +129,7 @@ pub struct Config {
     /// Stores this node's certificate authorities, manifests and keys; left out: only etcd's data.
     #[serde(default, deserialize_with = "control_plane::present")]
     pub control_plane: Option<ControlPlaneConfig>,
-    /// What to keep; left out: what the vault records, see [`Config::policy_for`].
+    /// What to keep; left out: what the other nodes keep, or else what the vault records.
     #[serde(default)]
     pub retention: Option<RetentionPolicy>,
     /// How to delete.
@@ -223,27 +225,6 @@ impl Config {
     /// The spool's directory.
     pub fn spool_directory(&self) -> &Path {
         self.spool.directory.as_deref().unwrap_or(&self.state_directory)
-    }
-
-    /// The retention policy that the agent applies to `vault`, and records in its commits. `None`:
-    /// the recorded policy applies, but cannot be used on this machine.
-    pub fn policy_for(&self, vault: &Vault) -> Option<AgentPolicy> {
-        if self.retention.is_some() {
-            return Some(self.agent_policy());
-        }
-        let (own, recorded) = (self.agent_policy().to_proto(), vault.head().agent_policy.as_ref());
-        AgentPolicy::from_proto(&self.inherited.apply(&own, recorded))
-    }
-
-    /// How far back the agent keeps the revision log of `vault`. A recorded window counts only if
-    /// it is longer than the default, because a single `vault prune --keep-log` records one too.
-    pub fn log_window_ms_for(&self, vault: &Vault) -> Option<i64> {
-        let recorded = vault.head().revision_log.as_ref().filter(|_| self.inherits_window);
-        let own_ms = match self.window_problem(vault) {
-            Some(_) => holdfast_policies::duration::millis(LONGEST_UNPACKED_WINDOW),
-            None => self.log_window_ms()?,
-        };
-        Some(own_ms.max(recorded.map_or(0, |log| log.window_ms)))
     }
 
     /// Says so if `vault` cannot keep the configured window.

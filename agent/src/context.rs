@@ -1,6 +1,9 @@
 //! What the log, the replicas and the jobs all need.
 
 mod keys;
+mod nodes;
+
+pub(crate) use nodes::{RENEWAL_MS, Tenure};
 
 use crate::config::Config;
 use crate::report::alarm::{Alarm, AlarmId};

@@ -4,7 +4,9 @@ pub(crate) mod files;
 pub(crate) mod findings;
 pub(crate) mod locks;
 pub(crate) mod monitor;
+pub(crate) mod nodes;
 pub(crate) mod replica;
+mod stand_in;
 
 /// Whether the daily look at all of a store's revision log is due. Others see only its end.
 fn is_daily_check_due(last_ms: i64, now_ms: i64) -> bool {

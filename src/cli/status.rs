@@ -1,5 +1,7 @@
 //! `holdfast status`: whether a recovery would work now.
 
+mod policy;
+
 use super::access::VaultArguments;
 use super::progress::Progress;
 use super::store::Output;
@@ -10,6 +12,7 @@ use holdfast_restore::control_plane::coverage::Coverage;
 use holdfast_restore::readiness::{Findings, Holdings, StorePoint, verdict_name};
 use holdfast_restore::{evidence, text};
 use holdfast_vault::locks::WeakestLock;
+use holdfast_vault::nodes::Nodes;
 use holdfast_vault::{Vault, agents};
 
 use holdfast_agent::config::VaultConfig;
@@ -64,8 +67,8 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
             let holdings = replicas::read(&vault, replica, look).await;
             StorePoint { address: replica.address.to_string(), holdings }
         };
-        let (mut findings, others) = tokio::join!(
-            Findings::gather(&vault, &suspects, now),
+        let ((mut findings, nodes), others) = tokio::join!(
+            Findings::gather_with_nodes(&vault, &suspects, now),
             join_all(replicas.iter().map(in_replica))
         );
         findings.stores.extend(others);
@@ -78,8 +81,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         drop(progress);
         let verdict = findings.verdict(now, arguments.max_age);
         match arguments.output {
-            Output::Json => println!("{:#}", as_json(&vault, &findings, &verdict, now)),
-            Output::Table => print!("{}", screen(&vault, &findings, &verdict, now)),
+            Output::Json => {
+                let mut report = as_json(&vault, &findings, &verdict, now);
+                report["policy"] = policy::as_json(&vault, &nodes);
+                println!("{report:#}");
+            }
+            Output::Table => print!("{}", screen(&vault, &findings, &nodes, &verdict, now)),
         }
         Ok(if verdict.outcome() == Outcome::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     })
@@ -185,7 +192,13 @@ fn locks(findings: &Findings, now: i64) -> Vec<String> {
 }
 
 /// The whole report, at most as wide as the terminal.
-fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> String {
+fn screen(
+    vault: &Vault,
+    findings: &Findings,
+    nodes: &Nodes,
+    verdict: &Verdict,
+    now: i64,
+) -> String {
     let mut out = Screen::default();
     let at = |ms: i64| format!("{} ({} ago)", text::time(ms), text::span(now - ms));
     summary(&mut out, findings, verdict, &text::span(findings.age_ms(now)));
@@ -210,6 +223,7 @@ fn screen(vault: &Vault, findings: &Findings, verdict: &Verdict, now: i64) -> St
         "Control plane",
         &Vec::from_iter(findings.control_plane.iter().map(Coverage::summary)),
     );
+    out.fields("Policy", &policy::lines(vault, nodes));
     out.field("Next backup", &next_backup(findings, now));
     out.field("Proven restore", &proven(findings, at));
     let alarms = match verdict.failures().filter(|found| found.check > Check::Stores).count() {

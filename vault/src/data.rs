@@ -6,6 +6,8 @@ pub mod agents;
 pub mod files;
 pub mod log;
 #[doc(hidden)]
+pub mod nodes;
+#[doc(hidden)]
 pub mod readable;
 pub mod reports;
 pub mod restorable;

@@ -41,6 +41,8 @@ pub mod store;
 
 pub use chain::access;
 #[doc(hidden)]
+pub use data::nodes;
+#[doc(hidden)]
 pub use data::readable;
 pub use data::{agents, files, log, reports, restorable, snapshot, status, vault};
 pub use format::keys;

@@ -23,6 +23,7 @@ mod losses;
 mod lost_seeds;
 mod manual_prunes;
 mod node_files;
+mod nodes;
 mod packs;
 mod races;
 mod readable;

@@ -86,9 +86,9 @@ pub(super) const FILE: &[Field] = &[
          vault's key is then worth the whole cluster.",
     ),
     section("retention", RETENTION, "").about(
-        "A snapshot is kept if any rule keeps it. Without this section, the agent follows the \
-         policy that the vault records. A new vault keeps the last 24, 24 hourly, 7 daily, 5 \
-         weekly and 12 monthly snapshots.",
+        "A snapshot is kept if any rule of any node keeps it. Without this section, the agent \
+         follows the other nodes, or else the policy that the vault records. A new vault keeps \
+         the last 24, 24 hourly, 7 daily, 5 weekly and 12 monthly snapshots.",
     ),
     section("prune", PRUNE, "").about("How the agent deletes what it does not keep."),
     section("drill", DRILL, "").about("Without this section, the agent runs no drills."),
@@ -207,7 +207,8 @@ const REVISION_LOG: &[Field] = &[
         .about("The time between two uploads, and so about the RPO; 1s to 10m."),
     value("window", time, "1d").about(
         "How far back every revision can be restored: at most 400d, or 35d in a vault without \
-         packs. The default is 1d, or a longer window that the vault records.",
+         packs. The longest window of any node holds. If no node has one, it is 1d, or a longer \
+         window that the vault records.",
     ),
     value("spoolLimit", size, "2GiB")
         .by_default()
@@ -242,8 +243,9 @@ const PRUNE: &[Field] = &[
         .by_default()
         .about("With `false`, only `holdfast vault prune` deletes anything."),
     value("grace", time, "72h").about(
-        "The time between marking a file for deletion and deleting it, at least 1h. The default \
-         is 72h or, without `retention`, a longer time that the vault records.",
+        "The time between marking a file for deletion and deleting it, at least 1h. The longest \
+         time of any node holds. The default is 72h or, without `retention`, that of the other \
+         nodes.",
     ),
 ];
 

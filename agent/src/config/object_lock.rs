@@ -3,6 +3,7 @@
 use super::{Config, VaultConfig};
 use holdfast_policies::duration::millis;
 use holdfast_vault::locks::LockPolicy;
+use holdfast_vault::nodes::Policy;
 use holdfast_vault::store::{Address, LockMode, Service, locate};
 use serde::Deserialize;
 use std::ffi::OsStr;
@@ -70,14 +71,10 @@ impl VaultConfig {
 }
 
 impl Config {
-    /// How the objects of `vault` are locked, with the times that the file leaves to the vault.
-    pub(crate) fn lock_policy_for(&self, vault: &holdfast_vault::Vault) -> Option<LockPolicy> {
-        let own = self.lock_policy()?;
-        Some(LockPolicy {
-            window_ms: self.log_window_ms_for(vault).unwrap_or(0),
-            grace_ms: self.policy_for(vault).map_or(own.grace_ms, |policy| millis(policy.grace)),
-            ..own
-        })
+    /// How objects are locked in a vault with this policy.
+    pub(crate) fn lock_policy_for(&self, policy: &Policy) -> Option<LockPolicy> {
+        let window_ms = policy.window_ms.filter(|_| policy.has_log).unwrap_or(0);
+        Some(LockPolicy { window_ms, grace_ms: millis(policy.grace), ..self.lock_policy()? })
     }
 
     /// How objects are locked, if they are.

@@ -22,7 +22,7 @@ impl Default for RevisionLogConfig {
     fn default() -> Self {
         RevisionLogConfig {
             recovery_point: Duration::from_secs(5),
-            window: Duration::from_secs(86_400),
+            window: holdfast_vault::nodes::DEFAULT_WINDOW,
             spool_limit: Size::from_bytes(2 << 30),
         }
     }
@@ -40,7 +40,7 @@ impl RevisionLogConfig {
         self.recovery_point.max(Duration::from_secs(60)) * 3
     }
 
-    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
+    pub(crate) fn check(&self) -> Result<(), (&'static str, String)> {
         if !(1..=600).contains(&self.recovery_point.as_secs()) {
             return Err(("revisionLog.recoveryPoint", "1s to 10m".to_owned()));
         }

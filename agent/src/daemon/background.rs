@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::log::{self, LogLink};
 use crate::report::outage::set_outage;
 use crate::stop::Shutdown;
-use crate::stores::{files, findings, locks, monitor, replica};
+use crate::stores::{files, findings, locks, monitor, nodes, replica};
 use holdfast_vault::store::doctor::Verdict;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,9 @@ use tokio::sync::watch;
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// The time between two looks for the program of `hooks.command`.
 const HOOK_PROGRAM_EVERY: Duration = Duration::from_secs(2);
+/// The stack of each thread. Without optimisation, a copy between two buckets overflows the usual
+/// 2 MiB. Pages that are never touched take no memory.
+const STACK_BYTES: usize = 16 << 20;
 
 /// The running threads.
 pub(crate) struct Background {
@@ -44,7 +47,9 @@ impl Background {
                 locks::keep(context, &link),
                 files::keep(context, &link),
             );
-            shutdown.unless(futures::future::join(all, watch_hook_program(context))).await;
+            let record = nodes::keep(context, &link);
+            shutdown.unless(futures::future::join3(all, record, watch_hook_program(context))).await;
+            nodes::leave(context).await;
         });
         background
     }
@@ -58,7 +63,7 @@ impl Background {
         let (own, shutdown, runtime) =
             (context.clone(), Shutdown(self.shutdown.subscribe()), Handle::current());
         let halt = Shutdown(self.halt.subscribe());
-        let thread = std::thread::Builder::new().name(name.to_owned());
+        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
         let started = thread.spawn(move || {
             let run = std::panic::AssertUnwindSafe(|| {
                 runtime.block_on(halt.unless(work(&own, &shutdown)))

@@ -7,6 +7,8 @@
 use crate::config::{Config, HooksConfig, Sealing};
 use crate::etcd::survey;
 use crate::etcd::v2::{self, V2Keys};
+use crate::report::state::AgentState;
+use crate::vaults::manual_prune::with_configuration;
 use crate::vaults::{self, ConnectKms, VaultPlace};
 use futures::future::join_all;
 use holdfast_api::client::Member;
@@ -15,6 +17,7 @@ use holdfast_restore::control_plane::collect::{Wanted, collect};
 use holdfast_restore::control_plane::files::{FileSet, Files};
 use holdfast_restore::control_plane::layout::Layout;
 use holdfast_vault::keys::{EncryptionConfig, ProviderConfig, read_encryption_config};
+use holdfast_vault::nodes;
 use holdfast_vault::store::doctor::{self, Purpose, Verdict};
 use holdfast_vault::vault::Vault;
 use holdfast_vault::{Store, VaultError};
@@ -397,7 +400,9 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
             .and_then(|text| text.split_once("; "))
             .map(|(detail, advice)| Finding::fail("revisionLog.window", detail, advice)),
     );
-    findings.extend(opened.as_ref().ok().and_then(|vault| shorter_window(config, vault)));
+    if let Ok(vault) = &opened {
+        findings.extend(shorter_window(config, vault).await);
+    }
     findings.push(match opened {
         Ok(vault) => {
             let count = vault.snapshots().len();
@@ -418,9 +423,12 @@ async fn store(config: &Config, connect: &ConnectKms, token: &str) -> Vec<Findin
 }
 
 /// A shorter window cannot be taken back, and `12m` may be meant as months.
-fn shorter_window(config: &Config, vault: &Vault) -> Option<Finding> {
+async fn shorter_window(config: &Config, vault: &Vault) -> Option<Finding> {
     let recorded_ms = vault.head().revision_log.as_ref()?.window_ms;
-    let own_ms = config.log_window_ms_for(vault).filter(|own_ms| *own_ms < recorded_ms)?;
+    let nodes = nodes::read(vault.access(), vault.access().clock().now_ms()).await.ok()?;
+    let agent_id = AgentState::load(&config.state_directory).map_or(0, |state| state.agent_id);
+    let policy = with_configuration(nodes, config, agent_id).policy(vault.head());
+    let own_ms = policy.window_ms.filter(|own_ms| *own_ms < recorded_ms)?;
     let [own, recorded] = [own_ms, recorded_ms].map(holdfast_restore::text::span);
     Some(Finding::warn(
         "revisionLog.window",

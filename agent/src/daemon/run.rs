@@ -335,6 +335,8 @@ async fn one_round(
 async fn tend_stores(context: &Context, worker: &mut Worker) -> Vec<String> {
     let files = files::store_once(context).await;
     let (copies, locks) = (replica::copy_once(context).await, locks::extend_once(context).await);
+    // The record says how far each replica has come. The round has reported a failure to write it.
+    drop(worker.record_node().await);
     worker.read_findings().await;
     let current = context.shared.lock();
     let verdict = current.health().verdict(&context.rounds(), Timestamp::now());

@@ -11,6 +11,7 @@ use crate::report::outage::Outage;
 use crate::report::state::ClusterMark;
 use holdfast_policies::duration::millis;
 use holdfast_restore::evidence::is_refused;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::log::{self, NewEpoch};
 use holdfast_vault::proto::{LogObject, LogPosition};
 use holdfast_vault::{Vault, agents};
@@ -114,15 +115,12 @@ impl Log<'_> {
         }
         let from_snapshot = LogObject { unbroken_after: latest.revision, ..LogObject::default() };
         let start = last.map_or(from_snapshot, |last| last.message.clone());
+        let policy = self.context.policy(vault.chain()).await.map_err(ChainError::from)?;
         let new = NewEpoch {
             lineage_id: latest.lineage_id,
             after_revision: end.revision,
             served_revision,
-            window_ms: self
-                .context
-                .config
-                .log_window_ms_for(vault)
-                .unwrap_or(millis(self.config.window)),
+            window_ms: policy.window_ms.unwrap_or(millis(self.config.window)),
             host: machine::host(),
         };
         let writer = vault.begin_epoch(&new).await?;

@@ -9,6 +9,7 @@ use holdfast_restore::evidence::Evidence;
 use holdfast_vault::access::Access;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::keys::Keyring;
+use holdfast_vault::nodes::{Node, Nodes};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,6 +38,17 @@ pub(crate) struct Seen {
     pub(crate) covered: Option<(u64, Instant)>,
 }
 
+/// What this agent knows of the vault's nodes.
+#[derive(Debug, Default)]
+pub(crate) struct KnownNodes {
+    /// As they were last read, with this agent's configuration.
+    pub(crate) read: Option<Nodes>,
+    /// The newest commit and the agents at that time.
+    pub(crate) occasion: (u64, BTreeSet<u64>),
+    /// This node's record, unless the vault lacks it.
+    pub(crate) written: Option<Node>,
+}
+
 /// Carries what the log has to say of large deletions to the hooks.
 #[derive(Debug)]
 pub(crate) struct Deletions(pub(crate) broadcast::Sender<String>);
@@ -57,6 +69,7 @@ pub struct CurrentState {
     /// When the process started.
     pub started: Timestamp,
     pub(crate) seen: Seen,
+    pub(crate) nodes: KnownNodes,
     /// Whether the daemon has tried to read the findings of others.
     pub(crate) has_looked: bool,
     /// One message for each damaged object that the newest snapshot needs.

@@ -162,7 +162,7 @@ impl Round<'_> {
              revision {revision}, and has compacted its history. If that is not intended, restore \
              that revision; snapshot {number} is kept"
         );
-        let kept_ms = millis(self.config.policy_for(vault).unwrap_or_default().retention.lineages);
+        let kept_ms = millis(self.context.known_policy(vault.chain()).lineages());
         let until_ms = self.now_ms.saturating_add(kept_ms);
         vault.hold(number, "etcd may have lost its data", until_ms).await?;
         alarms.push(Alarm::new(AlarmId::SnapshotFinding, &text));

@@ -5,6 +5,7 @@
 //! that wait for a problem to end. A standby among them reads on only after a commit or a new
 //! status, which has the whole verdict.
 
+use super::nodes;
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::metrics::{gauge, seconds};
@@ -31,6 +32,7 @@ const KEPT_MS: i64 = 2 * 86_400_000;
 pub(crate) async fn learn(context: &Context, chain: &Chain) -> Result<Verdict, ChainError> {
     let (began, mut seen) = (Instant::now(), context.shared.lock().seen.clone());
     seen.evidence = Evidence::read(chain, seen.evidence.reports).await?;
+    nodes::refresh(context, chain, &seen.evidence).await?;
     let (head, poll) = (chain.head().number, context.config.timings.findings_poll);
     if seen.covered.is_none_or(|(known, at)| known != head || at.elapsed() > poll * SLOWER) {
         match control_plane(chain, &seen).await {
@@ -70,6 +72,7 @@ async fn control_plane(chain: &Chain, seen: &Seen) -> Result<Vec<Observation>, B
 fn judge(context: &Context, chain: &Chain) -> Verdict {
     let (mut guard, now_ms) = (context.shared.lock(), SystemClock.now_ms());
     let current = &mut *guard;
+    let replicas = nodes::neglected_replicas(current, chain);
     let (state, seen) = (&mut current.state, &current.seen);
     let own = state.agent_id;
     // What it has ended stays ended, also if its state file was lost.
@@ -79,7 +82,7 @@ fn judge(context: &Context, chain: &Chain) -> Verdict {
     state.observe(earlier.into_iter().rev());
     let mut all = seen.evidence.observations(chain, now_ms);
     all.retain(|found| found.agent != own || own == 0);
-    all.extend(seen.control_plane.iter().cloned());
+    all.extend(seen.control_plane.iter().cloned().chain(replicas));
     all.extend(state.observed.iter().filter(|own| own.outcome == Outcome::Passed).cloned());
     all.extend(state.damaged.iter().map(DamagedObject::observation));
     let verdict = assess(&all, &inventory(chain, &all), now_ms);

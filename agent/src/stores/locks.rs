@@ -175,7 +175,8 @@ impl LockedStore<'_> {
         if self.passed.is_some() {
             return Ok(());
         }
-        let current = self.context.config.lock_policy_for(vault);
+        let current =
+            self.context.config.lock_policy_for(&self.context.known_policy(vault.chain()));
         if let Some(policy) = current.filter(|policy| *policy != self.policy) {
             (self.policy, self.locker) = (policy, Locker::new(policy));
         }

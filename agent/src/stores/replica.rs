@@ -6,6 +6,7 @@
 
 use super::is_daily_check_due;
 use super::monitor::{Monitor, Verdict};
+use super::stand_in::StandIn;
 use crate::context::Context;
 use crate::log::{LogLink, Place, Role, Sealed};
 use crate::report::notes;
@@ -19,7 +20,7 @@ use holdfast_vault::agents::{self, AgentRecord};
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::{CopyError, CopyMode, newest_may_need};
 use holdfast_vault::log::store_verified;
-use holdfast_vault::{Store, StoreError, Vault};
+use holdfast_vault::{Store, StoreError, Vault, nodes};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -56,6 +57,7 @@ struct Replica<'a> {
     ready: watch::Sender<Option<Copied>>,
     /// Asks for another copy of the chain, which brings what the replica has lost.
     lacks_objects: Notify,
+    stand_in: StandIn,
 }
 
 /// Why the chain is copied.
@@ -105,17 +107,17 @@ fn all<'a>(context: &'a Context, link: &'a LogLink) -> Vec<Replica<'a>> {
             index,
             ready: watch::Sender::new(None),
             lacks_objects: Notify::new(),
+            stand_in: StandIn::default(),
         })
         .collect()
 }
 
 /// Never ends.
 pub(crate) async fn keep(context: &Context, link: &LogLink) {
-    join_all(
-        all(context, link)
-            .iter()
-            .map(|replica| futures::future::join(replica.keep_chain(), replica.keep_log())),
-    )
+    join_all(all(context, link).iter().map(|replica| {
+        let stand_in = replica.stand_in.watch(context, link, replica.index);
+        futures::future::join3(replica.keep_chain(), replica.keep_log(), stand_in)
+    }))
     .await;
 }
 
@@ -141,6 +143,11 @@ impl Replica<'_> {
         format!("cannot copy {what} to {}", self.address())
     }
 
+    /// Whether the log's writer is another agent, which keeps this replica too.
+    fn is_left_to_writer(&self) -> bool {
+        self.link.role() == Role::Standby && !self.stand_in.is_needed()
+    }
+
     async fn keep_chain(&self) {
         let link = self.link;
         let (mut source, mut commits) = (Source::new(self.context), link.head.subscribe());
@@ -155,6 +162,7 @@ impl Replica<'_> {
             tokio::select! {
                 _ = requests.changed() => Cause::Command,
                 _ = commits.changed() => Cause::Routine,
+                () = self.stand_in.due.notified() => Cause::Routine,
                 () = self.lacks_objects.notified() => Cause::Loss,
                 () = tokio::time::sleep(longest) => Cause::Routine,
             }
@@ -162,7 +170,7 @@ impl Replica<'_> {
         let mut outage = self.context.outage(self.part("the vault"));
         loop {
             let cause = until_due(COPY_EVERY).await;
-            while (cause == Cause::Command || link.role() != Role::Standby)
+            while (cause == Cause::Command || !self.is_left_to_writer())
                 && let Err(error) = self.copy(&mut source, cause != Cause::Routine).await
             {
                 outage.failed(&error).await;
@@ -175,7 +183,7 @@ impl Replica<'_> {
             }
             outage.ended();
             // Otherwise the check that follows the copy tells.
-            if link.role() == Role::Standby {
+            if self.is_left_to_writer() {
                 self.context.works(part);
             }
         }
@@ -220,6 +228,11 @@ impl Replica<'_> {
         if findings.iter().any(|record| record.content.is_err()) {
             // They may have named any object.
             report.unavailable = vault.copy_to(&store, CopyMode::Heal).await?.unavailable;
+        }
+        if report.mark.commit != last.mark.commit
+            && let Err(error) = nodes::copy(vault.access(), &store).await
+        {
+            tracing::warn!(%error, "Cannot copy the policies of the nodes to the replica.");
         }
         let marker = vault.access().names().replica();
         if !store.exists(&marker).await? {
@@ -283,7 +296,7 @@ impl Replica<'_> {
             }
             let stretch = newest.as_ref().map(|newest| (newest.place.0, newest.unbroken_after));
             let is_doubted = is_fresh || proven.is_some_and(|proven| proven != stretch);
-            if self.link.role() == Role::Standby {
+            if self.is_left_to_writer() {
                 loss.ended();
                 self.context.works(Part::Replica(self.index + 1));
                 monitor = Monitor::new(self.context, self.index + 1);

@@ -1,12 +1,20 @@
-//! Decides what a prune by hand keeps, from its flags, the configuration and what the agent has
-//! recorded in the vault.
+//! Decides what a prune by hand keeps: what its flags say, and otherwise the policy of all present
+//! nodes, with this machine's configuration as one of them. Nothing of it is recorded.
+//!
+//! Whoever has taken over an agent's node can weaken what the vault records. So the strongest
+//! policy that any commit has counts too, wherever the operator has not spoken.
 
-use crate::config::Config;
-use holdfast_policies::duration;
+mod compat;
+
+pub use compat::{choose, guard_against_weakening, options};
+
+use crate::config::{Config, RevisionLogConfig, machine};
+use holdfast_policies::duration::{self, millis};
 use holdfast_policies::prune::Grace;
 use holdfast_policies::retention::RetentionPolicy;
 use holdfast_restore::text;
-use holdfast_vault::Vault;
+use holdfast_vault::nodes::{Nodes, Policy};
+use holdfast_vault::proto::Commit;
 use holdfast_vault::prune::{AgentPolicy, History, Precautions, PruneOptions};
 use std::time::Duration;
 
@@ -25,111 +33,189 @@ pub struct Request {
 
 /// The policy that applies, and where it comes from.
 pub struct Choice {
-    /// The policy.
+    /// The policy; with several time zones, that of the first.
     pub policy: AgentPolicy,
     /// Where it comes from, for people.
     pub source: &'static str,
-    /// Whether the operator has said what to keep.
-    is_confirmed: bool,
+    /// The policy of the nodes, with the rules of the flags.
+    all: Policy,
+    /// The head's policy, if the nodes state rules and none states these.
+    unexplained: Option<AgentPolicy>,
 }
 
-/// Uses the flags' policy, else the configuration's, else the agent's, else the default. Time zone
-/// and grace period always come from the policy that applies without flags.
-pub fn choose(request: &Request, config: Option<&Config>, agent: Option<AgentPolicy>) -> Choice {
-    let (policy, source) = match (config, agent) {
-        (Some(config), _) if config.retention.is_some() => {
-            (config.agent_policy(), "the configuration")
+/// Why a prune by hand does not begin.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// All counts are zero.
+    #[error("these options keep no snapshot; give at least one --keep option a count above 0")]
+    KeepsNothing,
+    /// No configuration could have this window.
+    #[error("--keep-log must be 1m to 400d, like revisionLog.window")]
+    Window,
+    /// The record of a present node cannot be read.
+    #[error("{0}; or say what to keep, with the --keep options and --keep-log")]
+    UnknownPolicy(String),
+    /// The head's rules apply, but cannot be used here.
+    #[error("{UNUSABLE_POLICY}")]
+    UnusablePolicy,
+}
+
+/// Why nothing can be deleted by the policy that the head records.
+pub(crate) const UNUSABLE_POLICY: &str = "the policy that the vault records keeps nothing, or has \
+    a time zone that is unknown here; add `retention` to the configuration";
+
+impl Request {
+    /// Checks the flags like the same fields of a configuration. Only the grace period may be
+    /// shorter, which a full disk needs.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Refusal> {
+        if let Some(retention) = &self.retention {
+            let as_written = serde_json::to_value(retention);
+            let as_read = as_written.and_then(serde_json::from_value::<RetentionPolicy>);
+            as_read.map_err(|_| Refusal::KeepsNothing)?;
         }
-        (_, Some(agent)) => (agent, "the agent, which stored it in the vault"),
-        (Some(config), None) => (config.agent_policy(), "the default"),
-        (None, None) => (AgentPolicy::default(), "the default"),
-    };
-    let lineages = policy.retention.lineages;
-    match &request.retention {
-        Some(retention) => Choice {
-            policy: AgentPolicy { retention: RetentionPolicy { lineages, ..*retention }, ..policy },
-            source: "the flags",
-            is_confirmed: true,
-        },
-        None => Choice {
-            policy,
-            source,
-            is_confirmed: config.is_some_and(|config| config.retention.is_some()),
-        },
+        let Some(window) = self.log_window else { return Ok(()) };
+        let log = RevisionLogConfig { window, ..RevisionLogConfig::default() };
+        log.check().map_err(|_| Refusal::Window)
     }
 }
 
-/// The options of a prune. Whoever has taken over the agent's node can weaken what the vault
-/// records, so the strongest that any commit has counts wherever the operator has not spoken.
-pub fn options(
-    request: &Request,
-    config: Option<&Config>,
-    choice: Choice,
-    history: History,
-) -> PruneOptions {
-    let Choice { policy, is_confirmed, .. } = choice;
-    let own = config.filter(|config| config.retention.is_some());
-    let longest =
-        history.policies.iter().map(|recorded| recorded.grace).fold(policy.grace, Duration::max);
-    let grace = request.grace.or(own.map(|config| config.prune.grace)).unwrap_or(longest);
-    let with_window = config.filter(|config| !config.inherits_window);
-    let log_window_ms =
-        request.log_window.map(duration::millis).or(with_window.and_then(Config::log_window_ms));
-    // The pruning machine's configuration need not have the agent's schedule.
-    let first = history.policies.iter().find_map(|recorded| recorded.interval);
-    let intervals = first.into_iter().chain([policy.interval()]).collect();
-    let earlier =
-        history.policies.into_iter().filter(|recorded| !is_confirmed && !policy.covers(recorded));
-    let precautions = Precautions {
-        earlier: earlier.collect(),
-        intervals,
-        window_ms: Some(log_window_ms.unwrap_or(history.window_ms)),
-        forgotten: history.forgotten,
-        keeps_commits: false,
-        doubts_floor: true,
-    };
-    PruneOptions {
-        zone: policy.zone,
-        grace: Grace { configured: grace, ..Grace::default() },
-        orphans: request.orphans,
-        log_window_ms,
-        precautions,
-        ..PruneOptions::new(policy.retention)
+/// Puts this machine's configuration in the place of its record, so that a plan shows the effect of
+/// an edit. `agent_id` is that of its state directory; 0: it has none.
+#[doc(hidden)]
+pub fn with_configuration(nodes: Nodes, config: &Config, agent_id: u64) -> Nodes {
+    let id = if agent_id == 0 { machine::id(&config.state_directory) } else { agent_id };
+    nodes.with(config.node(id))
+}
+
+impl Choice {
+    /// Uses the flags' rules, else those of the nodes, else the head's, else the default.
+    #[doc(hidden)]
+    pub fn among(
+        nodes: &Nodes,
+        head: &Commit,
+        request: &Request,
+        config: Option<&Config>,
+    ) -> Result<Choice, Refusal> {
+        let has_window = request.log_window.is_some() || head.revision_log.is_none();
+        if let Some(doubt) = nodes.doubt().filter(|_| request.retention.is_none() || !has_window) {
+            return Err(Refusal::UnknownPolicy(doubt));
+        }
+        let choice = Choice::new(nodes, head, request, config);
+        if choice.all.retention.is_empty() { Err(Refusal::UnusablePolicy) } else { Ok(choice) }
+    }
+
+    fn new(nodes: &Nodes, head: &Commit, request: &Request, config: Option<&Config>) -> Choice {
+        let mut all = nodes.policy(head);
+        if let Some(flags) = &request.retention {
+            let rules = RetentionPolicy { lineages: all.lineages(), ..*flags };
+            if all.retention.is_empty() {
+                all.retention.push((AgentPolicy::default().zone, rules.clone()));
+            }
+            all.retention.iter_mut().for_each(|(_, stated)| *stated = rules.clone());
+        }
+        let settings = nodes.present.iter().map(|node| &node.settings);
+        let stated = Vec::from_iter(settings.filter_map(|node| node.retention.as_ref()));
+        let recorded = head.agent_policy.as_ref().and_then(AgentPolicy::from_proto);
+        let source = match stated.first() {
+            _ if request.retention.is_some() => "the flags",
+            Some(first) if all.retention.len() > 1 || stated.iter().any(|rules| rules != first) => {
+                "the configurations of all nodes together"
+            }
+            Some(_) if has_retention(config) => "the configuration",
+            None if recorded.is_none() => "the default",
+            _ => "the agent, which stored it in the vault",
+        };
+        let policy = all.by_zone(all.intervals.last().copied()).next().unwrap_or_default();
+        let unexplained =
+            recorded.filter(|head| !stated.is_empty() && !stated.contains(&&head.retention));
+        Choice { policy, source, all, unexplained }
+    }
+
+    /// The rules of the further time zones.
+    #[doc(hidden)]
+    pub fn other_zones(&self) -> impl Iterator<Item = AgentPolicy> {
+        self.all.by_zone(self.policy.interval).skip(1)
+    }
+
+    /// The options of the prune, and what has become weaker without the operator's confirmation.
+    /// If there is any, the prune keeps all commits, because only they record the stronger policy.
+    #[doc(hidden)]
+    pub fn options(
+        &self,
+        request: &Request,
+        config: Option<&Config>,
+        history: History,
+    ) -> (PruneOptions, Vec<String>) {
+        let stronger = self.stronger(request, config, &history);
+        let window_ms = request.log_window.map(millis).or(self.all.window_ms);
+        // The pruning machine's configuration need not have the agent's schedule.
+        let first = history.policies.iter().find_map(|recorded| recorded.interval);
+        let others = self.all.intervals.iter().rev().skip(1).copied();
+        let precautions = Precautions {
+            earlier: stronger.policies.iter().cloned().chain(self.other_zones()).collect(),
+            intervals: first.into_iter().chain([self.policy.interval()]).chain(others).collect(),
+            window_ms: Some(stronger.window_ms.or(window_ms).unwrap_or(0)),
+            forgotten: history.forgotten,
+            keeps_commits: !stronger.texts().is_empty(),
+            doubts_floor: true,
+        };
+        let grace = stronger.grace.map_or(self.all.grace, |longer| longer.max(self.all.grace));
+        let options = PruneOptions {
+            zone: self.policy.zone.clone(),
+            grace: Grace { configured: request.grace.unwrap_or(grace), ..Grace::default() },
+            orphans: request.orphans,
+            log_window_ms: window_ms.filter(|_| stronger.window_ms.is_none()),
+            precautions,
+            ..PruneOptions::new(self.policy.retention.clone())
+        };
+        (options, stronger.texts())
+    }
+
+    fn stronger(&self, request: &Request, config: Option<&Config>, history: &History) -> Stronger {
+        let mut stronger = Stronger::default();
+        let head = self.unexplained.as_ref();
+        if request.retention.is_none() && !has_retention(config) {
+            let holds = |old| self.all.covers(old) && head.is_none_or(|head| head.covers(old));
+            stronger.policies.extend(history.policies.iter().filter(|old| !holds(old)).cloned());
+        }
+        if request.grace.is_none() && !has_retention(config) {
+            let holding = head.map_or(self.all.grace, |head| head.grace.min(self.all.grace));
+            let longest = history.policies.iter().map(|recorded| recorded.grace).max();
+            stronger.grace = longest.filter(|longest| *longest > holding);
+        }
+        let has_window = |own: &Config| own.revision_log.is_some() && !own.inherits_window;
+        if request.log_window.is_none() && !config.is_some_and(has_window) {
+            let holding_ms = self.all.window_ms.unwrap_or(0);
+            stronger.window_ms = Some(history.window_ms).filter(|ms| *ms > holding_ms);
+        }
+        stronger
     }
 }
 
-/// Lists what the head has made weaker, and the operator has not confirmed. If there is any, the
-/// prune keeps all commits, because only they record the stronger policy.
-pub fn guard_against_weakening(
-    vault: &Vault,
-    request: &Request,
-    config: Option<&Config>,
-    options: &mut PruneOptions,
-) -> Vec<String> {
-    let is_grace_given =
-        request.grace.is_some() || config.is_some_and(|config| config.retention.is_some());
-    let stronger = weakenings(vault, options, is_grace_given);
-    options.precautions.keeps_commits |= !stronger.is_empty();
-    stronger
+fn has_retention(config: Option<&Config>) -> bool {
+    config.is_some_and(|config| config.retention.is_some())
 }
 
-fn weakenings(vault: &Vault, options: &PruneOptions, is_grace_given: bool) -> Vec<String> {
-    let (precautions, grace) = (&options.precautions, options.grace.configured);
-    let policies = precautions.earlier.iter().map(|recorded| {
-        format!(
-            "{} (days in {}, backups every {})",
-            recorded.retention,
-            recorded.zone,
-            duration::text(recorded.interval())
-        )
-    });
-    let is_shorter =
-        !is_grace_given && vault.agent_policy().is_some_and(|recorded| recorded.grace < grace);
-    let recorded_ms = vault.head().revision_log.as_ref().map_or(0, |log| log.window_ms);
-    let window_ms =
-        precautions.window_ms.filter(|ms| options.log_window_ms.is_none() && recorded_ms < *ms);
-    policies
-        .chain(is_shorter.then(|| format!("a grace of {}", duration::text(grace))))
-        .chain(window_ms.map(|ms| format!("{} of revision log", text::span(ms))))
-        .collect()
+/// What earlier commits have asked for beyond the present policy.
+#[derive(Default)]
+struct Stronger {
+    policies: Vec<AgentPolicy>,
+    grace: Option<Duration>,
+    window_ms: Option<i64>,
+}
+
+impl Stronger {
+    fn texts(&self) -> Vec<String> {
+        let policies = self.policies.iter().map(|recorded| {
+            let interval = duration::text(recorded.interval());
+            format!("{} (days in {}, backups every {interval})", recorded.retention, recorded.zone)
+        });
+        policies
+            .chain(self.grace.map(|grace| format!("a grace of {}", duration::text(grace))))
+            .chain(self.window_ms.map(|ms| format!("{} of revision log", text::span(ms))))
+            .collect()
+    }
 }

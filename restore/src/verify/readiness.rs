@@ -10,17 +10,18 @@ use holdfast_policies::duration;
 use holdfast_policies::health::{
     Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
 };
-use holdfast_vault::Vault;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::locks::Locks;
 use holdfast_vault::log::{Log, Obstacle, Place};
+use holdfast_vault::nodes::{self, Nodes};
 use holdfast_vault::proto::{CatalogueEntry, Report, Status};
 use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::status::AgentStatus;
+use holdfast_vault::{StoreError, Vault};
 
 use super::drill::stored_reports;
 use super::evidence::{Evidence, damaged_objects, inventory};
@@ -217,6 +218,16 @@ impl Readiness {
 impl Findings {
     /// Reads the state of a vault. For `suspects` see [`Holdings::find`].
     pub async fn gather(vault: &Vault, suspects: &[String], now_ms: i64) -> Findings {
+        Findings::gather_with_nodes(vault, suspects, now_ms).await.0
+    }
+
+    /// Like [`Findings::gather`], and also gives the vault's nodes.
+    #[doc(hidden)]
+    pub async fn gather_with_nodes(
+        vault: &Vault,
+        suspects: &[String],
+        now_ms: i64,
+    ) -> (Findings, Nodes) {
         let chain = vault.chain();
         let not_future = |entry: &&CatalogueEntry| !candidate(entry).is_future(now_ms);
         let newest = chain.catalogue().entries().rev().find(not_future).cloned();
@@ -238,11 +249,12 @@ impl Findings {
             let Some(newest) = &newest else { return Ok(None) };
             evidence.coverage(chain, newest.number, now_ms).await
         };
-        let (lost, hidden, holdings, viewed, ()) = futures::join!(
+        let (lost, hidden, holdings, viewed, nodes, ()) = futures::join!(
             chain.lost_head(),
             chain.hidden(LogSearch::Missing),
             Holdings::find(chain, &suspects),
             view,
+            nodes::read(vault.access(), now_ms),
             findings.try_keys(vault)
         );
         // The suspects were read again, so one that a sound snapshot needs has been put back.
@@ -268,7 +280,20 @@ impl Findings {
         findings.unreadable = viewed.as_ref().err().map(ToString::to_string);
         findings.control_plane = viewed.ok().flatten();
         findings.newest = newest;
-        findings
+        let nodes = findings.add_nodes(chain, nodes);
+        (findings, nodes)
+    }
+
+    /// Adds the replicas that no node keeps, and the policies that are not known.
+    fn add_nodes(&mut self, chain: &Chain, read: Result<Nodes, StoreError>) -> Nodes {
+        let unknown = |text| Observation::unknown(Check::Upkeep, Subject::Cluster, text);
+        let nodes = read.unwrap_or_else(|error| {
+            self.observations.push(unknown(format!("cannot read the nodes' policies: {error}")));
+            Nodes::default()
+        });
+        self.observations.extend(nodes.doubt().map(unknown));
+        self.observations.extend(nodes.neglected_replicas(chain, self.status.as_ref()));
+        nodes
     }
 
     /// Also gives the names of the objects that were found damaged.

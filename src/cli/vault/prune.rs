@@ -3,17 +3,18 @@
 use crate::cli::access::VaultArguments;
 use crate::cli::table::Table;
 use clap::Args;
+use holdfast_agent::config::Config;
 use holdfast_agent::report::notes;
+use holdfast_agent::report::state::AgentState;
 use holdfast_agent::vaults::damage::of_unreadable;
 use holdfast_agent::vaults::findings;
-use holdfast_agent::vaults::manual_prune::{
-    Choice, Request, choose, guard_against_weakening, options,
-};
+use holdfast_agent::vaults::manual_prune::{Choice, Request, with_configuration};
 use holdfast_policies::duration;
-use holdfast_policies::retention::{Outcome, RetentionDecision, RetentionPolicy};
+use holdfast_policies::retention::{KeepReason, Outcome, RetentionDecision, RetentionPolicy};
 use holdfast_restore::evidence::damaged_objects;
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
+use holdfast_vault::nodes::{self, Nodes};
 use holdfast_vault::prune::{Plan, PruneReport};
 use holdfast_vault::restorable::Restorable;
 use holdfast_vault::vault::Vault;
@@ -42,8 +43,9 @@ pub(crate) struct PruneArguments {
     orphans: bool,
 }
 
-/// The snapshots to keep. Without these options: the policy in the configuration, else those that
-/// the agent recorded in the vault, else the newest 24, 24 hourly, 7 daily, 5 weekly, 12 monthly.
+/// The snapshots to keep. These options override all policies for this run. Without them: what this
+/// configuration or any present node keeps, else the newest 24, 24 hourly, 7 daily, 5 weekly, 12
+/// monthly.
 #[derive(Args)]
 pub(crate) struct KeepArguments {
     /// Keep the newest N snapshots
@@ -64,8 +66,8 @@ pub(crate) struct KeepArguments {
     /// Keep the newest snapshot of each of the last N years that have one
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
-    /// Keep the revision log this far back, such as 1d [default: the configuration's window, else
-    /// the longest that the agent has recorded]
+    /// Keep the revision log this far back, 1m to 400d, for this run only [default: the longest
+    /// window of any node]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     keep_log: Option<Duration>,
 }
@@ -96,22 +98,18 @@ impl PruneArguments {
 }
 
 pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode> {
+    let request = arguments.request();
+    request.check()?;
     let place = arguments.vault.resolve()?;
     let config = place.config.clone();
     let mut vault =
         if arguments.plan_only { place.open().await? } else { place.open_to_write().await? };
-    let request = arguments.request();
-    let choice = choose(&request, config.as_ref(), vault.agent_policy());
-    let Choice { policy, source, .. } = &choice;
-    outln!(
-        "Keeping {}; days are counted in {}. This policy comes from {source}.",
-        policy.retention,
-        policy.zone
-    );
+    let nodes = present_nodes(&vault, config.as_ref()).await?;
+    let choice = Choice::among(&nodes, vault.head(), &request, config.as_ref())?;
+    print_policy(&choice, &nodes);
     let mut history = vault.history().await?;
     let pins = std::mem::take(&mut history.pins);
-    let mut options = options(&request, config.as_ref(), choice, history);
-    let stronger = guard_against_weakening(&vault, &request, config.as_ref(), &mut options);
+    let (mut options, stronger) = choice.options(&request, config.as_ref(), history);
     if !stronger.is_empty() {
         errln!(
             "Warning: the agent's policy has become weaker. This prune also keeps what it asked \
@@ -149,11 +147,38 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         report.freed_bytes += swept.freed_bytes;
         report.hidden_bytes += swept.hidden_bytes;
     }
+    if report.stopped.is_none() {
+        nodes.sweep(vault.access()).await;
+    }
     print_report(&report);
     super::check::record(&vault, &of_unreadable(vault.chain(), &report.damaged), Vec::new()).await;
     let is_done =
         report.stopped.is_none() && report.unsound_packs.is_empty() && report.damaged.is_empty();
     Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The nodes of the vault, with this machine's configuration as one of them.
+async fn present_nodes(vault: &Vault, config: Option<&Config>) -> anyhow::Result<Nodes> {
+    let nodes = nodes::read(vault.access(), crate::cli::now_ms()).await?;
+    let Some(config) = config else { return Ok(nodes) };
+    let agent_id = AgentState::load(&config.state_directory).map_or(0, |state| state.agent_id);
+    Ok(with_configuration(nodes, config, agent_id))
+}
+
+fn print_policy(choice: &Choice, nodes: &Nodes) {
+    let Choice { policy, source, .. } = choice;
+    let others = choice.other_zones();
+    let others =
+        others.map(|other| format!(" Also keeping {} in {}.", other.retention, other.zone));
+    outln!(
+        "Keeping {}; days are counted in {}.{} This policy comes from {source}.",
+        policy.retention,
+        policy.zone,
+        others.collect::<String>()
+    );
+    for disagreement in nodes.disagreements() {
+        outln!("Note: {disagreement}");
+    }
 }
 
 /// Snapshots that drills, checks or this machine's agent found to be broken. They do not count for
@@ -240,6 +265,9 @@ fn print_plan(vault: &Vault, plan: &Plan) {
 fn decision(verdict: &RetentionDecision) -> (&'static str, String) {
     let join = |reasons: Vec<String>| reasons.join("; ");
     match &verdict.outcome {
+        Outcome::Keep(reasons) if reasons[..] == [KeepReason::EarlierPolicy] => {
+            ("keep", "the policy of another time zone, or an earlier policy, keeps it".to_owned())
+        }
         Outcome::Keep(reasons) => ("keep", join(reasons.iter().map(ToString::to_string).collect())),
         Outcome::Forget(reasons) => {
             ("forget", join(reasons.iter().map(ToString::to_string).collect()))
@@ -296,7 +324,7 @@ fn print_report(report: &PruneReport) {
 mod tests {
     use super::*;
     use clap::Parser;
-    use holdfast_agent::config::Config;
+    use holdfast_agent::vaults::manual_prune::{choose, options};
     use holdfast_vault::prune::{AgentPolicy, History};
 
     #[derive(Parser)]

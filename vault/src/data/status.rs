@@ -113,7 +113,10 @@ pub async fn read(access: &Access) -> Result<Status, AccessError> {
     open(access, &read_bytes(access).await?).await
 }
 
-pub(super) async fn open(access: &Access, bytes: &Bytes) -> Result<Status, AccessError> {
+pub(super) async fn open<M: prost::Message + Default>(
+    access: &Access,
+    bytes: &Bytes,
+) -> Result<M, AccessError> {
     let header = Header::parse(bytes, ObjectName { kind: ObjectKind::Status, id: None })?;
     access.ensure_listed_seed(header.index_seed).await?;
     let expected = access.expected(ObjectKind::Status, None);
@@ -129,10 +132,16 @@ pub async fn write(access: &Access, status: &Status) -> Result<(), ChainError> {
 }
 
 pub(super) fn seal(access: &Access, status: &Status) -> Result<Bytes, ChainError> {
+    seal_as_status(access, &bounded(status))
+}
+
+pub(super) fn seal_as_status(
+    access: &Access,
+    message: &impl prost::Message,
+) -> Result<Bytes, ChainError> {
     let seed = access.sealing_seed().ok_or(ChainError::ReadOnly)?;
     let new = NewObject::random(&mut **access.entropy());
-    let (kind, bounded) = (ObjectKind::Status, bounded(status));
-    let sealed = seal_message(kind, &access.context(&seed), new, &bounded);
+    let sealed = seal_message(ObjectKind::Status, &access.context(&seed), new, message);
     let (_, bytes) = sealed.map_err(AccessError::from)?;
     Ok(bytes.into())
 }

@@ -2,13 +2,13 @@
 
 use super::scripted::Scripted;
 use crate::support::*;
-use holdfast_vault::agents;
 use holdfast_vault::chain::rules::ChainLimits;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::proto::Status;
 use holdfast_vault::store::Service;
 use holdfast_vault::store::doctor::{Verdict, examine};
 use holdfast_vault::{Store, Vault, VaultOptions};
+use holdfast_vault::{agents, nodes};
 use std::time::Duration;
 
 const SERVICES: [Service; 2] = [Service::Azure, Service::Google];
@@ -121,6 +121,27 @@ async fn a_copy_leaves_to_a_later_one_what_the_store_retains() {
         copy(&mut vault, 4).await;
         assert_eq!(lowest_commit(&replica), lowest_commit(&source), "{service:?}");
         assert_eq!((replica.keys("/body/").len(), replica.keys("/statuses/").len()), (1, 0));
+    }
+}
+
+#[tokio::test]
+async fn the_newest_policy_of_a_node_is_read_wherever_it_had_to_go() {
+    for service in SERVICES {
+        let (server, clock) = (retaining(1), ManualClock::new(1_750_000_000_000));
+        let store = server.store_of(service);
+        let vault = Vault::init(store, options_with(1, clock.clone())).await.unwrap();
+        let read = async || nodes::read(vault.access(), 0).await.unwrap();
+        for (last, hours) in [(9, 0), (8, 0), (7, 0), (6, 25), (5, 1)] {
+            server.age(Duration::from_secs(hours * 3600));
+            clock.forward(1);
+            let node = crate::nodes::keeping(1, last);
+            nodes::write(vault.access(), &node).await.unwrap();
+            assert_eq!(read().await.present[0].settings, node.settings, "{service:?}");
+        }
+        server.age(2 * DAY);
+        read().await.sweep(vault.access()).await;
+        assert_eq!(server.keys("/agents/").len(), 1, "{service:?}");
+        assert_eq!(read().await.policy(vault.head()).retention[0].1.last, 5, "{service:?}");
     }
 }
 

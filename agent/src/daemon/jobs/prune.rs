@@ -1,4 +1,4 @@
-//! Prunes the vault by the configured retention policy, or else by the recorded one.
+//! Prunes the vault by the policy of all present nodes.
 //!
 //! The decisions are the policy's; this file only gathers its input. The search for orphans lists
 //! every object, so it runs at most once a week. A snapshot that is known to be broken does not
@@ -6,32 +6,52 @@
 //! deleted and the prune fails with that reason.
 
 use super::{JobResult, Worker};
-use crate::context::Context;
+use crate::context::{Context, Tenure};
 use crate::daemon::cycle::{Ending, Job};
 use crate::report::metrics::gauge;
 use crate::snapshot::{RoundError, chain_kind};
 use crate::stores::findings;
+use crate::vaults::manual_prune::UNUSABLE_POLICY;
 use holdfast_policies::prune::Grace;
 use holdfast_restore::evidence::damaged_objects;
-use holdfast_vault::Vault;
+use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
-use holdfast_vault::prune::{PruneOptions, PruneReport};
+use holdfast_vault::nodes::Policy;
+use holdfast_vault::prune::{Precautions, PruneOptions, PruneReport};
 use std::time::Duration;
 
 /// The time between two searches for orphans.
 const ORPHANS_EVERY_MS: i64 = 7 * 86_400_000;
 
-const UNUSABLE_POLICY: &str = "nothing was deleted: the policy that the vault records keeps \
-    nothing, or has a time zone that is unknown here; add `retention` to the configuration";
+/// How far a prune has come.
+enum Pruned {
+    /// It has run; `orphans`: with the search for orphans.
+    Done { report: Box<PruneReport>, orphans: bool },
+    /// It has not begun, because it is not known what to keep.
+    WithoutPolicy(String),
+}
 
 impl Worker {
+    /// Tells the prunes of other nodes what this one keeps; a warning if that fails.
+    pub(crate) async fn record_node(&self) -> Option<String> {
+        let tenure = if self.once { Tenure::Once } else { Tenure::Running };
+        let error = self.context.record_node(tenure).await.err()?;
+        Some(format!("cannot record this node's policy, so other nodes may keep less: {error}"))
+    }
+
     pub(super) async fn prune(&mut self) -> JobResult {
         let now_ms = SystemClock.now_ms();
         let context = self.context.clone();
         let pruning = async {
             let vault = self.opened().await?;
             vault.refresh().await?;
-            let Some(mut options) = prune_options(&context, vault, now_ms) else { return Ok(None) };
+            let nodes = context.read_nodes(vault.access()).await.map_err(ChainError::from)?;
+            let options = prune_options(&context, &nodes.policy(vault.head()), now_ms);
+            let mut options = match (nodes.doubt(), options) {
+                (Some(doubt), _) => return Ok(Pruned::WithoutPolicy(doubt)),
+                (None, None) => return Ok(Pruned::WithoutPolicy(UNUSABLE_POLICY.to_owned())),
+                (None, Some(options)) => options,
+            };
             let verdict = findings::examine(&context, vault, 0).await?;
             options.broken.clone_from(&verdict.broken);
             options.suspects = damaged_objects(vault.chain(), &verdict);
@@ -45,14 +65,17 @@ impl Worker {
             }
             if report.stopped.is_none() {
                 findings::sweep(&context, vault.chain(), &verdict).await;
+                nodes.sweep(vault.access()).await;
             }
-            Ok(Some((report, options.orphans)))
+            Ok(Pruned::Done { report: Box::new(report), orphans: options.orphans })
         };
         let pruned = pruning.await;
         let metrics = &self.context.metrics;
         let (kind, text) = match pruned {
-            Ok(None) => ("policy", UNUSABLE_POLICY.to_owned()),
-            Ok(Some((report, orphans))) => match report.stopped.clone() {
+            Ok(Pruned::WithoutPolicy(reason)) => {
+                ("policy", format!("nothing was deleted: {reason}"))
+            }
+            Ok(Pruned::Done { report, orphans }) => match report.stopped.clone() {
                 None => {
                     self.pruned(&report, orphans.then_some(now_ms));
                     let Some(reason) = report.unsound_packs.first() else {
@@ -99,20 +122,22 @@ impl Worker {
     }
 }
 
-fn prune_options(context: &Context, vault: &Vault, now_ms: i64) -> Option<PruneOptions> {
-    let config = &context.config;
-    let policy = config.policy_for(vault)?;
+fn prune_options(context: &Context, policy: &Policy, now_ms: i64) -> Option<PruneOptions> {
+    // With no interval, quick backups count like all others.
+    let mut zones = policy.by_zone(Some(Duration::ZERO));
+    let first = zones.next()?;
     let current = context.shared.lock();
     let longest_ms = u64::try_from(current.state.longest_restore_ms).unwrap_or(0);
     let since_ms = now_ms.saturating_sub(current.state.last_orphans_ms);
     Some(PruneOptions {
-        zone: policy.zone,
-        log_window_ms: config.log_window_ms_for(vault),
+        zone: first.zone,
+        log_window_ms: policy.window_ms,
+        precautions: Precautions { earlier: zones.collect(), ..Precautions::default() },
         grace: Grace {
             configured: policy.grace,
             longest_restore: (longest_ms > 0).then(|| Duration::from_millis(longest_ms)),
         },
         orphans: !(0..ORPHANS_EVERY_MS).contains(&since_ms),
-        ..PruneOptions::new(policy.retention)
+        ..PruneOptions::new(first.retention)
     })
 }

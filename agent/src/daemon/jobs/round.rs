@@ -30,8 +30,13 @@ impl Worker {
             },
             done => done,
         };
+        let unrecorded = match &report {
+            Err(error) if !error.is_etcd() => None,
+            _ => self.record_node().await,
+        };
         match report {
-            Ok(report) => {
+            Ok(mut report) => {
+                report.warnings.extend(unrecorded);
                 let why = "it was missing when a backup read it";
                 let lost = report.lost.iter().map(|id| DamagedObject::new(*id, why));
                 self.add_damage(lost);

@@ -102,7 +102,9 @@ impl Expiry {
         options: &PruneOptions,
         now_ms: i64,
     ) -> Result<Expiry, ChainError> {
-        let mut expiry = Expiry { window_ms: options.log_window_ms, ..Expiry::default() };
+        // The window of a prune by hand holds only for that prune.
+        let window_ms = options.log_window_ms.filter(|_| options.precautions.window_ms.is_none());
+        let mut expiry = Expiry { window_ms, ..Expiry::default() };
         let Some(start_ms) = window_start_ms(chain, options, now_ms) else { return Ok(expiry) };
         let Some(anchor) = anchor(chain, (start_ms, now_ms), &options.broken) else {
             return Ok(expiry);

@@ -31,11 +31,12 @@ pub struct History {
 /// What a prune keeps beyond its policy.
 #[derive(Debug, Clone, Default)]
 pub struct Precautions {
-    /// What one of these policies keeps is kept.
+    /// What one of these policies keeps is kept: earlier ones, and those of other time zones.
     pub earlier: Vec<AgentPolicy>,
     /// The times between two scheduled rounds: quicker ones do not push these out.
     pub intervals: Vec<Duration>,
-    /// No log object that is younger is deleted, whatever the head says.
+    /// No log object that is younger is deleted, whatever the head says. A prune with this
+    /// precaution records no window.
     pub window_ms: Option<i64>,
     /// The objects of those that the policy would have kept are not deleted.
     pub forgotten: Vec<CatalogueEntry>,
