@@ -123,21 +123,58 @@ impl Worker {
 }
 
 fn prune_options(context: &Context, policy: &Policy, now_ms: i64) -> Option<PruneOptions> {
-    // With no interval, quick backups count like all others.
-    let mut zones = policy.by_zone(Some(Duration::ZERO));
-    let first = zones.next()?;
     let current = context.shared.lock();
     let longest_ms = u64::try_from(current.state.longest_restore_ms).unwrap_or(0);
     let since_ms = now_ms.saturating_sub(current.state.last_orphans_ms);
+    let mut options = options_of(policy)?;
+    options.grace.longest_restore = (longest_ms > 0).then(|| Duration::from_millis(longest_ms));
+    options.orphans = !(0..ORPHANS_EVERY_MS).contains(&since_ms);
+    Some(options)
+}
+
+/// The options that keep what `policy` keeps; `None`: it has no usable rules.
+fn options_of(policy: &Policy) -> Option<PruneOptions> {
+    // With no interval, quick backups count like all others.
+    let mut zones = policy.by_zone(Some(Duration::ZERO));
+    let first = zones.next()?;
     Some(PruneOptions {
         zone: first.zone,
         log_window_ms: policy.window_ms,
         precautions: Precautions { earlier: zones.collect(), ..Precautions::default() },
-        grace: Grace {
-            configured: policy.grace,
-            longest_restore: (longest_ms > 0).then(|| Duration::from_millis(longest_ms)),
-        },
-        orphans: !(0..ORPHANS_EVERY_MS).contains(&since_ms),
+        grace: Grace { configured: policy.grace, ..Grace::default() },
         ..PruneOptions::new(first.retention)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::vaults::manual_prune::{Choice, Request};
+    use holdfast_vault::nodes::Nodes;
+    use holdfast_vault::proto::Commit;
+    use holdfast_vault::prune::History;
+
+    fn config(schedule: &str) -> Config {
+        let text = format!(
+            "etcd: {{endpoints: ['http://127.0.0.1:1']}}\nvault: {{url: /v, encryptionConfig: k}}\n\
+             retention: {{last: 2, daily: 7}}\n{schedule}"
+        );
+        Config::parse(text, std::path::Path::new("agent.yaml")).expect("a configuration")
+    }
+
+    #[test]
+    fn both_prunes_count_days_in_the_time_zone_of_each_node() {
+        let in_berlin = config("schedule: {timeZone: Europe/Berlin}");
+        let nodes = Nodes::default().with(in_berlin.node(1)).with(config("").node(2));
+        let (head, request) = (Commit::default(), Request::default());
+        let choice = Choice::among(&nodes, &head, &request, None).expect("a policy");
+        let (by_hand, weakened) = choice.options(&request, None, History::default());
+        assert!(weakened.is_empty(), "{weakened:?}");
+        for options in [options_of(&nodes.policy(&head)).expect("a policy"), by_hand] {
+            let [other] = &options.precautions.earlier[..] else { panic!("{options:?}") };
+            assert_eq!([options.zone.name(), other.zone.name()], ["UTC", "Europe/Berlin"]);
+            assert_eq!([options.policy.daily, other.retention.daily], [7, 7]);
+        }
+    }
 }
