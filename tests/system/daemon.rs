@@ -40,4 +40,5 @@ mod store;
 mod succession;
 mod trust;
 mod two_agents;
+mod versions;
 mod watch_bugs;
