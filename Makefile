@@ -54,10 +54,11 @@ test:
 	tests/run.sh bundled $(T)
 
 # Naming the binary's package beside a crate chooses the features of the workspace; see its dev-dependencies.
+# tests/peers/examples/shared_crates.rs says why it is built too. With --lib, the three unit tests of that crate come along.
 one: CRATE = $(firstword $(subst /, ,$(IN)))
 one: PROGRAM = $(word 2,$(subst /, ,$(IN)))
 one: SELECTION = $(if $(filter system tidy,$(IN)),--test $(IN),$(if $(filter holdfast,$(IN)),--bin holdfast,\
-	-p holdfast-$(CRATE) $(if $(PROGRAM),--test $(PROGRAM),--lib)))
+	-p holdfast-$(CRATE) $(if $(PROGRAM),--test $(PROGRAM),--lib) -p holdfast-peers --example shared_crates))
 one:
 	$(if $(IN),,$(error Name a test program: IN=system, IN=tidy, IN=CRATE or IN=CRATE/PROGRAM))
 	$(if $(filter agent/% ctl/% restore/% server/%,$(IN)),$(BUILD))
