@@ -1,5 +1,6 @@
 //! Text and private temporary files. Nothing here knows a snapshot.
 
+mod compat;
 pub mod note;
 pub(crate) mod origin;
 pub(crate) mod sandbox;

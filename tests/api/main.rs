@@ -28,3 +28,35 @@ macro_rules! exactly {
 mod release_2dcb2fdb {
     include!("2dcb2fdb.rs.in");
 }
+
+/// The names of d1d8821 that 2dcb2fdb lacked, and that have returned.
+mod release_d1d8821 {
+    use holdfast_kube::deletions::{Deletion, Mark, Trace, is_near, may_be_near, must_be_near};
+    use holdfast_kube::layout::Place;
+    use holdfast_restore::objects::deletions::{Past, Since};
+    use holdfast_restore::objects::later::Limits;
+    use holdfast_restore::objects::moment::{GUESSED, is_guessed, listed};
+    use holdfast_restore::select::Selected;
+    use holdfast_restore::text::for_file;
+
+    fn deletions(deletion: &Deletion, trace: &Trace, mark: Mark) {
+        let _: [fn(Mark, Mark, i64) -> bool; 3] = [is_near, may_be_near, must_be_near];
+        let _: [bool; 2] = [trace.is_uninstall(), trace.had_finished()];
+        let _: Option<&str> = trace.uid();
+        let _: Option<&Place> = trace.part_of();
+        let _: Option<&(String, String)> = trace.release();
+        let _: Vec<&Place> = deletion.places().collect();
+        let _: Vec<(&Trace, &Place)> = deletion.taken().collect();
+        let _: bool = deletion.has_taken_from(trace);
+    }
+
+    fn objects(past: &Past, state: &Selected, limits: Limits, roots: &[Trace]) {
+        let _: Vec<String> = past.options_for(past.mark_of(state));
+        let _: Option<String> = past.gap_after(state);
+        let _ = Since { time_ms: 0, revision: 0 };
+        let _: std::collections::BTreeMap<Place, i64> = limits;
+        let _: holdfast_vault::log::Writes = listed(["", "", ""]);
+        let _: bool = is_guessed(roots);
+        let _: String = for_file(GUESSED);
+    }
+}
