@@ -110,6 +110,12 @@ impl Location {
 }
 
 impl Fleet {
+    /// The greatest allowed age of a backup, if one was given instead of the agents' schedules.
+    #[doc(hidden)]
+    pub fn max_age(&self) -> Option<Duration> {
+        self.timings.max_age
+    }
+
     /// Begins to read. The tasks end with the runtime.
     pub fn start(sources: Vec<Source>, keys: Keys, timings: Timings) -> Arc<Fleet> {
         let searches = sources.iter().map(|source| (source.address.to_string(), None)).collect();

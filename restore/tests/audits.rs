@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use holdfast_policies::retention::RetentionPolicy;
-use holdfast_restore::drill::{Audit, DrillLog, Period, PeriodError, page_of_period};
+use holdfast_restore::drill::{
+    AgedAudit, DrillLog, Period, PeriodError, page_of_aged_period, page_of_period,
+};
 use holdfast_restore::readiness::Findings;
 use holdfast_vault::check::{CheckOptions, Level};
 use holdfast_vault::clock::Clock;
 use holdfast_vault::copy::{CopyMode, newest_may_need};
-use holdfast_vault::proto::{ObjectKind, Report};
+use holdfast_vault::proto::{ObjectKind, Report, Step};
 use holdfast_vault::prune::PruneOptions;
 use holdfast_vault::store::faults::{Clocked, Faulty};
 use holdfast_vault::{Store, StoreOptions, Vault, VaultOptions};
@@ -20,6 +23,13 @@ use crate::sources::{FileSource, options_of_vault, store};
 const DAY_MS: i64 = 86_400_000;
 /// 2025-01-01 04:30 UTC.
 const START_MS: i64 = 1_735_705_800_000;
+
+/// What a report records of data with this age, under a limit of one day.
+fn aged(age_ms: i64) -> Vec<Step> {
+    let entry =
+        |name: &str, milliseconds| Step { name: name.into(), milliseconds, ..Step::default() };
+    vec![entry("data age", age_ms), entry("data age limit", DAY_MS)]
+}
 
 #[derive(Debug, Default)]
 struct Days(AtomicI64);
@@ -72,6 +82,7 @@ impl Site {
             passed: true,
             level: 6,
             recovery_ms: 1_400,
+            steps: aged(60_000),
             standing_through: self.vault.head().number,
             is_first: self.kept() == 0,
             ..Report::default()
@@ -99,9 +110,13 @@ impl Site {
     }
 
     /// From the day before the vault was created.
-    async fn audit(&self) -> Audit {
+    async fn audit(&self) -> AgedAudit {
+        self.audit_within(None).await
+    }
+
+    async fn audit_within(&self, max_age: Option<Duration>) -> AgedAudit {
         let period = Period::covering(START_MS - DAY_MS, i64::MAX, self.clock.now_ms()).unwrap();
-        DrillLog::read(&self.vault, DrillLog::default()).await.unwrap().audit(period)
+        DrillLog::read(&self.vault, DrillLog::default()).await.unwrap().aged_audit(period, max_age)
     }
 
     async fn signs(&self) -> String {
@@ -212,6 +227,53 @@ async fn a_day_has_passed_only_if_all_of_its_drills_are_known_and_have() {
     site.drill(|report| report.finished_ms = i64::MAX).await;
     assert_eq!(site.signs().await, "·???✓✕––▲??");
     assert_eq!(site.audit().await.notes.len(), 2);
+}
+
+#[tokio::test]
+async fn a_day_with_overdue_data_is_not_proven() {
+    let mut site = Site::new().await;
+    for age_ms in [DAY_MS, DAY_MS + 1, 39 * DAY_MS] {
+        site.drill(|report| report.steps = aged(age_ms)).await;
+        site.wait(1);
+    }
+    // A drill of an older state records no limit.
+    site.drill(|report| {
+        report.is_of_older_state = true;
+        report.steps = aged(90 * DAY_MS)[..1].to_vec();
+    })
+    .await;
+    assert_eq!(site.signs().await, "·✓▲▲✓");
+    let audit = site.audit().await;
+    assert_eq!(audit.age_summary().unwrap(), "oldest 39d 0h, overdue in 2 drills");
+    let page = page_of_aged_period(&audit);
+    for part in ["proven on 2 of 5 days", "On 2 days, a drill restored data", ">39d 0h<"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+
+    let mut json = serde_json::to_value(&audit).unwrap();
+    let oldest = &json["drills"][2];
+    assert!(oldest["data_age_ms"] == 39 * DAY_MS && oldest["is_data_overdue"] == true, "{oldest}");
+    for drill in json["drills"].as_array_mut().unwrap() {
+        drill.as_object_mut().unwrap().retain(|field, _| !field.contains("data_"));
+    }
+    assert_eq!(json, serde_json::to_value(&*audit).unwrap(), "the other fields are the released");
+
+    let weekly = site.audit_within(Some(Duration::from_secs(8 * 86_400))).await;
+    assert_eq!(weekly.drills_summary(), "3 passed, 1 passed in part");
+}
+
+#[tokio::test]
+async fn reports_without_an_age_are_judged_by_the_time_of_their_snapshot() {
+    let mut site = Site::new().await;
+    let mut source = FileSource::of_revision(3);
+    source.facts.taken_ms = START_MS;
+    store(&mut site.vault, &source).await;
+    for _ in 0..3 {
+        site.drill(|report| report.steps.clear()).await;
+        site.wait(1);
+    }
+    assert_eq!(site.signs().await, "·✓✓▲…");
+    assert_eq!(site.audit().await.age_summary().unwrap(), "oldest about 2d 0h, overdue in 1 drill");
 }
 
 #[test]

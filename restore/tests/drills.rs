@@ -8,7 +8,8 @@ use holdfast_core::buckets::{LEASE, MEMBERS};
 use holdfast_peers::{any_etcd, program};
 use holdfast_restore::check::{SnapshotCheck, check_snapshot, faults_line};
 use holdfast_restore::drill::{
-    DrillLog, DrillReport, DrillRequest, Level, Period, Recorded, drill, stored_reports,
+    DrillLog, DrillReport, DrillRequest, DrillResult, History, Level, Period, Recorded, drill,
+    page, stored_reports,
 };
 use holdfast_restore::fetch::candidate;
 use holdfast_restore::readiness::Findings;
@@ -308,8 +309,44 @@ async fn a_failed_drill_without_a_report_stays_known_after_the_next_one_has_pass
         .await
         .unwrap();
     assert!(stored_reports(&vault).await[0].is_first);
-    assert_eq!(summary(&vault).await, "1 passed, 1 failed");
+    // The fixture's snapshot is years old.
+    assert_eq!(summary(&vault).await, "1 passed in part, 1 failed");
     findings.observations.clear();
     agents::write(vault.access(), &findings).await.unwrap();
-    assert_eq!(summary(&vault).await, "1 passed, 1 failed");
+    assert_eq!(summary(&vault).await, "1 passed in part, 1 failed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_records_the_age_of_its_data() {
+    const HOUR_MS: i64 = 3_600_000;
+    let fixture = Fixture::new().await;
+    let server = program("etcd", any_etcd());
+    // The limit is 25 hours, unless an agent has written its schedule into the vault.
+    for (hours, limit_hours, is_overdue) in
+        [(24, None, false), (26, None, true), (3, Some(2), true)]
+    {
+        let mut source = fixture.source.clone();
+        let taken_ms = fixture.vault.access().clock().now_ms() - hours * HOUR_MS;
+        source.facts.taken_ms = taken_ms;
+        let (mut vault, number) = fixture.of(&hours.to_string(), &source).await;
+        if let Some(limit_hours) = limit_hours {
+            let overdue_ms = taken_ms + limit_hours * HOUR_MS;
+            let status = proto::Status { written_ms: taken_ms, overdue_ms, ..Default::default() };
+            vault.write_status(&status).await.unwrap();
+        }
+        let report = fixture.drill(&mut vault, number, &server).await;
+        assert!(report.passed(), "{report}");
+        assert_eq!(report.to_string().contains("BUT the restored data is overdue"), is_overdue);
+        let page = page(&report, &History::read(&vault).await);
+        assert_eq!(page.contains("the restored data was overdue"), is_overdue, "{page}");
+
+        let period = Period::covering(taken_ms, i64::MAX, report.finished_ms).unwrap();
+        let log = DrillLog::read(&vault, DrillLog::default()).await.unwrap();
+        let audit = log.aged_audit(period, None);
+        assert_eq!(audit.drills[0].result == DrillResult::Partial, is_overdue, "{audit:?}");
+        let listed = &serde_json::to_value(&audit).unwrap()["drills"][0];
+        assert_eq!(listed["data_age_ms"], report.started_ms - taken_ms);
+        assert_eq!(listed["data_age_limit_ms"], limit_hours.unwrap_or(25) * HOUR_MS);
+        assert_eq!(listed["is_data_age_estimated"], false);
+    }
 }

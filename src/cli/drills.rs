@@ -7,10 +7,11 @@ use super::store::Output;
 use super::table::Table;
 use super::{now_ms, runtime};
 use clap::Args;
-use holdfast_restore::drill::{Audit, DayResult, DrillLog, Period, page_of_period};
+use holdfast_restore::drill::{AgedAudit, DayResult, DrillLog, Period, page_of_aged_period};
 use holdfast_restore::text;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Arguments of `holdfast drills`.
 #[derive(Args)]
@@ -22,6 +23,10 @@ pub(crate) struct DrillsArguments {
     /// Its end; a date means the start of that day [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     until: Option<i64>,
+    /// Greatest allowed age of the restored data, such as 8d; a drill of older data passes only in
+    /// part [default: from the agent's schedule at the time of each drill, or 25h]
+    #[arg(long, value_name = "DURATION", value_parser = holdfast_policies::duration::parse)]
+    max_age: Option<Duration>,
     /// Also write the period's report for auditors as one HTML page
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
@@ -36,10 +41,11 @@ pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
     let period = Period::covering(arguments.since, arguments.until.unwrap_or(i64::MAX), now_ms())?;
     let audit = runtime()?.block_on(async {
         let vault = arguments.vault.resolve()?.open().await?;
-        anyhow::Ok(DrillLog::read(&vault, DrillLog::default()).await?.audit(period))
+        let log = DrillLog::read(&vault, DrillLog::default()).await?;
+        anyhow::Ok(log.aged_audit(period, arguments.max_age))
     })?;
     if let Some(file) = &arguments.report {
-        write_page(file, &page_of_period(&audit))?;
+        write_page(file, &page_of_aged_period(&audit))?;
     }
     match arguments.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&audit)?),
@@ -48,38 +54,40 @@ pub(crate) fn run(arguments: &DrillsArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn print(audit: &Audit) {
+fn print(audit: &AgedAudit) {
     outln!("Drills of {}, {} (UTC)", audit.name(), audit.period);
     println!("{}", table(audit));
     outln!("Drills: {}", audit.drills_summary());
     outln!("Days: {}", audit.days_summary());
     audit.recovery_summary().iter().for_each(|times| outln!("Recovery time: {times}"));
+    audit.age_summary().iter().for_each(|ages| outln!("Age of data: {ages}"));
     audit.notes.iter().for_each(|note| outln!("Note: {note}"));
 }
 
 /// The drills and the gaps between them, oldest first.
-fn table(audit: &Audit) -> Table {
+fn table(audit: &AgedAudit) -> Table {
     let mut rows = Vec::new();
     for gap in audit.gaps() {
         let (result, details) = match (gap.result, text::count(gap.days, "day")) {
             (DayResult::Unknown, days) => ("unknown", format!("{days}; see the note")),
             (result, days) => ("none", format!("{days} {}", result.words())),
         };
-        let cells = [&gap.period.to_string(), result, "", "", &details].map(str::to_owned);
+        let cells = [&gap.period.to_string(), result, "", "", "", &details].map(str::to_owned);
         rows.push((*gap.period.dates().start(), cells));
     }
-    for drill in &audit.drills {
+    for (drill, age) in audit.aged_drills() {
         let result = match drill.result.into() {
             DayResult::Failed => "FAILED",
             result => result.words(),
         };
         let took = drill.recovery_ms.map(text::seconds).unwrap_or_default();
         let (ended, host) = (text::time(drill.finished_ms), drill.host.clone());
-        rows.push((drill.date(), [ended, result.to_owned(), took, host, drill.details()]));
+        let age = age.map(|age| age.to_string()).unwrap_or_default();
+        rows.push((drill.date(), [ended, result.to_owned(), age, took, host, drill.details()]));
     }
     rows.sort_by_key(|(date, _)| *date);
-    let mut table = Table::new(&["when", "result", "recovery", "machine", "details"])
-        .with_numeric(&["recovery"])
+    let mut table = Table::new(&["when", "result", "data age", "recovery", "machine", "details"])
+        .with_numeric(&["data age", "recovery"])
         .with_optional(&["machine"]);
     rows.into_iter().for_each(|(_, cells)| table.add_row(cells));
     table

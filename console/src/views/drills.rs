@@ -9,17 +9,18 @@ use std::sync::{Arc, Mutex, Weak};
 use anyhow::Context;
 use askama::Template;
 use holdfast_fleet::OpenVault;
+use holdfast_policies::duration;
 use holdfast_restore::drill::{
-    Audit, DayResult, DrillLog, DrillResult, PastDrill, Period, page_of_period, recovery_plot,
-    utc_date,
+    AgedAudit, DataAge, DayResult, DrillLog, DrillResult, PastDrill, Period, page_of_aged_period,
+    recovery_plot, utc_date,
 };
 use holdfast_restore::text;
 use jiff::ToSpan;
 use jiff::civil::Date;
 
 use crate::cluster::Request;
-use crate::lock;
 use crate::page::Page;
+use crate::{Backups, lock};
 use calendar::Calendar;
 
 /// The plot also has so many months before the one that is shown.
@@ -34,9 +35,9 @@ pub(crate) struct Cache(Mutex<(Weak<OpenVault>, DrillLog)>);
 #[derive(Template)]
 #[template(path = "drills.html")]
 struct Drills {
-    month: Audit,
+    month: AgedAudit,
     calendar: Calendar,
-    plotted: Audit,
+    plotted: AgedAudit,
     plots: [String; 2],
     rows: Vec<Row>,
     today: Date,
@@ -50,6 +51,7 @@ struct Row {
     class: &'static str,
     ended: String,
     took: Option<String>,
+    age: Option<DataAge>,
     /// Whether the calendar's link for its day leads here.
     begins_day: bool,
 }
@@ -57,8 +59,12 @@ struct Row {
 pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let (query, today) = (request.query, utc_date(request.now_ms));
     let log = request.console.drills.read(&request.opened).await?;
+    let max_age = match &request.console.backups {
+        Backups::Fleet(fleet) => fleet.max_age(),
+        Backups::File { .. } => None,
+    };
     let audit = |first, last| {
-        let audit = log.audit(Period::new(first, last, request.now_ms)?);
+        let audit = log.aged_audit(Period::new(first, last, request.now_ms)?, max_age);
         anyhow::Ok(if request.shows_names() { audit } else { audit.without_names() })
     };
     if query.bytes("first").or(query.bytes("last")).is_some() {
@@ -79,12 +85,13 @@ pub(super) async fn show(request: &Request<'_>) -> anyhow::Result<Page> {
     let month = audit(first, last)?;
     let plotted = audit(first.saturating_sub(EARLIER_MONTHS.months()), last)?;
     let [since, until] = [first, last.tomorrow()?].map(|day| format!("{day}T00:00:00Z"));
-    let words = ["drills", "--since", &since, "--until", &until].map(str::to_owned);
+    let mut words = Vec::from(["drills", "--since", &since, "--until", &until].map(str::to_owned));
+    words.extend(max_age.into_iter().flat_map(|age| ["--max-age".to_owned(), duration::text(age)]));
     let has_failure = month.drills.iter().any(|drill| drill.result == DrillResult::Failed);
     Page::of(&Drills {
         calendar: Calendar::new(first, &month.days, &(log.created()..=today)),
         plots: PLOT_WIDTHS.map(|width| recovery_plot(&plotted.drills, width)),
-        rows: rows(&month.drills),
+        rows: rows(&month),
         hides_failures: has_failure && !request.shows_names(),
         command: request.command(&words),
         month,
@@ -103,15 +110,17 @@ impl Cache {
     }
 }
 
-fn download(audit: &Audit) -> Page {
+fn download(audit: &AgedAudit) -> Page {
     let name = format!("drills {} {}", audit.name(), audit.period);
     let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-") + ".html";
-    Page::Download { name, html: page_of_period(audit) }
+    Page::Download { name, html: page_of_aged_period(audit) }
 }
 
 /// The newest first.
-fn rows(drills: &[PastDrill]) -> Vec<Row> {
-    let row = |(at, drill): (usize, &PastDrill)| Row {
+fn rows(audit: &AgedAudit) -> Vec<Row> {
+    let drills = &audit.drills;
+    let row = |(at, (drill, age)): (usize, (&PastDrill, Option<DataAge>))| Row {
+        age,
         drill: drill.clone(),
         result: drill.result.into(),
         class: match drill.result {
@@ -123,5 +132,5 @@ fn rows(drills: &[PastDrill]) -> Vec<Row> {
         took: drill.recovery_ms.map(text::seconds),
         begins_day: drills.get(at + 1).is_none_or(|later| later.date() != drill.date()),
     };
-    drills.iter().enumerate().rev().map(row).collect()
+    audit.aged_drills().into_iter().enumerate().rev().map(row).collect()
 }

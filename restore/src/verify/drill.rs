@@ -21,6 +21,7 @@
 //! server runs without authentication, so it listens only on unix sockets in the sandbox, which no
 //! other user can reach. While the drill runs, the sandbox contains the data unencrypted.
 
+mod age;
 mod api_server;
 mod audit;
 mod booted;
@@ -46,15 +47,17 @@ use holdfast_vault::format::{ObjectId, ReportId};
 use holdfast_vault::snapshot::ReadOptions;
 use holdfast_vault::vault::Vault;
 
+pub use age::DataAge;
 pub use api_server::{Served, run_probe_if_requested};
 pub use audit::{
-    Audit, Day, DayResult, DrillLog, DrillResult, PastDrill, Period, PeriodError, Stretch, utc_date,
+    AgedAudit, Audit, Day, DayResult, DrillLog, DrillResult, PastDrill, Period, PeriodError,
+    Stretch, utc_date,
 };
 pub use census::Objects;
 pub use history::{History, SnapshotTime, stored_reports};
 pub use kubernetes::KubernetesOptions;
 pub use observed::Reports;
-pub use page::{page, page_of_error, page_of_period, recovery_plot};
+pub use page::{page, page_of_aged_period, page_of_error, page_of_period, recovery_plot};
 pub use report::{DrillReport, DrillStep, Failure, Level, NO_CHECKSUM, Recorded};
 
 use crate::node::control_plane::coverage::Coverage;
@@ -178,13 +181,16 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     let sandbox = Sandbox::create(&request.parent)
         .map_err(|source| DrillError::Sandbox { parent: request.parent.clone(), source })?;
     let id = ReportId::random(&mut **vault.access().entropy());
+    let started_ms = vault.access().clock().now_ms();
+    let age = data_age(vault, request, started_ms).await;
     let mut run = DrillRun {
         request,
         version: &version,
         given: &given,
         sandbox: &sandbox,
         began: Instant::now(),
-        report: empty_report(id, request, vault.access().clock().now_ms(), &version),
+        report: empty_report(id, request, started_ms, &version),
+        age,
     };
     run.report.file = vault.store().is_temporary().then(|| vault.store().address().to_owned());
     if let Err(failure) = run.test_levels(vault).await? {
@@ -202,6 +208,7 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     if request.record {
         let mut message = report.with_checks(request, vault.chain());
         message.report_id = ObjectId::from(id).to_bytes();
+        message.steps.extend(age.into_iter().flat_map(DataAge::entries));
         let recording = async {
             let earlier = Reports::default().update(vault.chain()).await;
             let earlier = earlier.map_err(|error| error.to_string())?;
@@ -222,6 +229,19 @@ pub async fn drill(vault: &mut Vault, request: &DrillRequest) -> Result<DrillRep
     Ok(report)
 }
 
+/// The age of the selected state. A snapshot file does not record when it was taken.
+async fn data_age(vault: &Vault, request: &DrillRequest, now_ms: i64) -> Option<DataAge> {
+    if vault.store().is_temporary() {
+        return None;
+    }
+    let newest_ms = vault.chain().catalogue().latest()?.moment_ms();
+    // An older state is old by choice. It counts as overdue only if the newest snapshot is.
+    let limit_ms = age::limit_ms(vault).await.filter(|limit_ms| {
+        !request.is_of_older_state || now_ms.saturating_sub(newest_ms) > *limit_ms
+    });
+    DataAge::of_state(vault, &request.selected, limit_ms, now_ms)
+}
+
 struct DrillRun<'a> {
     request: &'a DrillRequest,
     version: &'a ServerVersion,
@@ -229,6 +249,7 @@ struct DrillRun<'a> {
     sandbox: &'a Sandbox,
     began: Instant,
     report: DrillReport,
+    age: Option<DataAge>,
 }
 
 type LevelResult<T = ()> = Result<T, Failure>;

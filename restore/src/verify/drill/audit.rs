@@ -1,28 +1,35 @@
 //! Says whether restores were tested in a period: its drills, and a result for each day.
 //!
-//! [`DrillLog::read`] reads the vault, and [`DrillLog::audit`] is pure. A day has passed only if
-//! the vault can show all of its drills.
+//! [`DrillLog::read`] reads the vault, and [`DrillLog::aged_audit`] is pure. A day has passed only
+//! if the vault can show all of its drills, and none of them has restored overdue data.
 
+mod aged;
 mod day;
 mod past_drill;
 mod period;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use holdfast_policies::duration::millis;
 use holdfast_vault::Vault;
 use holdfast_vault::agents::{self, AgentRecord};
 use holdfast_vault::chain::ChainError;
+use holdfast_vault::proto::{CatalogueEntry, Report};
 use holdfast_vault::reports::{FEWEST, KEPT_DAYS, MOST};
 use jiff::civil::Date;
 use serde::Serialize;
 
+pub use aged::AgedAudit;
 pub use day::{Day, DayResult, Stretch};
 pub use past_drill::{DrillResult, PastDrill};
 pub use period::{Period, PeriodError, utc_date};
 
-use super::Reports;
 use super::unrecorded::unrecorded;
+use super::{DataAge, Reports, age};
 use crate::support::text;
+use crate::verify::readiness::DEFAULT_AGE;
 
 /// All that a vault knows of past drills.
 #[derive(Debug, Clone, Default)]
@@ -35,6 +42,10 @@ pub struct DrillLog {
     has_gaps: bool,
     reports: Reports,
     records: Vec<AgentRecord>,
+    /// The snapshots that the vault still has, by their numbers.
+    snapshots: BTreeMap<u64, CatalogueEntry>,
+    /// The limit for the data of a report that records none.
+    assumed_limit_ms: i64,
 }
 
 /// The drills of a period.
@@ -67,8 +78,9 @@ impl DrillLog {
     pub async fn read(vault: &Vault, known: DrillLog) -> Result<DrillLog, ChainError> {
         let (chain, access) = (vault.chain(), vault.access());
         let reports = known.reports.with_newest(chain, usize::MAX);
-        let (reports, records, lost_head) =
-            futures::join!(reports, agents::read(access), chain.lost_head());
+        let (reports, records, lost_head, limit_ms) =
+            futures::join!(reports, agents::read(access), chain.lost_head(), age::limit_ms(vault));
+        let snapshots = chain.catalogue().entries().map(|entry| (entry.number, entry.clone()));
         Ok(DrillLog {
             source: vault.store().address().to_owned(),
             cluster: access.cluster().to_string(),
@@ -79,6 +91,9 @@ impl DrillLog {
             has_gaps: !chain.gaps().is_empty() || lost_head.is_some(),
             reports: reports?,
             records: records?,
+            snapshots: snapshots.collect(),
+            // The schedule may have been slower than it is today.
+            assumed_limit_ms: limit_ms.unwrap_or(0).max(millis(DEFAULT_AGE)),
         })
     }
 
@@ -89,8 +104,16 @@ impl DrillLog {
 
     /// The drills of `period`, and the result of each of its days.
     pub fn audit(&self, period: Period) -> Audit {
-        let mut drills = self.drills();
-        drills.retain(|drill| period.dates().contains(&drill.date()));
+        self.aged_audit(period, None).audit
+    }
+
+    /// The drills of `period` with the ages of their data, and the result of each day. `max_age`
+    /// replaces the limit that each drill took from the agent's schedule.
+    #[doc(hidden)]
+    pub fn aged_audit(&self, period: Period, max_age: Option<Duration>) -> AgedAudit {
+        let all = self.drills(max_age).into_iter();
+        let (drills, ages): (Vec<_>, Vec<_>) =
+            all.filter(|(drill, _)| period.dates().contains(&drill.date())).unzip();
         let (doubts, mut notes, mut days) = (self.doubts(), Vec::new(), Vec::new());
         for date in period.days() {
             let rest = &drills[drills.partition_point(|drill| drill.date() < date)..];
@@ -108,7 +131,7 @@ impl DrillLog {
             notes.extend(doubt.map(|(_, why)| why).filter(is_new).cloned());
             days.push(Day { date, result, drills: own.len() });
         }
-        Audit {
+        let audit = Audit {
             source: self.source.clone(),
             cluster: self.cluster.clone(),
             cluster_name: self.cluster_name.clone(),
@@ -117,18 +140,36 @@ impl DrillLog {
             drills,
             days,
             notes,
-        }
+        };
+        AgedAudit { audit, ages }
     }
 
-    fn drills(&self) -> Vec<PastDrill> {
+    /// The age of a report's data: as it is recorded, or else as far as it can be inferred.
+    fn age(&self, report: &Report, max_age: Option<Duration>) -> Option<DataAge> {
+        let max_age_ms = max_age.map(millis);
+        if let Some(age) = DataAge::recorded(report) {
+            let limit_ms = age.limit_ms.map(|recorded_ms| max_age_ms.unwrap_or(recorded_ms));
+            return Some(DataAge { limit_ms, ..age });
+        }
+        let same = self.reports.iter().filter(|other| other.snapshot == report.snapshot);
+        // A time before the vault existed comes from a wrong clock.
+        let times = same.map(|other| other.finished_ms).filter(|ms| *ms >= self.created_ms);
+        let limit_ms = max_age_ms.unwrap_or(self.assumed_limit_ms);
+        DataAge::estimated(report, self.snapshots.get(&report.snapshot), times.min()?, limit_ms)
+    }
+
+    fn drills(&self, max_age: Option<Duration>) -> Vec<(PastDrill, Option<DataAge>)> {
         let mut failed = unrecorded(&self.records, &self.reports);
         failed.extend(self.reports.iter().flat_map(|report| report.unrecorded.clone()));
         // Drills that ran at the same time have taken over the same ones.
         failed.sort_by_key(|drill| drill.finished_ms);
         failed.dedup();
-        let mut all = Vec::from_iter(self.reports.iter().map(PastDrill::from));
-        all.extend(failed.into_iter().map(PastDrill::from));
-        all.sort_by_key(|drill| drill.finished_ms);
+        let mut all = Vec::from_iter(self.reports.iter().map(|report| {
+            let age = self.age(report, max_age);
+            (PastDrill::judged(report, age), age)
+        }));
+        all.extend(failed.into_iter().map(|drill| (drill.into(), None)));
+        all.sort_by_key(|(drill, _)| drill.finished_ms);
         all
     }
 

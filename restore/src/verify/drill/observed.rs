@@ -9,7 +9,7 @@ use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::proto::{self, Report};
 use holdfast_vault::reports::{RECENT, ReportKey};
 
-use super::report::API_SERVER_STEP;
+use super::report::{API_SERVER_STEP, OVERDUE_STEP};
 use super::{DrillReport, DrillRequest, Level};
 
 /// A scheduled drill restores the newest state and an older one.
@@ -252,6 +252,7 @@ impl DrillReport {
             _ if objects.is_some() && self.level < Some(Level::L7) => {
                 Some("not every Kubernetes object was read".to_owned())
             }
+            _ if self.has_step(OVERDUE_STEP) => Some("the restored data is overdue".to_owned()),
             _ => None,
         }
     }

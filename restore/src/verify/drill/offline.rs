@@ -3,8 +3,8 @@
 //!
 //! Each step returns the level that failed. Only the sandbox is written.
 
-use super::report::{Failure, HASH_STEP, LOG_STEP, Level};
-use super::{DrillRun, LevelResult, NAME, fail, served};
+use super::report::{Failure, HASH_STEP, LOG_STEP, Level, OVERDUE_STEP};
+use super::{DataAge, DrillRun, LevelResult, NAME, fail, served};
 use crate::database::rebuild::RebuildSpec;
 use crate::member::check::faults_line;
 use crate::member::restore::{BuiltMember, RestoreError, build_member};
@@ -28,7 +28,12 @@ impl DrillRun<'_> {
         let objects = served::objects_exist(vault, &reader).await;
         let objects = objects.map_err(|reason| fail(Level::L0, reason))?;
         self.reached(Level::L0);
-        self.step("open", &format!("{} found", text::count(objects, "object")));
+        let age = self.age.map(|age| format!("; the data is {age} old")).unwrap_or_default();
+        self.step("open", &format!("{} found{age}", text::count(objects, "object")));
+        if let Some(limit_ms) = self.age.filter(DataAge::is_overdue).and_then(|age| age.limit_ms) {
+            let limit = text::span(limit_ms);
+            self.step(OVERDUE_STEP, &format!("the limit is {limit}; run `holdfast status`"));
+        }
         let state = StateReader::new(reader, selected.trim_to).await;
         let state = state.map_err(|error| failure(&error.into()))?;
         self.report.revision = state.revision();

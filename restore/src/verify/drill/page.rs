@@ -12,11 +12,12 @@ use holdfast_policies::health::{Check, Observation, Outcome, Stamp, Subject, ass
 use holdfast_policies::level::legend;
 use holdfast_vault::proto::Report;
 
-use super::report::{HASH_STEP, LOG_STEP};
-use super::{DayResult, DrillReport, DrillResult, History, Level, Objects, PastDrill};
+use super::age::OVERDUE;
+use super::report::{HASH_STEP, LOG_STEP, OVERDUE_STEP};
+use super::{DataAge, DayResult, DrillReport, DrillResult, History, Level, Objects, PastDrill};
 use crate::support::text;
 use markup::Markup;
-pub use period::{page_of_period, recovery_plot};
+pub use period::{page_of_aged_period, page_of_period, recovery_plot};
 use pictures::DAY_MS;
 
 /// The most stretches of the log that are listed; the picture has all.
@@ -267,25 +268,31 @@ fn restorable_times(out: &mut Markup, report: &DrillReport, history: &History) {
 
 fn past_drills(out: &mut Markup, report: &DrillReport, history: &History) {
     let checks = report.checks(false).iter().map(|check| format!("{check:?}")).collect();
-    let own = PastDrill::from(&Report { checks, ..report.message() });
-    let is_other = |it: &&Report| holdfast_vault::format::hex(&it.report_id) != report.id;
-    let mut drills = Vec::from_iter(history.drills.iter().filter(is_other).map(PastDrill::from));
-    drills.push(own.clone());
-    drills.sort_by_key(|it| it.finished_ms);
+    let is_own = |stored: &&Report| holdfast_vault::format::hex(&stored.report_id) == report.id;
+    let aged = |stored: &Report| (PastDrill::from(stored), DataAge::recorded(stored));
+    let mut own = PastDrill::from(&Report { checks, ..report.message() });
+    if own.result == DrillResult::Passed && report.has_step(OVERDUE_STEP) {
+        own = PastDrill { result: DrillResult::Partial, summary: OVERDUE, ..own };
+    }
+    let others = history.drills.iter().filter(|stored| !is_own(stored));
+    let mut rows = Vec::from_iter(others.map(aged));
+    rows.push((own.clone(), history.drills.iter().find(is_own).and_then(DataAge::recorded)));
+    rows.sort_by_key(|(drill, _)| drill.finished_ms);
+    let (drills, ages): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
     out.add("<h2>Recovery times of drills</h2>\n<figure>", &[]);
     pictures::recovery_times(out, &drills, Some(&own), pictures::WIDTH);
     let caption = "<figcaption>From an empty directory to the first read from the restored etcd, \
         in this drill (ring) and the recent ones before it. A cross is a drill that \
         failed; it lies at 0 if no server answered.</figcaption></figure>\n";
     out.add(caption, &[]);
-    drill_table(out, &drills);
+    drill_table(out, &Vec::from_iter(drills.iter().zip(ages)));
 }
 
-/// Lists `drills` from the last to the first.
-fn drill_table(out: &mut Markup, drills: &[PastDrill]) {
+/// Lists `drills` with the ages of their data, from the last to the first.
+fn drill_table(out: &mut Markup, drills: &[(&PastDrill, Option<DataAge>)]) {
     out.add("<div class=\"wide\">", &[]);
-    out.table(&["Ended", "#Snapshot", "#Seconds", "Machine", "Result"]);
-    for drill in drills.iter().rev() {
+    out.table(&["Ended", "#Snapshot", "#Age of data", "#Seconds", "Machine", "Result"]);
+    for (drill, age) in drills.iter().rev() {
         let took = drill.recovery_ms.map(|ms| seconds(ms.unsigned_abs())).unwrap_or_default();
         let snapshot = drill.snapshot.map(|number| number.to_string()).unwrap_or_default();
         let class = match drill.result {
@@ -293,8 +300,12 @@ fn drill_table(out: &mut Markup, drills: &[PastDrill]) {
             DrillResult::Partial => "unknown reason",
             DrillResult::Failed => "bad reason",
         };
-        let row = "<tr><td class=\"short\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>";
-        out.add(row, &[&text::time(drill.finished_ms), &snapshot, &took]);
+        let row = "<tr><td class=\"short\">{}</td><td class=\"number\">{}</td>";
+        out.add(row, &[&text::time(drill.finished_ms), &snapshot]);
+        let mark = if age.is_some_and(|age| age.is_overdue()) { " unknown" } else { "" };
+        let age = age.map(|age| age.to_string()).unwrap_or_default();
+        let numbers = "<td class=\"number{}\">{}</td><td class=\"number\">{}</td>";
+        out.add(numbers, &[&mark, &age, &took]);
         let rest = "<td class=\"machine\">{}</td><td class=\"{}\">{}; {}</td></tr>\n";
         let result = DayResult::from(drill.result).words();
         out.add(rest, &[&drill.host, &class, &result, &drill.details()]);

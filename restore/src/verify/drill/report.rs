@@ -20,6 +20,8 @@ pub(super) const LOG_STEP: &str = "revision log";
 pub(super) const HASH_STEP: &str = "compare HashKV";
 /// The name of the step in which a kube-apiserver runs.
 pub(super) const API_SERVER_STEP: &str = "API server";
+/// The name of a step that only a drill of overdue data has.
+pub(super) const OVERDUE_STEP: &str = "overdue data";
 
 /// The note for a file without a SHA-256.
 pub const NO_CHECKSUM: &str = "L1 and L2 do not apply: the file has no SHA-256, so a changed value would not be noticed \

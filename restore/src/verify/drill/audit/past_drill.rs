@@ -8,6 +8,7 @@ use jiff::civil::Date;
 use serde::Serialize;
 
 use super::utc_date;
+use crate::verify::drill::age::{DataAge, OVERDUE};
 use crate::verify::drill::observed::checks_of;
 
 /// A drill that has ended.
@@ -39,7 +40,7 @@ pub struct PastDrill {
 pub enum DrillResult {
     /// Every check has passed.
     Passed,
-    /// None has failed, but not all could be made.
+    /// None has failed, but not all could be made, or the restored data was overdue.
     Partial,
     /// One has failed, or the drill could not run.
     Failed,
@@ -61,7 +62,15 @@ impl PastDrill {
 
 impl From<&Report> for PastDrill {
     fn from(report: &Report) -> PastDrill {
-        let (result, summary) = match (report.passed, unproven(report)) {
+        PastDrill::judged(report, DataAge::recorded(report))
+    }
+}
+
+impl PastDrill {
+    /// Judges a report whose data had this age.
+    pub(super) fn judged(report: &Report, age: Option<DataAge>) -> PastDrill {
+        let overdue = age.filter(DataAge::is_overdue).map(|_| OVERDUE);
+        let (result, summary) = match (report.passed, unproven(report).or(overdue)) {
             (true, None) if report.level == 7 => {
                 (DrillResult::Passed, "etcd starts, objects readable")
             }

@@ -6,10 +6,17 @@ use std::fmt::Display;
 use super::markup::Markup;
 use super::{drill_table, end, head, pictures, verdict};
 use crate::support::text;
-use crate::verify::drill::{Audit, DayResult, PastDrill};
+use crate::verify::drill::{AgedAudit, Audit, DayResult, PastDrill};
 
-/// The page that shows an auditor whether restores were tested in a period.
+/// The page that shows an auditor whether restores were tested in a period, without the ages of
+/// the restored data.
 pub fn page_of_period(audit: &Audit) -> String {
+    page_of_aged_period(&audit.clone().into())
+}
+
+/// The page that shows an auditor whether restores were tested in a period, and on how old data.
+#[doc(hidden)]
+pub fn page_of_aged_period(audit: &AgedAudit) -> String {
     let heading = format!("Restore drills of {}", audit.name());
     let mut out = head(&format!("{heading}, {}", audit.period), &heading);
     banner(&mut out, audit);
@@ -23,7 +30,7 @@ pub fn page_of_period(audit: &Audit) -> String {
             etcd. A cross is a drill that failed; it lies at 0 if no server answered.\
             </figcaption></figure>\n<h2>All drills</h2>\n";
         out.add(caption, &[]);
-        drill_table(&mut out, &audit.drills);
+        drill_table(&mut out, &audit.aged_drills());
     }
     end(out)
 }
@@ -36,7 +43,7 @@ pub fn recovery_plot(drills: &[PastDrill], width: u16) -> String {
     out.finish()
 }
 
-fn banner(out: &mut Markup, audit: &Audit) {
+fn banner(out: &mut Markup, audit: &AgedAudit) {
     let count = |result| audit.days.iter().filter(|day| day.result == result).count();
     let (passed, due) = (count(DayResult::Passed), audit.days.len() - count(DayResult::Pending));
     let proven = format!("Restores were proven on {passed} of {}", text::count(due, "day"));
@@ -47,10 +54,17 @@ fn banner(out: &mut Markup, audit: &Audit) {
     };
     let detail = "A drill restores the backup in a sandbox, starts etcd on it and checks the data.";
     verdict(out, class, &title, detail);
+    let mut overdue = audit.aged_drills();
+    overdue.retain(|(_, age)| age.is_some_and(|age| age.is_overdue()));
+    if let days @ 1.. = BTreeSet::from_iter(overdue.iter().map(|(drill, _)| drill.date())).len() {
+        let warning = "<p class=\"unknown\">On {}, a drill restored data that was overdue: \
+            backups were missing. Such a day does not count as proven.</p>\n";
+        out.add(warning, &[&text::count(days, "day")]);
+    }
     audit.notes.iter().for_each(|note| out.add("<p class=\"unknown\">{}</p>\n", &[note]));
 }
 
-fn summary(out: &mut Markup, audit: &Audit) {
+fn summary(out: &mut Markup, audit: &AgedAudit) {
     out.add("<dl>\n", &[]);
     let mut fact =
         |name: &str, value: &dyn Display| out.add("<dt>{}</dt><dd>{}</dd>\n", &[&name, value]);
@@ -58,6 +72,7 @@ fn summary(out: &mut Markup, audit: &Audit) {
     fact("Days", &audit.days_summary());
     fact("Drills", &audit.drills_summary());
     audit.recovery_summary().iter().for_each(|times| fact("Recovery time", times));
+    audit.age_summary().iter().for_each(|ages| fact("Age of data", ages));
     fact("Backup", &audit.source);
     fact("Cluster id", &audit.cluster);
     fact("Vault read", &text::time(audit.read_ms));
