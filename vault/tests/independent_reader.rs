@@ -292,13 +292,10 @@ fn read_vault(folder: &Path, name: &str) -> String {
     let packs = Vec::from_iter(lives.values().filter(is_live_pack).map(|life| &life.object));
     if head.has(38) {
         let [name, ids] = [1, 3].map(|field| head.message(38).bytes(field));
-        writeln!(
-            text,
-            "claim of {} replaces [{}]",
-            name.escape_ascii(),
-            wire::varint(&mut &ids[..])
-        )
-        .unwrap();
+        let mut rest = &ids[..];
+        let ids = std::iter::from_fn(|| (!rest.is_empty()).then(|| wire::varint(&mut rest)));
+        let ids = Vec::from_iter(ids);
+        writeln!(text, "claim of {} replaces {ids:?}", name.escape_ascii()).unwrap();
     }
     if head.number(37) == 1 {
         writeln!(text, "packs {}", packs.len()).unwrap();

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Has a released binary write vaults with a revision log beside upstream's etcd, for tests/system/released/logs.rs:
+# Has a released binary write vaults with a revision log, for tests/system/released/logs.rs:
 #
-#   record-log.sh BINARY NAME FOLDER SCENE...     the scenes are quota, epochs and files
+#   record-log.sh BINARY NAME FOLDER SCENE...     the scenes are quota, epochs, files and packs
 #
 # FOLDER/NAME-SCENE is the vault. NAME-SCENE.tar.zst has etcd's data directory, the agent's state directory, and what
 # etcdctl read at some revisions. The agent's clock is set back by libfaketime, so that no machine finds the vaults to
@@ -32,14 +32,10 @@ round() { "${FAKE[@]}" "$H" agent --once --config agent.yaml >> once.log 2>&1; }
 grant() { curl -sf $CLIENT/v3/lease/grant -d "{\"ID\": $1, \"TTL\": $1}"; printf -v LEASE %x "$1"; }
 remember() { ctl get "" --prefix -w json > "$1/$(revision).json"; }
 
-begin() { # SCENE
+prepare() { # SCENE
   SCENE=$NAME-$1
   [ ! -e "$OUT/$SCENE" ] || { echo "$OUT/$SCENE exists" >&2; exit 1; }
   mkdir -p "$W/$1"/{stored,spooled}; cd "$W/$1"
-  "$PEERS/etcd-3.6" --data-dir data --listen-client-urls $CLIENT --advertise-client-urls $CLIENT \
-    --listen-peer-urls $PEER --initial-advertise-peer-urls $PEER --initial-cluster default=$PEER \
-    --quota-backend-bytes $((4 << 20)) >> server.log 2>&1 & SERVER=$!
-  wait_for ctl endpoint health
   cat > keys.yaml <<E
 apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
@@ -58,6 +54,14 @@ retention: {last: 100}
 prune: {enabled: false}
 revisionLog: {recoveryPoint: 1s}
 E
+}
+
+begin() { # SCENE
+  prepare "$1"
+  "$PEERS/etcd-3.6" --data-dir data --listen-client-urls $CLIENT --advertise-client-urls $CLIENT \
+    --listen-peer-urls $PEER --initial-advertise-peer-urls $PEER --initial-cluster default=$PEER \
+    --quota-backend-bytes $((4 << 20)) >> server.log 2>&1 & SERVER=$!
+  wait_for ctl endpoint health
   ctl put /registry/configmaps/shop/first 1
   "${FAKE[@]}" "$H" vault init --config agent.yaml
   round; follow
@@ -139,6 +143,36 @@ files() {
   stop "$AGENT"
   "${FAKE[@]}" "$H" status --config agent.yaml -o json > status.json || true
   finish node status.json
+}
+
+# A member of `holdfast run`: its claim, two epochs, packs beside their originals, and a drill's report.
+packs() {
+  prepare packs
+  member() {
+    "${FAKE[@]}" "$H" run --config agent.yaml --name default --data-dir data --initial-cluster default=$PEER \
+      --listen-client-urls $CLIENT --advertise-client-urls $CLIENT --quota-backend-bytes $((4 << 20)) \
+      >> server.log 2>&1 & SERVER=$!
+    wait_for shows "log_active 1"
+  }
+  on_vault() { "${FAKE[@]}" "$H" "$@" --config agent.yaml; }
+  "${FAKE[@]}" "$H" vault init --config agent.yaml
+  member
+  ctl put /registry/configmaps/shop/first 1
+  grant 7000000
+  for n in 1 2 3; do
+    ctl put "/registry/events/shop/e$n" "event $n" --lease "$LEASE"; ctl put "/registry/secrets/shop/s$n" "secret $n"
+    logged
+  done
+  remember stored
+  ctl del /registry/secrets/shop/s2; logged; on_vault backup
+  stop "$SERVER"; member
+  ctl lease revoke "$LEASE"; logged; remember stored
+  ctl put /registry/secrets/shop/s2 back; logged; on_vault backup
+  on_vault vault pack --yes
+  ctl put /registry/configmaps/shop/first "after the packs"; logged; remember stored
+  on_vault drill
+  stop "$SERVER"
+  finish
 }
 
 for scene in "${@:4}"; do "$scene" > /dev/null; done

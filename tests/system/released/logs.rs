@@ -1,5 +1,5 @@
-//! Golden vaults with a revision log that the releases f914213 and d1d8821 wrote beside upstream's
-//! etcd.
+//! Golden vaults with a revision log. The releases f914213 and d1d8821 wrote theirs beside
+//! upstream's etcd, and 2dcb2fdb as a member of `holdfast run`.
 //!
 //! `tests/data/released/record-log.sh` made them. Their times are years in the past, so each lies
 //! beyond the log's window on every day on which the tests run. The agent's state has an alarm
@@ -191,6 +191,32 @@ async fn every_revision_of_a_released_vault_reads_the_same_from_packs() {
     states(&site, "stored")[0].assert_restored_by_revision(&site).await;
     newest.assert_restored_by_revision(&site).await;
     assert!(on_vault(&site, "vault check --level 3").await.succeeded);
+}
+
+#[tokio::test]
+async fn released_packs_restore_without_their_originals_and_keep_the_claim() {
+    let site = unpack("2dcb2fdb-packs");
+    let vault = holdfast_tests::recorder::open(&site.path("vault"), &site.keys()).await;
+    assert!(vault.head().claim.is_some() && vault.chain().packs().iter().count() == 2);
+    let drills = json(&site, "drills --since 2024-04-06 --until 2024-04-08").await;
+    let drill = &drills["drills"][0];
+    assert!(drill["result"] == "passed" && drill["is_data_age_estimated"] == true, "{drills:#}");
+
+    // As after a prune, only the last two log objects are left, which no pack holds.
+    let before = revisions(&site).await;
+    let objects = files(&site.path("vault"), "/log/");
+    objects.keys().rev().skip(2).for_each(|file| std::fs::remove_file(file).unwrap());
+    assert!(before.len() > 10 && revisions(&site).await == before);
+    let states = states(&site, "stored");
+    for state in &states {
+        state.assert_restored_by_revision(&site).await;
+    }
+    assert_sound(&site, states[2].contents.revision).await;
+}
+
+#[tokio::test]
+async fn a_vault_with_packs_and_a_claim_is_continued() {
+    is_continued("2dcb2fdb-packs").await;
 }
 
 /// The records and the times of all revisions in the log after the oldest snapshot.

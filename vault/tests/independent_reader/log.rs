@@ -60,12 +60,18 @@ pub fn describe(
     let (mut times, mut values) = (Times::new(), Values::new());
     for epoch in log.messages(1) {
         let mut previous = Vec::new();
+        let mut packed_through = 0;
         for pack in packs.iter().filter(|pack| pack.message(7).number(1) == epoch.number(1)) {
             previous = add_pack(cluster, pack, &mut times, &mut values);
+            packed_through = pack.message(7).number(3);
         }
         for file in files(&cluster.folder.join(format!("log/{}", epoch.number(1)))) {
             let object = Object::open(std::fs::read(file).unwrap(), 8, &cluster.seeds);
             let message = Message::parse(&object.payload);
+            // An original stays beside its pack until a prune deletes it.
+            if message.message(1).number(2) <= packed_through {
+                continue;
+            }
             assert_eq!(message.message(2).bytes(3), previous);
             previous = sha256(&object.bytes).to_vec();
             add_times(&message, &mut times);
