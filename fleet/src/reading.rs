@@ -39,7 +39,7 @@ impl Reading {
         now_ms: i64,
         max_age: Option<Duration>,
     ) -> Reading {
-        let findings = Findings::gather(vault, &[], now_ms).await;
+        let findings = Findings::of(vault, now_ms).await;
         let holdings = findings.stores[0].holdings.as_ref().ok();
         Reading {
             checked_ms: now_ms,

@@ -300,12 +300,6 @@ impl VaultPlace {
         Ok(vault)
     }
 
-    /// The objects that this node has found damaged.
-    pub(crate) fn suspects(&self, vault: &Vault) -> Vec<String> {
-        let noted = |config: &Config| notes::suspects(&config.state_directory, vault.chain());
-        self.config.as_ref().map(noted).unwrap_or_default()
-    }
-
     /// Reports the objects that this node has found damaged to the account of a vault or replica.
     pub(crate) fn report_damage(&self, vault: &Vault) {
         if let Some(config) = &self.config {

@@ -52,7 +52,8 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
         let place = arguments.vault.resolve()?;
         let replicas = replicas::of(&place)?;
         let vault = place.open().await?;
-        let (suspects, now) = (place.suspects(&vault), now_ms());
+        place.report_damage(&vault);
+        let now = now_ms();
         let progress = Progress::reading("Checking", vault.store(), 0);
         let in_replica = async |replica| {
             let look = async |copy: &Vault| {
@@ -61,14 +62,15 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
                 {
                     anyhow::bail!("cannot read what checks have found in it: {error}");
                 }
-                let recorded = evidence::suspects(copy.chain(), &records);
-                Ok(Holdings::find(copy.chain(), &[&suspects[..], &recorded].concat()).await?)
+                place.report_damage(copy);
+                copy.chain().damage().adopt_findings(evidence::suspects(copy.chain(), &records));
+                Ok(Holdings::of(copy.chain()).await?)
             };
             let holdings = replicas::read(&vault, replica, look).await;
             StorePoint { address: replica.address.to_string(), holdings }
         };
         let ((mut findings, nodes), others) = tokio::join!(
-            Findings::gather_with_nodes(&vault, &suspects, now),
+            Findings::gather_with_nodes(&vault, now),
             join_all(replicas.iter().map(in_replica))
         );
         findings.stores.extend(others);

@@ -12,7 +12,7 @@ use holdfast_policies::duration::millis;
 use holdfast_policies::history::{self, Admission, Doubts};
 use holdfast_restore::evidence::is_refused;
 use holdfast_vault::Vault;
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::{IfSuspect, Outcome, SnapshotOptions};
 use std::ops::Range;
 
@@ -181,7 +181,8 @@ async fn log_ends_in(vault: &Vault, revisions: Range<i64>) -> bool {
     if revisions.is_empty() || vault.head().log_epochs().is_empty() {
         return false;
     }
-    let end = Restorable::find(vault.chain()).await.ok().and_then(|found| found.recovery_point());
+    let found = Restorable::of(vault.chain(), Scope::Newest).await;
+    let end = found.ok().and_then(|found| found.recovery_point());
     end.is_some_and(|end| revisions.contains(&end.revision))
 }
 

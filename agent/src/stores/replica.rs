@@ -203,23 +203,23 @@ impl Replica<'_> {
         let store = place.store(false)?;
         let vault = source.open(self.context).await?;
 
-        let mut suspects = notes::suspects(&self.context.config.state_directory, vault.chain());
+        store.damage().report(notes::suspects(&self.context.config.state_directory, vault.chain()));
         // A store that cannot be listed fails the copy too, with a better message.
         let findings = agents::read_in(vault.access(), &store).await.unwrap_or_default();
         if !findings.is_empty() {
             vault.refresh().await.map_err(CopyError::from)?;
-            suspects.extend(evidence::suspects(vault.chain(), &findings));
+            store.damage().report(evidence::suspects(vault.chain(), &findings));
         }
         let now_ms = SystemClock.now_ms();
         let last = self.context.shared.lock().state.replicas.get(self.address()).copied();
         let last =
             last.filter(|last| !may_have_loss && !is_daily_check_due(last.last_whole_ms, now_ms));
         let last = last.unwrap_or(LastCopy { last_whole_ms: now_ms, ..LastCopy::default() });
-        let mut report = vault.copy_since(&store, CopyMode::Mirror, &suspects, last.mark).await?;
+        let mut report = vault.copy_after(&store, CopyMode::Mirror, last.mark).await?;
         if !report.unsound_packs.is_empty() {
             tracing::warn!(packs = ?report.unsound_packs, "Copying damaged packs to the replica again.");
-            let (packs, mark) = (&report.unsound_packs, report.mark);
-            let healed = vault.copy_since(&store, CopyMode::Mirror, packs, mark).await?;
+            store.damage().report(report.unsound_packs.clone());
+            let healed = vault.copy_after(&store, CopyMode::Mirror, report.mark).await?;
             report.unavailable.extend(healed.unavailable.into_iter().chain(healed.unsound_packs));
         }
         if let Some(error) = &report.denied {
@@ -357,7 +357,7 @@ async fn copy_log(
     let bytes = match newest.spool.read((epoch, number)) {
         Some(bytes) => Some(bytes),
         None => match newest.access.store().get_sealed(&name).await {
-            Err(error) if error.is_loss() => None,
+            Err(error) if error.is_lost_or_unavailable() => None,
             read => read?,
         },
     };

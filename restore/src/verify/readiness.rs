@@ -1,6 +1,8 @@
 //! The checks of `holdfast status`: whether the stores have a recent state, and the keys open it.
 //! They are judged together with the vault's [`Evidence`].
 
+mod compat;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,10 +17,10 @@ use holdfast_vault::chain::Chain;
 use holdfast_vault::format::SeedId;
 use holdfast_vault::hidden::LogSearch;
 use holdfast_vault::locks::Locks;
-use holdfast_vault::log::{Log, Obstacle, Place};
+use holdfast_vault::log::{Obstacle, Place};
 use holdfast_vault::nodes::{self, Nodes};
 use holdfast_vault::proto::{CatalogueEntry, Report, Status};
-use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable};
+use holdfast_vault::restorable::{Interval, RecoveryPoint, Restorable, Scope};
 use holdfast_vault::snapshot::SnapshotError;
 use holdfast_vault::status::AgentStatus;
 use holdfast_vault::{StoreError, Vault};
@@ -115,17 +117,18 @@ pub struct Holdings {
     pub log_end: Option<Place>,
     /// The weakest object locks under its newest state.
     pub locks: Locks,
-    /// The snapshots that need a lost object.
+    /// The snapshots that need a lost or unavailable object.
     pub broken: BTreeSet<u64>,
 }
 
 impl Holdings {
-    /// Looks into a store. `suspects`: objects that were found damaged before.
+    /// Looks into a store.
     ///
     /// # Errors
     /// It cannot be read, or the keys do not open its newest state.
-    pub async fn find(chain: &Chain, suspects: &[String]) -> Result<Holdings, SnapshotError> {
-        let found = Restorable::suspecting(chain, Log::list_ends(chain), suspects).await?;
+    #[doc(hidden)]
+    pub async fn of(chain: &Chain) -> Result<Holdings, SnapshotError> {
+        let found = Restorable::of(chain, Scope::All).await?;
         found.check_keys(chain).await?;
         let packs = chain.state().objects().values().filter(|one| one.object.pack.is_some());
         let log_bytes = found.log.bytes() + packs.map(|one| one.object.size_bytes).sum::<u64>();
@@ -216,18 +219,15 @@ impl Readiness {
 }
 
 impl Findings {
-    /// Reads the state of a vault. For `suspects` see [`Holdings::find`].
-    pub async fn gather(vault: &Vault, suspects: &[String], now_ms: i64) -> Findings {
-        Findings::gather_with_nodes(vault, suspects, now_ms).await.0
+    /// Reads the state of a vault.
+    #[doc(hidden)]
+    pub async fn of(vault: &Vault, now_ms: i64) -> Findings {
+        Findings::gather_with_nodes(vault, now_ms).await.0
     }
 
-    /// Like [`Findings::gather`], and also gives the vault's nodes.
+    /// Like [`Findings::of`], and also gives the vault's nodes.
     #[doc(hidden)]
-    pub async fn gather_with_nodes(
-        vault: &Vault,
-        suspects: &[String],
-        now_ms: i64,
-    ) -> (Findings, Nodes) {
+    pub async fn gather_with_nodes(vault: &Vault, now_ms: i64) -> (Findings, Nodes) {
         let chain = vault.chain();
         let not_future = |entry: &&CatalogueEntry| !candidate(entry).is_future(now_ms);
         let newest = chain.catalogue().entries().rev().find(not_future).cloned();
@@ -243,8 +243,7 @@ impl Findings {
             recovery_key_problem: vault.recovery_key_problem(None).await,
             ..Findings::default()
         };
-        let (evidence, damaged) = findings.read_evidence(vault, now_ms).await;
-        let suspects = [suspects, &damaged].concat();
+        let evidence = findings.read_evidence(vault, now_ms).await;
         let view = async {
             let Some(newest) = &newest else { return Ok(None) };
             evidence.coverage(chain, newest.number, now_ms).await
@@ -252,12 +251,12 @@ impl Findings {
         let (lost, hidden, holdings, viewed, nodes, ()) = futures::join!(
             chain.lost_head(),
             chain.hidden(LogSearch::Missing),
-            Holdings::find(chain, &suspects),
+            Holdings::of(chain),
             view,
             nodes::read(vault.access(), now_ms),
             findings.try_keys(vault)
         );
-        // The suspects were read again, so one that a sound snapshot needs has been put back.
+        // Reported objects were read again, so one that a sound snapshot needs has been put back.
         if let Ok(Holdings { broken, .. }) = &holdings {
             let Inventory { snapshots, objects } = &mut findings.inventory;
             objects.retain(|_, needed_by| {
@@ -296,8 +295,8 @@ impl Findings {
         nodes
     }
 
-    /// Also gives the names of the objects that were found damaged.
-    async fn read_evidence(&mut self, vault: &Vault, now_ms: i64) -> (Evidence, Vec<String>) {
+    /// Also reports the objects that were found damaged to the store's account.
+    async fn read_evidence(&mut self, vault: &Vault, now_ms: i64) -> Evidence {
         let chain = vault.chain();
         let evidence = Evidence::read_current(chain, now_ms).await.unwrap_or_else(|error| {
             self.gaps.push(format!("cannot read what agents and drills have found: {error}"));
@@ -330,7 +329,8 @@ impl Findings {
         self.last_drill = reports.iter().next().cloned();
         self.proven = reports.iter().find(|report| report.passed).cloned();
         self.newest_passed_ms = reports.newest_passed().map_or(0, |report| report.finished_ms);
-        (evidence, damaged_objects(chain, &verdict))
+        chain.damage().adopt_findings(damaged_objects(chain, &verdict));
+        evidence
     }
 
     /// Tries to open every seed that a stored object uses.

@@ -16,7 +16,7 @@ use holdfast_restore::fetch::candidate;
 use holdfast_restore::text;
 use holdfast_vault::nodes::{self, Nodes};
 use holdfast_vault::prune::{Plan, PruneReport};
-use holdfast_vault::restorable::Restorable;
+use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -120,7 +120,7 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
         );
     }
     let state = config.as_ref().map(|config| config.state_directory.as_path());
-    (options.broken, options.suspects) = damage(&mut vault, state, arguments.plan_only).await?;
+    options.broken = broken_snapshots(&mut vault, state, arguments.plan_only).await?;
     let plan = vault.plan_prune(&options).await?;
     print_plan(&vault, &plan);
     for pin in plan.verdicts.iter().filter(|it| !it.is_kept()).filter_map(|it| pins.get(&it.number))
@@ -182,12 +182,12 @@ fn print_policy(choice: &Choice, nodes: &Nodes) {
 }
 
 /// Snapshots that drills, checks or this machine's agent found to be broken. They do not count for
-/// a retention rule, so that they do not replace a good snapshot. Also gives the damaged objects.
-async fn damage(
+/// a retention rule, so that they do not replace a good snapshot.
+async fn broken_snapshots(
     vault: &mut Vault,
     state: Option<&Path>,
     plan_only: bool,
-) -> anyhow::Result<(BTreeSet<u64>, Vec<String>)> {
+) -> anyhow::Result<BTreeSet<u64>> {
     let mut noted = Vec::new();
     if let Some(directory) = state.filter(|directory| directory.is_dir()) {
         noted = match notes::noted(directory) {
@@ -203,15 +203,16 @@ async fn damage(
         };
     }
     let verdict = findings::examine(vault, &noted).await?.0;
-    let (objects, mut broken) = (damaged_objects(vault.chain(), &verdict), verdict.broken);
+    vault.chain().damage().adopt_findings(damaged_objects(vault.chain(), &verdict));
+    let mut broken = verdict.broken;
     // What `status` finds by itself. The prune reports a store that cannot be read.
-    broken
-        .extend(Restorable::find(vault.chain()).await.iter().flat_map(|found| found.broken.keys()));
+    let found = Restorable::of(vault.chain(), Scope::All).await;
+    broken.extend(found.iter().flat_map(|found| found.broken.keys()));
     if !broken.is_empty() {
         let numbers: Vec<String> = broken.iter().map(u64::to_string).collect();
         outln!("Broken, so not counted by the retention rules: snapshot {}", numbers.join(", "));
     }
-    Ok((broken, objects))
+    Ok(broken)
 }
 
 fn print_plan(vault: &Vault, plan: &Plan) {

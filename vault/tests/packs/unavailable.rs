@@ -104,3 +104,49 @@ async fn originals_stay_while_they_or_their_pack_are_forbidden() {
         assert_eq!(scene.log_objects().await, 2, "{kind}");
     }
 }
+
+#[tokio::test]
+async fn the_window_moves_on_while_all_its_packs_and_snapshots_are_forbidden() {
+    let mut scene = Scene::new().await;
+    let Scene { vault, etcd, clock, .. } = &mut scene;
+    let mut writer = crate::log::begin(vault, 5).await.unwrap();
+    for _ in 0..4 {
+        clock.forward(DAY_MS);
+        etcd.put_keys(2, 40);
+        crate::log::append(vault, &mut writer, etcd, etcd.revision).await.unwrap();
+        etcd.compact(etcd.revision);
+        small_snapshot(vault, etcd).await;
+        vault.pack(&super::packing()).await.unwrap();
+    }
+    scene.prune().await;
+    let mut forbidden = names(&scene.inner, "/pack/").await;
+    forbidden.extend((0..4).map(|index| scene.body(index)));
+    let mut vault = forbidding(&scene, forbidden.clone()).await;
+    vault.chain().damage().report(forbidden);
+    let log_window_ms = Some(2 * DAY_MS - HOUR_MS);
+    let options = PruneOptions { log_window_ms, ..prune_all_but_newest(Duration::ZERO) };
+    for _ in 0..2 {
+        vault.prune(&options).await.unwrap();
+    }
+    assert_eq!(revisions(&vault), [9, 11, 13]);
+    assert_eq!(names(&scene.inner, "/pack/").await.len(), 1, "that of revisions 10 and 11");
+    let allowed = scene.open(&scene.inner).await;
+    let records = crate::log::follow(&allowed, holdfast_vault::log::Until::End).await.1;
+    assert_eq!(records, crate::log::between(&scene.etcd, 9, 13));
+}
+
+#[tokio::test]
+async fn an_epoch_does_not_end_while_the_window_needs_its_forbidden_objects() {
+    let mut scene = Scene::logged(40).await;
+    let Scene { vault, etcd, clock, .. } = &mut scene;
+    crate::log::begin(vault, etcd.revision).await.unwrap();
+    clock.forward(DAY_MS);
+    let after_snapshot = names(&scene.inner, "/log/").await.split_off(6);
+    let mut vault = forbidding(&scene, after_snapshot.clone()).await;
+    let options =
+        PruneOptions { log_window_ms: Some(HOUR_MS), ..prune_all_but_newest(Duration::ZERO) };
+    for _ in 0..2 {
+        vault.prune(&options).await.unwrap();
+    }
+    assert!(names(&scene.inner, "/log/").await.ends_with(&after_snapshot));
+}

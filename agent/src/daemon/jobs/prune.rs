@@ -54,7 +54,7 @@ impl Worker {
             };
             let verdict = findings::examine(&context, vault, 0).await?;
             options.broken.clone_from(&verdict.broken);
-            options.suspects = damaged_objects(vault.chain(), &verdict);
+            vault.chain().damage().report(damaged_objects(vault.chain(), &verdict));
             let report = vault.prune(&options).await?;
             if !report.damaged.is_empty() {
                 tracing::error!(

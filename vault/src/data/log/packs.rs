@@ -37,7 +37,7 @@ impl Pack {
         (self.range.epoch, self.range.last_number)
     }
 
-    pub(super) fn mark(&self) -> Mark {
+    pub(crate) fn mark(&self) -> Mark {
         let PackRange { through_revision: through, sealed_ms, unbroken_after, .. } = self.range;
         Mark { through, sealed_ms, unbroken_after }
     }

@@ -5,13 +5,14 @@
 
 use super::Place;
 use super::listing::{Extent, Listing, Run, list_numbers};
-use super::objects::Log;
+use super::objects::{Log, LogSummary};
 use super::packs::Pack;
 use crate::chain::{Chain, ChainError};
 use crate::data::restorable::list_objects;
 use crate::proto::CatalogueEntry;
 use crate::store::{PAGE_OBJECTS, StoreError};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A page has the numbers from its index times this.
 const PAGE: u64 = PAGE_OBJECTS as u64;
@@ -223,6 +224,35 @@ impl Log {
             .map(|place| place.1);
         let mut listed = numbers.start.max(run.listed_from)..damaged.unwrap_or(numbers.end);
         listed.find(|number| run.sizes.get(number).is_none_or(|size| *size == 0)).or(damaged)
+    }
+
+    /// Whether the store has a pack but does not return it.
+    pub(crate) async fn is_pack_unavailable(&self, pack: &Arc<Pack>) -> Result<bool, ChainError> {
+        match self.open_pack(pack).await {
+            Err(error) if error.is_unavailable() => Ok(true),
+            Err(error) if !error.is_loss() && self.has_seed(pack.range.epoch) => Err(error),
+            _ => Ok(false),
+        }
+    }
+
+    /// Whether the objects of an epoch after the `last` readable one begin or end with an
+    /// unavailable object.
+    pub(crate) async fn has_unavailable_end(
+        &self,
+        run: &Run,
+        last: Option<&LogSummary>,
+    ) -> Result<bool, StoreError> {
+        let unread = last.map_or(run.numbers.start, |last| last.number() + 1)..run.numbers.end;
+        for number in unread.clone().min().into_iter().chain(unread.max()) {
+            let name = match self.packs().of((run.epoch(), number)) {
+                Some(pack) => pack.name.clone(),
+                None => self.access.names().log(run.epoch(), number),
+            };
+            if self.access.store().is_unavailable(&name).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the store has a wrap of an epoch's data seed.

@@ -6,9 +6,11 @@
 //!
 //! The log after the last snapshot of an ended lineage holds that history's last state. It stays
 //! for `retention.lineages`, and keeps that snapshot.
+//!
+//! An unavailable object expires when it would if it were readable, or later.
 
 use crate::chain::{Chain, ChainError};
-use crate::data::log::{LONGEST_EPOCH, Log, Mark, Place};
+use crate::data::log::{LONGEST_EPOCH, Log, Mark, Place, Run};
 use holdfast_policies::duration::millis;
 
 use super::PruneOptions;
@@ -48,7 +50,19 @@ fn anchor<'c>(
         latest_ms = if is_dated { entry.time_ms } else { latest_ms };
         is_dated
     });
-    dated.filter(|entry| entry.time_ms <= start_ms && !broken.contains(&entry.number)).last()
+    let old = Vec::from_iter(dated.filter(|entry| entry.time_ms <= start_ms));
+    let readable = old.iter().copied().rfind(|entry| !broken.contains(&entry.number));
+    if readable == old.last().copied() {
+        return readable;
+    }
+    // An archive rule reaches every old snapshot, and must not stop the window from moving.
+    let unavailable = chain.unavailable_snapshots();
+    let present = old.into_iter().rfind(|entry| unavailable.contains(&entry.number));
+    let first_pack = chain.packs().iter().next().map(|pack| pack.range.after_revision);
+    match readable {
+        Some(entry) if first_pack.is_none_or(|after| after <= entry.revision) => readable,
+        _ => readable.into_iter().chain(present).max_by_key(|entry| entry.number),
+    }
 }
 
 /// The number of the oldest snapshot that the window needs; `None`: there is no log.
@@ -69,9 +83,11 @@ pub(crate) fn last_base<'c>(
     options: &PruneOptions,
 ) -> Option<&'c CatalogueEntry> {
     chain.catalogue().latest().filter(|latest| latest.lineage_id != lineage)?;
-    let mut sound =
-        chain.catalogue().entries().filter(|entry| !options.broken.contains(&entry.number));
-    sound.rfind(|entry| entry.lineage_id == lineage)
+    let own = || chain.catalogue().entries().rev().filter(|entry| entry.lineage_id == lineage);
+    own().find(|entry| !options.broken.contains(&entry.number)).or_else(|| {
+        let unavailable = chain.unavailable_snapshots();
+        own().find(|entry| unavailable.contains(&entry.number))
+    })
 }
 
 /// For each ended lineage whose last state is still kept, the revision of its last snapshot.
@@ -87,7 +103,12 @@ async fn kept_ends<'c>(
     for run in log.runs() {
         let Some(base) = last_base(chain, &run.listed.lineage_id, options) else { continue };
         let last = log.last_readable(run, run.numbers.clone()).await?;
-        if last.map_or(run.listed.begun_ms, |last| last.message.sealed_ms) > start_ms {
+        let mut ended_ms = last.as_ref().map_or(run.listed.begun_ms, |last| last.message.sealed_ms);
+        if log.has_unavailable_end(run, last.as_deref()).await? {
+            let next = log.runs().iter().find(|next| next.epoch() > run.epoch());
+            ended_ms = next.map_or(now_ms, |next| next.listed.begun_ms);
+        }
+        if ended_ms > start_ms {
             kept.insert(&base.lineage_id[..], base.revision);
         }
     }
@@ -118,7 +139,24 @@ impl Expiry {
             let epoch = &run.listed;
             let covered = bases.get(&epoch.lineage_id[..]).copied().unwrap_or(i64::MAX);
             let is_kept = |object: Mark| object.through > covered || object.sealed_ms > start_ms;
+            // The chain tells which packs expire, also if they cannot be read.
+            let packs = || log.packs().among(epoch.epoch, run.numbers.clone());
+            let expired_packs = packs().take_while(|pack| !is_kept(pack.mark()));
+            let after_packs = expired_packs.last().map_or(0, |pack| pack.numbers().end);
+            let after_packs = after_packs.max(run.numbers.start);
+            if let Some(pack) = packs().find(|pack| is_kept(pack.mark()))
+                && log.is_pack_unavailable(pack).await?
+            {
+                expiry.expire_before(log, run, after_packs).await?;
+                continue;
+            }
             let last = log.last_readable(run, run.numbers.clone()).await?;
+            let continued_from = next
+                .filter(|next| next.listed.lineage_id == epoch.lineage_id)
+                .map_or(i64::MAX, |next| next.listed.after_revision);
+            let may_be_needed = covered < continued_from
+                && after_packs < run.numbers.end
+                && log.has_unavailable_end(run, last.as_deref()).await?;
             // Objects that this store has lost may be in the window, and a replica may have them.
             let may_continue = match (next, &last) {
                 (Some(next), _) => next.listed.begun_ms > start_ms,
@@ -129,6 +167,7 @@ impl Expiry {
                     epoch.begun_ms > start_ms.saturating_sub(SPOOL_MS + millis(LONGEST_EPOCH))
                 }
             };
+            let may_continue = may_continue || may_be_needed;
             let kept = log.first_where(run, run.numbers.clone(), &is_kept).await?;
             // The last object tells the next writer where to go on.
             let first = match kept.or(last.filter(|_| may_continue)) {
@@ -136,19 +175,27 @@ impl Expiry {
                 Some(kept) => log
                     .last_readable(run, run.numbers.start..kept.number())
                     .await?
-                    .map_or(run.numbers.start, |expired| expired.number() + 1),
+                    .map_or(run.numbers.start, |expired| expired.number() + 1)
+                    .max(after_packs.min(kept.number())),
                 None if may_continue => continue,
                 None => {
                     expiry.ended.insert(epoch.epoch);
                     run.numbers.end
                 }
             };
-            expiry.first_numbers.insert(epoch.epoch, first);
-            log.list_part(epoch.epoch, run.numbers.start..first).await?;
-            let expired = (run.numbers.start..first).map(|number| (epoch.epoch, number));
-            expiry.objects.extend(expired.filter_map(|place| Some((place, log.size(place)?))));
+            expiry.expire_before(log, run, first).await?;
         }
         Ok(expiry)
+    }
+
+    /// Lets the objects of an epoch expire that come before the number `first`.
+    async fn expire_before(&mut self, log: &Log, run: &Run, first: u64) -> Result<(), ChainError> {
+        let epoch = run.epoch();
+        self.first_numbers.insert(epoch, first);
+        log.list_part(epoch, run.numbers.start..first).await?;
+        let expired = (run.numbers.start..first).map(|number| (epoch, number));
+        self.objects.extend(expired.filter_map(|place| Some((place, log.size(place)?))));
+        Ok(())
     }
 
     /// Whether this object expires.
