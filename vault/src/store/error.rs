@@ -184,9 +184,11 @@ impl StoreError {
         self.is_denied_with(&[CREDENTIALS, PERMISSIONS])
     }
 
-    /// Turns a refusal into that of a single object.
+    /// Turns a refusal into that of a single object. Other errors stay as they are.
     pub(super) fn into_forbidden(mut self) -> StoreError {
-        if let StoreError::Denied { advice, .. } = &mut self {
+        if self.is_refusal()
+            && let StoreError::Denied { advice, .. } = &mut self
+        {
             FORBIDDEN.clone_into(advice);
         }
         self

@@ -25,26 +25,29 @@ impl Store {
         name: &str,
         options: GetOptions,
     ) -> Result<GetResult, StoreError> {
-        let connection = self.connector.get();
-        let path = self.path(name);
-        let is_head = options.head;
-        let mut error = match connection.objects.get_opts(&path, options).await {
-            Ok(answer) => {
-                if is_head {
-                    connection.signs.set(path.as_ref(), answer.extensions.get().copied());
-                }
-                return Ok(answer);
-            }
-            Err(error) if is_head => classify(&self.full(name), &error),
-            Err(error) => classify_read(&self.full(name), &error),
-        };
-        if error.is_refusal() && self.refuses_only(name).await {
-            error = error.into_forbidden();
+        let mut answer = self.request_once(name, options.clone()).await;
+        if answer.as_ref().is_err_and(StoreError::is_refusal) && self.refuses_only(name).await {
+            // The credentials may have been renewed since the first answer.
+            answer = self.request_once(name, options).await.map_err(StoreError::into_forbidden);
         }
-        if let Some(condition) = error.unavailability(name) {
+        if let Some(condition) = answer.as_ref().err().and_then(|error| error.unavailability(name))
+        {
             self.damage.note_met(name, condition);
         }
-        Err(error)
+        answer
+    }
+
+    async fn request_once(&self, name: &str, options: GetOptions) -> Result<GetResult, StoreError> {
+        let connection = self.connector.get();
+        let path = self.path(name);
+        if !options.head {
+            let answer = connection.objects.get_opts(&path, options).await;
+            return answer.map_err(|error| classify_read(&self.full(name), &error));
+        }
+        let answer = connection.objects.get_opts(&path, options).await;
+        let answer = answer.map_err(|error| classify(&self.full(name), &error))?;
+        connection.signs.set(path.as_ref(), answer.extensions.get().copied());
+        Ok(answer)
     }
 
     /// Whether a refused object exists, and the credentials work. S3 also refuses a name that does
