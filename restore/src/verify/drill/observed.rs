@@ -64,7 +64,9 @@ impl Reports {
         let mut reads = futures::stream::iter(reads).buffer_unordered(32);
         while let Some((key, read)) = reads.next().await {
             match read {
-                Err(AccessError::Store(error)) if !error.is_loss() => return Err(error.into()),
+                Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
+                    return Err(error.into());
+                }
                 read => all.insert(key, read.ok().map(|(report, _)| report)),
             };
         }
