@@ -14,6 +14,7 @@ mod events;
 mod link;
 mod recorder;
 pub mod rival;
+mod rollback;
 mod spool;
 mod term;
 mod upload;
@@ -113,6 +114,7 @@ pub(crate) async fn run(
     tokio::select! {
         () = log.serve(vault, key_file) => {}
         () = log.upload() => {}
+        () = log.watch_for_rollback() => {}
         () = log.request_rounds() => {}
     }
 }

@@ -5,6 +5,8 @@ pub(crate) mod findings;
 pub(crate) mod locks;
 pub(crate) mod monitor;
 pub(crate) mod nodes;
+mod promise;
+mod repair;
 pub(crate) mod replica;
 mod stand_in;
 

@@ -280,6 +280,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastOldBackupsDamaged"}', value: 1}
 
+  - name: a hole in the window that no replica repairs
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1x120}
+      - {series: 'holdfast_shortfalls{job="holdfast", instance="a", kind="window"}', values: 0x9 1x110}
+      - {series: 'holdfast_shortfalls{job="holdfast", instance="a", kind="replica"}', values: 0x9 1x9 0x100}
+    promql_expr_test:
+      - expr: sum by (alertname, kind) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="HoldfastPromiseNotKept", kind="window"}', value: 1}
+
   - name: rounds and prunes that fail for one reason
     interval: 1m
     input_series:

@@ -178,6 +178,18 @@ groups:
             deleted versions, bring the files back. Otherwise silence this alert until retention has removed those
             backups. See docs/reference/messages.md in /usr/share/doc/holdfast.
 
+      - alert: HoldfastPromiseNotKept
+        expr: last_over_time(holdfast_shortfalls[15m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The vault keeps less than its policy promises ({{ $labels.kind }}, {{ $labels.instance }})
+          description: >-
+            With the kind `window`, the storage has lost or archived older revisions, and no replica has them. With
+            `replica`, a replica is behind the vault. With `log_writer`, no agent writes the revision log.
+            `holdfast status` names the times and files. A hole in the window ends when the files are back, or when
+            it expires. See docs/reference/messages.md in /usr/share/doc/holdfast.
+
       - alert: HoldfastLogBehind
         expr: |
           time() - holdfast_store_recovery_point_timestamp_seconds > 1200

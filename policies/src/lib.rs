@@ -14,6 +14,8 @@ pub mod history;
 pub mod level;
 pub mod merge;
 pub mod moment;
+#[doc(hidden)]
+pub mod promise;
 pub mod providers;
 pub mod prune;
 pub mod retention;

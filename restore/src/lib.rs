@@ -34,4 +34,6 @@ pub use node::{control_plane, server, start};
 pub use read::{browse, fetch, past, point, select, state};
 pub use support::origin::Origin;
 pub use support::{note, spool, text};
+#[doc(hidden)]
+pub use verify::promise;
 pub use verify::{drill, evidence, readiness};

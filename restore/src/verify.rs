@@ -3,4 +3,6 @@
 
 pub mod drill;
 pub mod evidence;
+#[doc(hidden)]
+pub mod promise;
 pub mod readiness;

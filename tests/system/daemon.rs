@@ -26,6 +26,7 @@ mod one_policy;
 pub(crate) mod packs;
 mod points;
 mod process;
+mod promise;
 pub(crate) mod quota;
 pub(crate) mod recorded;
 mod reload;

@@ -6,7 +6,7 @@
 //! - A hook that fails is tried again after growing pauses, [`MOST_ATTEMPTS`] times.
 //! - Receivers that forget, or that wait for a sign of life, get the state again and again, but
 //!   only while the main loop keeps it up to date.
-//! - Deletions and new keys are no state: each is told once, and not after a restart.
+//! - Deletions, new keys and shortfalls are no state: each is told once, and not after a restart.
 //! - A hook that hangs delays no round and ends with its timeout.
 //! - No log line contains addresses, headers or keys.
 
@@ -218,13 +218,22 @@ pub async fn report_restore(config: &Config, text: &str, time: jiff::Timestamp) 
 
 /// Tells all hooks that the vault has a new first key, without waiting for them.
 pub(crate) fn report_new_key(config: &Config, shared: &Shared, text: &str) {
+    report_event(config, shared, Topic::Key, text);
+}
+
+/// Tells all hooks that the vault keeps less than it promises, without waiting for them.
+pub(crate) fn report_shortfall(config: &Config, shared: &Shared, text: &str) {
+    report_event(config, shared, Topic::Shortfall, text);
+}
+
+fn report_event(config: &Config, shared: &Shared, topic: Topic, text: &str) {
     let mut current = shared.lock();
     let status = HookStatus::of(&current.state, Vec::new(), config);
-    let message = Notice::of_event(Topic::Key, text, &status, jiff::Timestamp::now());
-    current.key_notices.retain(|task| !task.is_finished());
+    let message = Notice::of_event(topic, text, &status, jiff::Timestamp::now());
+    current.notices.retain(|task| !task.is_finished());
     for hook in config.hooks.as_ref().map(Hook::all).unwrap_or_default() {
         let message = message.clone();
-        current.key_notices.push(tokio::spawn(async move { deliver(&hook, &message).await }));
+        current.notices.push(tokio::spawn(async move { deliver(&hook, &message).await }));
     }
 }
 
@@ -275,11 +284,11 @@ pub async fn notify_once(config: &Config, shared: &Shared, status: &HookStatus) 
             tokio::time::sleep(Duration::from_secs(failed.into())).await;
         }
     });
-    let key_notices = std::mem::take(&mut shared.lock().key_notices);
+    let notices = std::mem::take(&mut shared.lock().notices);
     let limit = hooks.timeout.saturating_mul(MOST_ATTEMPTS_AT_ONCE);
     let _ = tokio::join!(
         futures::future::join_all(each),
-        tokio::time::timeout(limit, futures::future::join_all(key_notices))
+        tokio::time::timeout(limit, futures::future::join_all(notices))
     );
 }
 

@@ -12,6 +12,7 @@ mod known;
 mod locks;
 mod reference;
 mod revision_log;
+mod shortfalls;
 mod text;
 
 pub use known::{Count, OptionalGauge, Persistent, Seconds};
@@ -320,7 +321,7 @@ impl Metrics {
     }
 
     /// The values that survive a restart, with their names in the state file.
-    fn persistent(&self) -> [(&'static str, &dyn Persistent); 20] {
+    fn persistent(&self) -> [(&'static str, &dyn Persistent); 21] {
         [
             ("lastSuccess", &self.last_success),
             ("recoveryPoint", &self.recovery_point),
@@ -342,6 +343,7 @@ impl Metrics {
             ("drillTime", &self.drill_time),
             ("drillRecovery", &self.drill_recovery),
             ("snapshots", &self.snapshots),
+            ("holes", &self.log.shortfalls),
         ]
     }
 

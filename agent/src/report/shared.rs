@@ -78,8 +78,8 @@ pub struct CurrentState {
     pub access: Option<Arc<Access>>,
     /// The seeds that any thread has opened or created.
     pub(crate) seeds: Keyring,
-    /// The tasks that tell the hooks of a new first key.
-    pub(crate) key_notices: Vec<JoinHandle<()>>,
+    /// The tasks that tell the hooks of a new key or a shortfall.
+    pub(crate) notices: Vec<JoinHandle<()>>,
     /// What must work once before the outage of the last run counts as over.
     pub(crate) unproven: BTreeSet<Part>,
     /// Whether the [`StateGuard`] was dropped.

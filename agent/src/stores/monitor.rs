@@ -1,16 +1,15 @@
 //! Looks into a store as a restore would: opens it with today's key file, and asks what it can
 //! restore. What keeps its newest state from being restored is an alarm.
 //!
-//! A check that follows a sound one reads only what is new. Once a day the chain is read anew, and
-//! all of the vault's log is listed.
+//! A check that follows a sound one reads only what is new. Once a day the chain is read anew.
+//! What the vault itself has lost is brought back from a replica, if one has it.
 
-use super::is_daily_check_due;
+use super::promise::{Window, known_damage};
+use super::{is_daily_check_due, repair};
 use crate::context::Context;
 use crate::log::{LogLink, Role};
-use crate::report::notes;
 use crate::report::outage::{Outage, Part};
 use crate::vaults::{self, OpenError, damage};
-use holdfast_restore::evidence::object_name;
 use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
@@ -50,6 +49,8 @@ pub(super) struct Monitor<'a> {
     recovery_key: Outage<'a>,
     /// A running agent has the chain in memory, so only its next start would fail.
     gap: Outage<'a>,
+    window: Window,
+    has_just_repaired: bool,
     pause: Duration,
     /// When the next check is due.
     pub(super) due: Instant,
@@ -102,6 +103,8 @@ impl<'a> Monitor<'a> {
             chain: None,
             recovery_key,
             gap,
+            window: Window::new(context),
+            has_just_repaired: false,
             pause: FIRST_PAUSE,
             due,
         }
@@ -145,6 +148,18 @@ impl<'a> Monitor<'a> {
             Restorable::with_listing(vault.chain(), Scope::Newest, async { Ok(log) }).await?;
         found.check_keys(vault.chain()).await?;
         let problem = found.problem.clone().or_else(|| lacks_end(&vault, &found, newest?));
+        if self.store_number == 0 && (problem.is_some() || !vault.chain().gaps().is_empty()) {
+            // The loss may leave a hole in the window.
+            if problem.is_some() {
+self.window.doubt();
+}
+            if self.repair(&vault, &found).await {
+                self.log = None;
+                return Ok(Verdict::Unknown);
+            }
+        } else {
+            self.has_just_repaired = false;
+        }
         // The upload knows a newer time for the vault itself.
         let is_shown = self.store_number > 0 || problem.is_some() && config.revision_log.is_some();
         if let Some(point) = found.recovery_point().filter(|_| is_shown) {
@@ -160,8 +175,10 @@ impl<'a> Monitor<'a> {
                 Some(text) => self.recovery_key.raise(&text),
                 None => self.recovery_key.ended(),
             }
-            if problem.is_none() {
-                self.check_whole_log(vault.chain(), now_ms).await?;
+            if problem.is_none()
+                && let Err(error) = self.window.check(self.context, &vault, &found).await
+            {
+                tracing::warn!(%error, "Cannot compare the vault with its policy.");
             }
         }
         if problem.is_none() {
@@ -173,29 +190,17 @@ impl<'a> Monitor<'a> {
     /// Gives the store's account the damage that this agent knows. It has read the vault's findings
     /// already.
     fn report_damage(&self, chain: &Chain) {
-        let mut names = notes::suspects(&self.context.config.state_directory, chain);
-        let known = self.context.shared.lock().state.damaged.clone();
-        names.extend(known.iter().filter_map(|one| object_name(chain, &one.id)));
+        let mut names = known_damage(self.context, chain);
         names.retain(|name| !is_only_of_older_snapshots(chain, name));
         chain.damage().adopt_findings(names);
     }
 
-    /// Records the holes in the older part of the log, so that commands know of them too.
-    async fn check_whole_log(&self, chain: &Chain, now_ms: i64) -> Result<(), ChainError> {
-        let last_ms = self.context.shared.lock().state.last_log_check_ms;
-        if chain.head().log_epochs().is_empty() || !is_daily_check_due(last_ms, now_ms) {
-            return Ok(());
-        }
-        let log = Log::list_ends(chain).await?;
-        log.list_rest().await?;
-        let holes = damage::holes_of_log(chain, &log);
-        for hole in &holes {
-            tracing::warn!(reason = hole.detail, "The revision log has lost older revisions.");
-        }
-        let state = &mut self.context.shared.lock().state;
-        damage::add(&mut state.damaged, holes);
-        state.last_log_check_ms = now_ms;
-        Ok(())
+    /// Whether a replica has brought something back. A repair that has not helped is not repeated
+    /// before the problem was reported.
+    async fn repair(&mut self, vault: &Vault, found: &Restorable) -> bool {
+        self.has_just_repaired = !self.has_just_repaired
+            && repair::from_replicas(self.context, vault, &found.log).await.objects > 0;
+        self.has_just_repaired
     }
 
     /// The next round then stores the content of the newest snapshot's lost objects again.
@@ -232,14 +237,17 @@ fn lacks_end(vault: &Vault, found: &Restorable, (own, wanted): (u64, i64)) -> Op
 /// Watches the vault's own store, and asks for a round when it has lost something. Never ends.
 pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
     let (mut monitor, mut commits) = (Monitor::new(context, 0), link.head.subscribe());
-    if context.is_unproven(Part::Vault) {
+    if context.is_unproven(Part::Vault) || context.metrics.log.shortfalls.any() {
         monitor.due = Instant::now();
     }
     let mut requests = link.check_wanted.subscribe();
     let mut outage = context.outage("the vault cannot restore its newest state");
     let (mut was_problem, mut is_asked, mut next_round) = (false, false, Instant::now());
     loop {
-        let is_open = was_problem || monitor.recovery_key.is_alarm() || monitor.gap.is_alarm();
+        let is_open = was_problem
+            || monitor.recovery_key.is_alarm()
+            || monitor.gap.is_alarm()
+            || context.metrics.log.shortfalls.any();
         let is_eager = is_open || context.config.revision_log.is_some();
         tokio::select! {
             _ = commits.changed(), if is_eager => {}

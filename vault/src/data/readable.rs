@@ -175,7 +175,7 @@ impl Vault {
                 Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
                 Err(error) => return Err(error.into()),
             },
-            Err(error) if !error.is_loss() && !wraps::is_refusal(&error) => {
+            Err(error) if !error.is_lost_or_unavailable() => {
                 return Err(error.into());
             }
             Ok(Err(ClearError::Damaged { .. })) | Err(_) => store.put(ROOT_NAME, own).await?,

@@ -9,6 +9,7 @@
 mod compat;
 mod deletion;
 mod log;
+mod repair;
 mod thinned;
 mod transfer;
 

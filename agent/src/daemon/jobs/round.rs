@@ -69,7 +69,7 @@ impl Worker {
     pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
         let context = self.context.clone();
         let vault = self.opened().await?;
-        context.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
+        vault.refresh().await?;
         let newest = vault.chain().catalogue().latest().map_or(0, |newest| newest.number);
         if let Err(error) = findings::examine(&context, vault, newest).await {
             // A snapshot is worth more. The prune fails until they can be read.
@@ -78,6 +78,8 @@ impl Worker {
         if let Some(report) = self.left_to_active_agent().await? {
             return Ok(report);
         }
+        let vault = self.vault.as_mut().expect("the vault was opened above");
+        context.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
         let state = self.mark_unverified();
         let Worker { context, vault, keyless, link, checksums, request, .. } = self;
         let vault = vault.as_mut().expect("the vault was opened above");

@@ -71,7 +71,7 @@ impl Format {
                 let part = match message.event {
                     Topic::Failure => Some("fail"),
                     Topic::Recovery => None,
-                    Topic::Test | Topic::Deletion | Topic::Restore | Topic::Key => Some("log"),
+                    Topic::Test | Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
@@ -107,6 +107,7 @@ fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item
         Topic::Deletion => Some("deletion"),
         Topic::Restore => Some("restore"),
         Topic::Key => Some("key"),
+        Topic::Shortfall => Some("shortfall"),
         Topic::Failure | Topic::Recovery => None,
     };
     let single = single.map(|kind| Alert { kind, text: Some(message.text.clone()) });
@@ -119,7 +120,7 @@ fn alerts<'m>(message: &'m Notice, notified: &'m [String]) -> impl Iterator<Item
 fn severity(message: &Notice) -> &'static str {
     match message.event {
         Topic::Test => "info",
-        Topic::Deletion | Topic::Restore | Topic::Key => "warning",
+        Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall => "warning",
         Topic::Failure | Topic::Recovery => "critical",
     }
 }
@@ -131,6 +132,7 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
         (Topic::Deletion, _) => ("HoldfastObjectsDeleted", EVENT_LASTS),
         (Topic::Restore, _) => ("HoldfastClusterRestored", EVENT_LASTS),
         (Topic::Key, _) => ("HoldfastNewKey", EVENT_LASTS),
+        (Topic::Shortfall, _) => ("HoldfastShortfall", EVENT_LASTS),
         (_, Some(_)) => ("HoldfastNotProtected", ALERT_LASTS),
         (_, None) => ("HoldfastNotProtected", -CLOCKS_DIFFER),
     };
@@ -148,7 +150,7 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
         "startsAt": format!("{:.3}", now.min(ends)),
         "endsAt": format!("{ends:.3}"),
     });
-    if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key) {
+    if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall) {
         // Otherwise a second event would count as the first one again.
         body["labels"]["time"] = message.time.clone().into();
     }
@@ -158,7 +160,7 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
 /// Without the routing key.
 fn for_pagerduty(message: &Notice, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
-    let time = if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key) {
+    let time = if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall) {
         &message.time
     } else {
         ""

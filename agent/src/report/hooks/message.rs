@@ -52,6 +52,8 @@ pub(super) enum Topic {
     Restore,
     /// The vault has a new first key.
     Key,
+    /// The vault keeps less than its policy promises.
+    Shortfall,
 }
 
 impl From<Event> for Topic {

@@ -24,6 +24,7 @@ pub fn reference() -> String {
     metrics.contested("");
     metrics.show_cluster("", "");
     metrics.log.stored("", 1);
+    metrics.log.shortfalls.show(&[]);
     metrics.locks.set("", 0, 0);
     metrics.running.get_or_create(&JobLabel { job: "" }).set(0);
     metrics.drill_step_seconds.get_or_create(&StepLabel { step: String::new() }).set(0.0);

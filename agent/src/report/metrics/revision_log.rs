@@ -2,6 +2,7 @@
 
 use super::known::Count;
 use super::seconds;
+use super::shortfalls::Shortfalls;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -25,6 +26,7 @@ pub struct LogMetrics {
     pub snapshots: Counter,
     /// Parts that have not worked for a while.
     pub outages: Count,
+    pub(crate) shortfalls: Shortfalls,
     recovery_points: Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>,
 }
 
@@ -47,6 +49,7 @@ impl LogMetrics {
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
+        self.shortfalls.register(registry);
         let help = "This store has everything that etcd acknowledged until then";
         registry.register(
             "store_recovery_point_timestamp_seconds",
@@ -62,6 +65,13 @@ impl LogMetrics {
                 .get_or_create(&[("store", store.to_owned())])
                 .set(seconds(time_ms));
         }
+    }
+
+    /// The time up to which `store` has everything, if that is known.
+    #[expect(clippy::cast_possible_truncation, reason = "times in milliseconds fit")]
+    pub(crate) fn recovery_point_ms(&self, store: &str) -> Option<i64> {
+        let seconds = self.recovery_points.get(&[("store", store.to_owned())])?.get();
+        Some((seconds * 1000.0).round() as i64)
     }
 
     /// Removes the recovery points, because another agent knows them better.

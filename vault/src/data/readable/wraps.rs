@@ -58,11 +58,6 @@ enum Presence {
     Lost,
 }
 
-/// Whether the store has the object, but does not give it out.
-pub(super) fn is_refusal(error: &StoreError) -> bool {
-    matches!(error, StoreError::Denied { .. })
-}
-
 /// Whether the seed has no wrap besides those under `key` and for a recovery key.
 pub(super) fn has_only(seed: &Seed, key: &KeyName) -> bool {
     seed.wraps.iter().any(|wrap| key.has_made(wrap))
@@ -106,7 +101,7 @@ async fn presence(access: &Access, seed: &Seed, wrap: &WrapRef) -> Result<Presen
             Ok(Some(_)) => return Ok(Presence::Readable),
             Ok(None) => {}
             Err(error) if error.is_loss() => {}
-            Err(error) if is_refusal(&error) => found = found.and(Ok(Presence::Unavailable)),
+            Err(error) if error.is_unavailable() => found = found.and(Ok(Presence::Unavailable)),
             Err(error) => found = Err(error),
         }
     }
@@ -138,7 +133,7 @@ pub(super) async fn add(
         Some(secret) => secret,
         None => match access.ensure_seed(id).await {
             Ok(()) => access.keyring().seed(&id).ok_or(AccessError::NoWrap { seed: id })?,
-            Err(AccessError::Store(error)) if !error.is_loss() && !is_refusal(&error) => {
+            Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
                 return Err(error.into());
             }
             Err(error) if waits_for_kms(&error) => return Ok(Added::Nothing),

@@ -1,0 +1,149 @@
+//! Compares the vault with its policy's promise, repairs what it can, and reports the shortfalls.
+//!
+//! All of the window is looked at once a day, and whenever the known damage changes. A shortfall is
+//! a metric. The hooks are told once of those that are no alarm of this agent already.
+
+use super::{is_daily_check_due, repair};
+use crate::context::Context;
+use crate::report::{hooks, notes};
+use crate::vaults::damage;
+use holdfast_policies::duration::millis;
+use holdfast_policies::promise::{Found, Hole, shortfalls};
+use holdfast_restore::evidence::object_name;
+use holdfast_restore::promise::{describe, holes, log_end_ms, of_policy};
+use holdfast_vault::Vault;
+use holdfast_vault::chain::Chain;
+use holdfast_vault::log::Log;
+use holdfast_vault::restorable::{Restorable, Scope};
+use holdfast_vault::snapshot::SnapshotError;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause before a repair is tried again for which a replica could not be read.
+const REPAIR_RETRY: Duration = Duration::from_secs(3600);
+
+/// What is known of the vault's window.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    holes: Vec<Hole>,
+    /// The damaged objects that were known at the last look; `None`: another look is due.
+    examined: Option<BTreeSet<String>>,
+    retry: Option<Instant>,
+}
+
+impl Window {
+    pub(super) fn new(context: &Context) -> Window {
+        // The holes of the last run are found again at once.
+        let had_holes = context.metrics.log.shortfalls.of("window") > 0;
+        Window { examined: (!had_holes).then(BTreeSet::new), ..Window::default() }
+    }
+
+    /// Makes the next check look at all of the window.
+    pub(super) fn doubt(&mut self) {
+        self.examined = None;
+    }
+
+    /// Looks at the window if that is due, and reports the shortfalls. `newest` is sound.
+    #[holdfast_vault::boxed(?Send)]
+    pub(super) async fn check(
+        &mut self,
+        context: &Context,
+        vault: &Vault,
+        newest: &Restorable,
+    ) -> Result<(), SnapshotError> {
+        let chain = vault.chain();
+        let now_ms = chain.access().clock().now_ms();
+        let last_ms = context.shared.lock().state.last_log_check_ms;
+        if is_daily_check_due(last_ms, now_ms)
+            || self.examined.as_ref() != Some(&known_damage(context, chain))
+            || self.retry.is_some_and(|due| due <= Instant::now())
+        {
+            self.look(context, vault).await?;
+            context.shared.lock().state.last_log_check_ms = now_ms;
+        }
+        let own_log = context.config.revision_log;
+        let log_age_ms = own_log.filter(|_| !chain.head().log_epochs().is_empty());
+        let log_age_ms = log_age_ms.map(|log| millis(log.overdue()));
+        let mut promise = of_policy(chain, &context.known_policy(chain), log_age_ms);
+        promise.snapshot_age_ms = snapshot_age_ms(context);
+        let mut found = Found::default();
+        found.holes.clone_from(&self.holes);
+        found.newest_ms = newest.recovery_point().map(|point| point.time_ms);
+        found.log_end_ms = log_end_ms(chain, newest).await?;
+        for address in context.config.vault.replica_addresses().unwrap_or_default() {
+            let address = address.to_string();
+            let time_ms = context.metrics.log.recovery_point_ms(&address);
+            found.replicas.extend(time_ms.map(|time_ms| (address, time_ms)));
+        }
+        let all = shortfalls(&promise, &found, now_ms);
+        let grown = context.metrics.log.shortfalls.show(&all);
+        for (kind, text) in describe(vault.store().address(), &all) {
+            // Its own log and its own replicas raise alarms when they fail.
+            let has_alarm = kind == "replica" || kind == "log_writer" && own_log.is_some();
+            if grown.contains(&kind) && !has_alarm {
+                tracing::error!(shortfall = text, "The vault does not keep its promise.");
+                hooks::report_shortfall(&context.config, &context.shared, &text);
+            }
+        }
+        context.shared.changed.notify_one();
+        Ok(())
+    }
+
+    /// Lists all that the vault needs, repairs it, and records what stays lost, so that commands
+    /// know of it too.
+    async fn look(&mut self, context: &Context, vault: &Vault) -> Result<(), SnapshotError> {
+        let chain = vault.chain();
+        let mut found = whole(context, chain).await?;
+        let repair = repair::from_replicas(context, vault, &found.log).await;
+        if repair.objects > 0 {
+            found = whole(context, chain).await?;
+        }
+        let mut lost = damage::holes_of_log(chain, &found.log);
+        for hole in &lost {
+            tracing::warn!(reason = hole.detail, "The revision log has lost older revisions.");
+        }
+        let faults = chain.damage().faults().into_iter().filter(|(_, fault)| fault.is_lost());
+        let names = faults.map(|(name, _)| name).filter(|name| !is_of_log(chain, name));
+        lost.extend(damage::of_unreadable(chain, &Vec::from_iter(names)));
+        let mut current = context.shared.lock();
+        damage::add(&mut current.state.damaged, lost);
+        current.update_damage(chain);
+        drop(current);
+        self.holes = holes(chain, &found);
+        self.examined = Some(known_damage(context, chain));
+        let has_loss = !self.holes.is_empty() || !found.broken.is_empty();
+        self.retry = (has_loss && repair.is_incomplete).then(|| Instant::now() + REPAIR_RETRY);
+        Ok(())
+    }
+}
+
+/// What the vault can restore, by a listing of all of its log.
+async fn whole(context: &Context, chain: &Chain) -> Result<Restorable, SnapshotError> {
+    chain.damage().adopt_findings(known_damage(context, chain));
+    let log = async {
+        let log = Log::list_ends(chain).await?;
+        log.list_rest().await?;
+        Ok(log)
+    };
+    Restorable::with_listing(chain, Scope::All, log).await
+}
+
+/// The names of the objects that this agent knows to be damaged.
+pub(super) fn known_damage(context: &Context, chain: &Chain) -> BTreeSet<String> {
+    let mut names = BTreeSet::from_iter(notes::suspects(&context.config.state_directory, chain));
+    let current = context.shared.lock();
+    names.extend(current.state.damaged.iter().filter_map(|known| object_name(chain, &known.id)));
+    names
+}
+
+fn is_of_log(chain: &Chain, name: &str) -> bool {
+    chain.access().names().parse_log(name).is_some()
+}
+
+/// How old a snapshot may get by this agent's schedule.
+fn snapshot_age_ms(context: &Context) -> Option<i64> {
+    let now = jiff::Timestamp::now();
+    let overdue = crate::report::health::overdue_at(now, &context.rounds())?;
+    Some(overdue.as_millisecond() - now.as_millisecond())
+}

@@ -1,0 +1,116 @@
+//! What can be restored is compared with the policy's promise: the window, the replicas, and the
+//! log's writer.
+
+use super::logged::*;
+use super::packs::pack_and_prune;
+use super::recorded::*;
+use super::running::{Agent, configure};
+use holdfast_peers::any_etcd;
+use holdfast_tests::etcd::Etcd;
+use holdfast_tests::site::Site;
+use holdfast_tests::workload::until;
+use serde_json::Value;
+use std::path::PathBuf;
+
+const HOLES: &str = "holdfast_shortfalls{kind=\"window\"}";
+
+/// A vault in which only a pack has revision 4. Gives that pack.
+async fn packed() -> (Recorded, PathBuf) {
+    let mut log = Recorded::start().await;
+    for value in ["3", "4", "5", "6"] {
+        log.write([put("key", value, 0)]).await;
+    }
+    log.recorder.compact().await;
+    log.site.back_up().await;
+    log.write([put("after", "the snapshot", 0)]).await;
+    pack_and_prune(&log.site).await;
+    let pack = files(&log.site.path("vault"), "/pack/").pop_first().unwrap().0;
+    (log, pack)
+}
+
+fn kinds(status: &Value) -> Vec<&str> {
+    let shortfalls = status["shortfalls"].as_array().unwrap();
+    shortfalls.iter().map(|shortfall| shortfall["kind"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_hole_in_the_window_is_a_metric_and_one_notification_and_fails_nothing() {
+    let (log, pack) = packed().await;
+    let (site, told) = (&log.site, log.site.path("told"));
+    let hook = site.script("hook", &format!("#!/bin/sh\ncat >> {}\n", told.display()));
+    configure(site, &format!("hooks: {{command: {hook}}}\n"), "");
+    let count = || {
+        std::fs::read_to_string(&told).unwrap_or_default().matches(r#""event":"shortfall""#).count()
+    };
+    assert!(kinds(&json(site, "status").await).is_empty());
+    let lost = Damage::Lost.to(&pack);
+    let mut agent = active(site).await;
+    agent.until(HOLES, |holes| holes == 1.0).await;
+    until("the hook is told", || count() == 1).await;
+    agent.says(200, "ok").await;
+    let status = json(site, "status").await;
+    assert!(status["ok"] == true && kinds(&status) == ["window"], "{status:#}");
+    agent.signal("TERM");
+    agent.ended().await;
+
+    let mut agent = active(site).await;
+    agent.logged("has lost older revisions").await;
+    drop(lost);
+    agent.signal("TERM");
+    agent.ended().await;
+    Agent::start(site, &[]).until(HOLES, |holes| holes == 0.0).await;
+    assert_eq!(count(), 1);
+}
+
+#[tokio::test]
+async fn the_agent_repairs_a_lost_pack_a_damaged_segment_and_a_lost_commit_from_a_replica() {
+    let (log, pack) = packed().await;
+    let (site, replica) = (&log.site, Site::on_disk());
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    configure(site, "", &format!("  replicas: {}\n", replica.url()));
+    let segment = files(&site.path("vault"), "/seg/").pop_first().unwrap().0;
+    let commit = files(&site.path("vault"), "/commit/").into_keys().nth(1).unwrap();
+    let mut agent = active(site).await;
+    agent.until(HOLES, |holes| holes == 0.0).await;
+    for (file, damage) in [(pack, Damage::Lost), (segment, Damage::Flipped), (commit, Damage::Lost)] {
+        let sound = std::fs::read(&file).unwrap();
+        std::mem::forget(damage.to(&file));
+        configured(site, "vault check --level 2").await;
+        site.run(&["backup", "--config", site.path("agent.yaml").to_str().unwrap()]).await;
+        agent.wait("the repair", |_| std::fs::read(&file).is_ok_and(|found| found == sound)).await;
+    }
+    assert_eq!(printed(site, "get key --revision 4").await, "4");
+    agent.says(200, "ok").await;
+    assert!(configured(site, "vault check --level 2").await.succeeded);
+}
+
+#[tokio::test]
+async fn the_next_upload_shows_that_the_store_has_lost_the_end_of_the_log() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    // The monitor's own timer then outlasts the test.
+    reconfigure(&site, "recoveryPoint: 1s", "recoveryPoint: 3s");
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("lost", "", 0)]).await).await;
+    // An upload has a `#` until it is done.
+    let mut objects = files(&site.path("vault"), "/log/").into_keys();
+    let last = objects.rfind(|path| !path.to_string_lossy().contains('#')).unwrap();
+    std::fs::remove_file(last).unwrap();
+    let revision = write(&etcd.client(), [put("after", "", 0)]).await;
+    agent.until("holdfast_snapshot_revision", |newest| newest == revision as f64).await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_backup_does_not_hide_that_nobody_writes_the_log() {
+    let mut log = Recorded::on(Site::on_disk(), DAY, 3600).await;
+    let revision = write(&log.client, [put("key", "an hour ago", 0)]).await;
+    log.recorder.record_at(revision, between_ms().await - 3_600_000).await;
+    log.site.back_up().await;
+    let status = on_vault(&log.site, "status -o json").await;
+    let found: Value = serde_json::from_str(&status.out).unwrap();
+    assert!(!status.succeeded && kinds(&found) == ["log_writer"], "{found:#}");
+    reconfigure(&log.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
+    log.site.back_up().await;
+    assert!(on_vault(&log.site, "status").await.succeeded, "the log was switched off");
+}
