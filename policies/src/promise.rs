@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn a_hole_counts_until_it_has_left_the_window() {
         assert!(kinds(&PROMISE, &sound(), NOW).is_empty());
-        let with = |until_ms| Found { holes: vec![Hole::new(0, until_ms, "lost".into())], ..sound() };
+        let with =
+            |until_ms| Found { holes: vec![Hole::new(0, until_ms, "lost".into())], ..sound() };
         assert_eq!(kinds(&PROMISE, &with(NOW - 1000), NOW), ["window"]);
         assert!(kinds(&PROMISE, &with(NOW - 1001), NOW).is_empty());
         assert!(kinds(&PROMISE, &with(NOW - 1000), 9 * NOW).contains(&"window"), "a wrong clock");

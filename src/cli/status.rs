@@ -64,16 +64,22 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
                 }
                 place.report_damage(copy);
                 copy.chain().damage().adopt_findings(evidence::suspects(copy.chain(), &records));
-                Ok(Holdings::of(copy.chain()).await?)
+                Ok((Holdings::of(copy.chain()).await?, copy.old_key_problem().await))
             };
-            let holdings = replicas::read(&vault, replica, look).await;
-            StorePoint { address: replica.address.to_string(), holdings }
+            let read = replicas::read(&vault, replica, look).await;
+            let address = replica.address.to_string();
+            let old_key = read.as_ref().ok().and_then(|(_, old_key)| old_key.as_ref());
+            let old_key = old_key.map(|problem| format!("in {address}, {problem}"));
+            (StorePoint { address, holdings: read.map(|(holdings, _)| holdings) }, old_key)
         };
         let ((mut findings, nodes), others) = tokio::join!(
             Findings::gather_with_nodes(&vault, now),
             join_all(replicas.iter().map(in_replica))
         );
-        findings.stores.extend(others);
+        for (replica, old_key_problem) in others {
+            findings.stores.push(replica);
+            findings.add_old_key_problem(old_key_problem);
+        }
         findings.lock_margins_ms = place
             .configured
             .as_ref()
@@ -86,6 +92,9 @@ pub(crate) fn run(arguments: &StatusArguments) -> anyhow::Result<ExitCode> {
             Output::Json => {
                 let mut report = as_json(&vault, &findings, &verdict, now);
                 report["policy"] = policy::as_json(&vault, &nodes);
+                let shortfalls = findings.shortfalls(now, arguments.max_age).into_iter();
+                report["shortfalls"] =
+                    shortfalls.map(|(kind, text)| json!({"kind": kind, "text": text})).collect();
                 println!("{report:#}");
             }
             Output::Table => print!("{}", screen(&vault, &findings, &nodes, &verdict, now)),

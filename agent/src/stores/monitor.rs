@@ -151,8 +151,8 @@ impl<'a> Monitor<'a> {
         if self.store_number == 0 && (problem.is_some() || !vault.chain().gaps().is_empty()) {
             // The loss may leave a hole in the window.
             if problem.is_some() {
-self.window.doubt();
-}
+                self.window.doubt();
+            }
             if self.repair(&vault, &found).await {
                 self.log = None;
                 return Ok(Verdict::Unknown);

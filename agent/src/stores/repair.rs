@@ -29,7 +29,12 @@ pub(super) async fn from_replicas(context: &Context, vault: &Vault, log: &Log) -
         match from_replica(context, vault, number, log).await {
             Ok(names) if names.is_empty() => {}
             Ok(names) => {
-                tracing::warn!(replica = address, objects = names.len(), first = names[0], "Repaired the vault from a replica.");
+                tracing::warn!(
+                    replica = address,
+                    objects = names.len(),
+                    first = names[0],
+                    "Repaired the vault from a replica."
+                );
                 end_findings(context, vault, &names);
                 repair.objects += names.len();
             }

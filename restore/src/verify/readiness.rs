@@ -2,6 +2,7 @@
 //! They are judged together with the vault's [`Evidence`].
 
 mod compat;
+mod shortfalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -128,14 +129,19 @@ impl Holdings {
     /// It cannot be read, or the keys do not open its newest state.
     #[doc(hidden)]
     pub async fn of(chain: &Chain) -> Result<Holdings, SnapshotError> {
+        Ok(Holdings::with_restorable(chain).await?.0)
+    }
+
+    async fn with_restorable(chain: &Chain) -> Result<(Holdings, Restorable), SnapshotError> {
         let found = Restorable::of(chain, Scope::All).await?;
         found.check_keys(chain).await?;
         let packs = chain.state().objects().values().filter(|one| one.object.pack.is_some());
         let log_bytes = found.log.bytes() + packs.map(|one| one.object.size_bytes).sum::<u64>();
         let (point, intervals) = (found.recovery_point(), found.intervals());
         let locks = chain.weakest_locks(found.newest.as_ref().map(|span| &span.route)).await?;
-        let (log_end, broken) = (found.log_end(), found.broken.into_keys().collect());
-        Ok(Holdings { point, problem: found.problem, intervals, log_bytes, log_end, locks, broken })
+        let (log_end, broken) = (found.log_end(), found.broken.keys().copied().collect());
+        let problem = found.problem.clone();
+        Ok((Holdings { point, problem, intervals, log_bytes, log_end, locks, broken }, found))
     }
 }
 
@@ -251,11 +257,17 @@ impl Findings {
         let (lost, hidden, holdings, viewed, nodes, ()) = futures::join!(
             chain.lost_head(),
             chain.hidden(LogSearch::Missing),
-            Holdings::of(chain),
+            Holdings::with_restorable(chain),
             view,
             nodes::read(vault.access(), now_ms),
             findings.try_keys(vault)
         );
+        let nodes = findings.add_nodes(chain, nodes);
+        if let Ok((_, restorable)) = &holdings {
+            findings.add_promise(chain, &nodes.policy(chain.head()), restorable, now_ms).await;
+        }
+        let holdings = holdings.map(|(holdings, _)| holdings);
+        findings.add_old_key_problem(vault.old_key_problem().await);
         // Reported objects were read again, so one that a sound snapshot needs has been put back.
         if let Ok(Holdings { broken, .. }) = &holdings {
             let Inventory { snapshots, objects } = &mut findings.inventory;
@@ -279,8 +291,14 @@ impl Findings {
         findings.unreadable = viewed.as_ref().err().map(ToString::to_string);
         findings.control_plane = viewed.ok().flatten();
         findings.newest = newest;
-        let nodes = findings.add_nodes(chain, nodes);
         (findings, nodes)
+    }
+
+    /// Adds that a store still needs a key that is not the first in the key file.
+    #[doc(hidden)]
+    pub fn add_old_key_problem(&mut self, problem: Option<String>) {
+        let failed = |text| Observation::failed(Check::Upkeep, Subject::Cluster, text);
+        self.observations.extend(problem.map(failed));
     }
 
     /// Adds the replicas that no node keeps, and the policies that are not known.
@@ -424,7 +442,8 @@ impl Findings {
         all.extend(too_old.map(|text| failed(Check::Upkeep, text)));
         all.extend(self.gaps.iter().map(|gap| failed(Check::Stores, gap.clone())));
         all.extend(self.control_plane.iter().flat_map(|coverage| coverage.observations(now_ms)));
-        let limit_ms = self.status.as_ref().map_or(0, |status| status.log_overdue_ms);
+        let late = self.late_writers(now_ms, max_age).into_iter();
+        all.extend(late.map(|(_, text)| failed(Check::Stores, text)));
         for (number, store) in self.stores.iter().enumerate() {
             let is_explained = number == 0 && (self.newest_is_locked || self.unreadable.is_some());
             let check = if number == 0 && store.known().is_none() {
@@ -432,7 +451,7 @@ impl Findings {
             } else {
                 Check::Stores
             };
-            let problem = store.problem(now_ms, limit_ms).filter(|_| !is_explained);
+            let problem = store.problem(now_ms, 0).filter(|_| !is_explained);
             all.extend(problem.map(|text| failed(check, text)));
             all.extend(self.lock_problem(store, now_ms).map(|text| failed(Check::Stores, text)));
         }
@@ -468,8 +487,9 @@ impl Findings {
                 "{count} cannot be restored, the newest being {newest}; see `holdfast vault check`"
             )
         });
+        // The holes of the vault itself are among the verdict's notes.
         let holes =
-            self.stores.iter().filter_map(|store| {
+            self.stores.iter().skip(1).filter_map(|store| {
                 let (_newest, older) = store.holdings.as_ref().ok()?.intervals.split_last()?;
                 let has_loss =
                     older.iter().any(|one| matches!(one.obstacle, Some(Obstacle::Lost(_))));

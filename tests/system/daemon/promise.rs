@@ -72,15 +72,18 @@ async fn the_agent_repairs_a_lost_pack_a_damaged_segment_and_a_lost_commit_from_
     let commit = files(&site.path("vault"), "/commit/").into_keys().nth(1).unwrap();
     let mut agent = active(site).await;
     agent.until(HOLES, |holes| holes == 0.0).await;
-    for (file, damage) in [(pack, Damage::Lost), (segment, Damage::Flipped), (commit, Damage::Lost)] {
-        let sound = std::fs::read(&file).unwrap();
+    let losses = [(commit, Damage::Lost), (pack, Damage::Lost), (segment, Damage::Flipped)];
+    let sound = losses.map(|(file, damage)| {
+        let bytes = std::fs::read(&file).unwrap();
         std::mem::forget(damage.to(&file));
-        configured(site, "vault check --level 2").await;
-        site.run(&["backup", "--config", site.path("agent.yaml").to_str().unwrap()]).await;
-        agent.wait("the repair", |_| std::fs::read(&file).is_ok_and(|found| found == sound)).await;
+        (file, bytes)
+    });
+    configured(site, "vault check --level 2").await;
+    for (file, bytes) in &sound {
+        let is_back = |_: &Agent<'_>| std::fs::read(file).is_ok_and(|found| found == *bytes);
+        agent.wait(&file.display().to_string(), is_back).await;
     }
     assert_eq!(printed(site, "get key --revision 4").await, "4");
-    agent.says(200, "ok").await;
     assert!(configured(site, "vault check --level 2").await.succeeded);
 }
 

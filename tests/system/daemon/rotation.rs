@@ -68,7 +68,7 @@ async fn status_objects_until_a_backup_has_finished_the_rotation() {
     let told = key_events(&site);
     write_keys(&site, &[NEW, OLD]);
     let status = configured(&site, "status").await;
-    assert!(!status.succeeded && messages(&status).contains("does not open all backups yet"));
+    assert!(!status.succeeded && status.out.contains("the first key"), "{}", status.out);
     assert!(words(&site, "vault keys").await.contains("still needed"));
     site.back_up().await;
     assert!(configured(&site, "status").await.succeeded);

@@ -71,7 +71,11 @@ impl Format {
                 let part = match message.event {
                     Topic::Failure => Some("fail"),
                     Topic::Recovery => None,
-                    Topic::Test | Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall => Some("log"),
+                    Topic::Test
+                    | Topic::Deletion
+                    | Topic::Restore
+                    | Topic::Key
+                    | Topic::Shortfall => Some("log"),
                 };
                 Request::Text(part, cut(text, 10_000))
             }
@@ -160,7 +164,10 @@ fn for_alertmanager(message: &Notice, alert: &Alert<'_>, now: Timestamp) -> Valu
 /// Without the routing key.
 fn for_pagerduty(message: &Notice, alert: &Alert<'_>) -> Value {
     let agent = sha256(format!("{}\n{}", message.host, message.vault).as_bytes());
-    let time = if matches!(message.event, Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall) {
+    let time = if matches!(
+        message.event,
+        Topic::Deletion | Topic::Restore | Topic::Key | Topic::Shortfall
+    ) {
         &message.time
     } else {
         ""

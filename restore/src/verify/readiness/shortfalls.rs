@@ -56,7 +56,11 @@ impl Findings {
 
     /// The kind and the message of each shortfall.
     #[doc(hidden)]
-    pub fn shortfalls(&self, now_ms: i64, max_age: Option<Duration>) -> Vec<(&'static str, String)> {
+    pub fn shortfalls(
+        &self,
+        now_ms: i64,
+        max_age: Option<Duration>,
+    ) -> Vec<(&'static str, String)> {
         let holes = self.observations.iter().filter(|seen| is_hole(seen));
         let holes = holes.map(|hole| (Shortfall::KINDS[0], hole.text.clone()));
         holes.chain(self.late_writers(now_ms, max_age)).collect()
@@ -87,7 +91,9 @@ impl Findings {
         let logged_since_ms = found.newest_ms.filter(|time_ms| *time_ms > newest.moment_ms());
         found.log_end_ms = written.map(|seen| seen.at.time_ms).max(logged_since_ms);
         for replica in replicas {
-            found.replicas.extend(time_ms(replica).map(|time_ms| (replica.address.clone(), time_ms)));
+            found
+                .replicas
+                .extend(time_ms(replica).map(|time_ms| (replica.address.clone(), time_ms)));
         }
         describe(&own.address, &shortfalls(&promise, &found, now_ms))
     }

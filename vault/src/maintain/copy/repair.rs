@@ -5,7 +5,7 @@
 
 use super::transfer::Transfer;
 use super::{CopyError, CopyReport};
-use crate::chain::inventory::{Item, list_outside_log, objects};
+use crate::chain::inventory::{Item, commits, list_outside_log, objects};
 use crate::data::log::Log;
 use crate::data::vault::Vault;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MOST_LOG_OBJECTS: usize = 20_000;
 
 impl Vault {
-    /// Copies the objects that this vault lacks, those that its account of damage doubts, and those
+    /// Copies the objects and commits that this vault lacks, those that its account of damage doubts, and those
     /// that `log` has found lost. Gives the names of the objects that were faulty and are sound
     /// now.
     ///
@@ -33,14 +33,17 @@ impl Vault {
             doubted.contains(&item.name) || !present.get(&item.name).is_some_and(has_size)
         };
         let mut items = objects(chain, &BTreeMap::new());
+        items.extend(commits(chain, &BTreeMap::new()));
         items.retain(|item| item.needed && is_faulty(item));
         let named = BTreeSet::from_iter(items.iter().map(|item| item.name.clone()));
         let gaps = chain.gaps().iter().map(|gap| gap.name.clone());
-        let unpacked = log.damaged().into_keys().rev().filter(|place| log.packs().of(*place).is_none());
+        let unpacked =
+            log.damaged().into_keys().rev().filter(|place| log.packs().of(*place).is_none());
         let logs = unpacked.take(MOST_LOG_OBJECTS).map(|(epoch, number)| names.log(epoch, number));
         let others = gaps.chain(logs).filter(|name| !named.contains(name));
         items.extend(others.map(|name| Item::sealed(name, None)));
-        let transfer = Transfer { source: replica.store(), target: self.store(), is_doubted: &|_| true };
+        let transfer =
+            Transfer { source: replica.store(), target: self.store(), is_doubted: &|_| true };
         let mut report = CopyReport::default();
         transfer.all(&items, &listed, 4, &mut report).await?;
         let unavailable = BTreeSet::from_iter(report.unavailable);
