@@ -238,6 +238,7 @@ async fn replica_is_locked_too_and_a_stronger_lock_stays() {
             let mut versions = s3.versions("copies").await;
             versions.retain(|(key, _)| {
                 !["hint", "status", "replica"].iter().any(|it| key.ends_with(it))
+                    && !key.contains("/agents/")
             });
             let locks = join_all(versions.iter().map(|version| s3.lock("copies", version))).await;
             let are_locked =

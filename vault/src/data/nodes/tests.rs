@@ -73,7 +73,8 @@ proptest! {
         let facts = Vec::from_iter((1..).zip(&hours).map(fact));
         let kept = |policies: Vec<(Zone, RetentionPolicy)>| {
             let clocks = Clocks::single(600 * 3_600_000);
-            let verdicts = policies.iter().flat_map(|(zone, rules)| evaluate(&facts, rules, clocks, zone));
+            let verdicts =
+                policies.iter().flat_map(|(zone, rules)| evaluate(&facts, rules, clocks, zone));
             BTreeSet::from_iter(verdicts.filter(|one| one.is_kept()).map(|one| one.number))
         };
         let stated = all.iter().filter_map(|node| node.zone.clone().zip(node.retention.clone()));
