@@ -104,7 +104,11 @@ pub(crate) async fn prune(arguments: &PruneArguments) -> anyhow::Result<ExitCode
     let config = place.config.clone();
     let mut vault =
         if arguments.plan_only { place.open().await? } else { place.open_to_write().await? };
-    let nodes = present_nodes(&vault, config.as_ref()).await?;
+    let mut nodes = present_nodes(&vault, config.as_ref()).await?;
+    if let Some(doubt) = nodes.doubt().filter(|_| arguments.plan_only) {
+        errln!("Warning: the plan ignores a node, because {doubt}.");
+        nodes.unreadable.clear();
+    }
     let choice = Choice::among(&nodes, vault.head(), &request, config.as_ref())?;
     print_policy(&choice, &nodes);
     let mut history = vault.history().await?;
