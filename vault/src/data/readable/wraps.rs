@@ -175,7 +175,8 @@ fn waits_for_kms(error: &AccessError) -> bool {
     let is_away = |error: &WrapError| {
         matches!(error, WrapError::Service { source: ServiceError::Unavailable { .. }, .. })
     };
-    matches!(error, AccessError::Locked { errors, .. } if errors.iter().any(|(_, error)| is_away(error)))
+    let AccessError::Locked { errors, .. } = error else { return false };
+    errors.iter().any(|(_, error)| is_away(error))
 }
 
 fn is_same_key(one: &WrapRef, other: &WrapRef) -> bool {
