@@ -85,7 +85,7 @@ pub(crate) enum Action {
     Later,
     /// `vault prune --keep-last N --keep-log 1h`.
     PruneByFlags,
-    /// Rotates the key in Kubernetes' order, with backups on node `N`, and with or without restarts.
+    /// Rotates the key in Kubernetes' order, with backups on node `N`, and perhaps restarts.
     RotateAsKubernetes,
     /// Overwrites the key file with a foreign key during a backup of node `N`.
     OverwriteKeys,

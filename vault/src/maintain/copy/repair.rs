@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const MOST_LOG_OBJECTS: usize = 20_000;
 
 impl Vault {
-    /// Copies the objects and commits that this vault lacks, those that its account of damage doubts, and those
-    /// that `log` has found lost. Gives the names of the objects that were faulty and are sound
-    /// now.
+    /// Copies the objects and commits that this vault lacks, those that its account of damage
+    /// doubts, and those that `log` has found lost. Gives the names of the objects that were faulty
+    /// and are sound now.
     ///
     /// # Errors
     /// A store fails, or the replica has a commit that this vault does not have.
