@@ -71,7 +71,7 @@ async fn a_node_is_present_for_14_days_after_its_last_contact() {
     clock.forward(1);
     assert_eq!(kept(&vault).await, 5);
     present(&vault).await.sweep(vault.access()).await;
-    assert_eq!(records(&vault, vault.store()).await, 1);
+    assert_eq!(records(&vault, vault.store()).await, 2);
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn nodes_that_are_new_at_each_start_leave_few_records_and_all_policies() {
         nodes::write(vault.access(), &keeping(id, if id == 1 { 50 } else { 5 })).await.unwrap();
         present(&vault).await.sweep(vault.access()).await;
     }
-    assert_eq!((kept(&vault).await, records(&vault, vault.store()).await), (50, 17));
+    assert_eq!((kept(&vault).await, records(&vault, vault.store()).await), (50, 2 * 17));
 }
 
 #[tokio::test]
@@ -111,9 +111,11 @@ async fn a_replica_gets_the_policies_and_keeps_one_that_the_vault_has_lost() {
         nodes::copy(vault.access(), &replica).await.unwrap();
         assert_eq!(kept(&promoted).await, last);
     }
-    let name = format!("{}/policy-{:016x}", vault.access().names().agents(), 1);
-    vault.store().delete(&name).await.unwrap();
-    for (pause_ms, left) in [(PRESENCE_MS, 1), (1, 0)] {
+    let name = |copy: &str| format!("{}/{copy}-{:016x}", vault.access().names().agents(), 1);
+    vault.store().delete(&name("policy")).await.unwrap();
+    assert_eq!(kept(&vault).await, 50, "the second copy is left");
+    vault.store().delete(&name("policy2")).await.unwrap();
+    for (pause_ms, left) in [(PRESENCE_MS, 2), (1, 0)] {
         clock.forward(pause_ms);
         nodes::copy(vault.access(), &replica).await.unwrap();
         assert_eq!(records(&vault, &replica).await, left);

@@ -15,6 +15,7 @@ use holdfast_vault::readable::KeyRepair;
 use holdfast_vault::vault::Vault;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
 use zeroize::Zeroizing;
 
 fn key_file(provider: &str) -> String {
@@ -160,6 +161,27 @@ async fn records_under_a_removed_key_are_stored_again_and_do_not_count_as_lost()
     // A seed that the process holds needs no key.
     assert_eq!(vault.ensure_readable(&other.access().keyring()).await.unwrap().wrapped, 1);
     read_inline(&mut open(&inner, keys("b")).await, theirs).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_snapshot_that_does_not_open_neither_counts_for_retention_nor_goes_early() {
+    for are_wraps_lost in [false, true] {
+        let (inner, first, mut etcd) = backed_up(keys("a")).await;
+        let readable = first.snapshots()[0].number;
+        let known = names(&inner, "/keys").await;
+        etcd.put("under another seed", 300);
+        let mut other = open(&inner, keys(if are_wraps_lost { "a" } else { "ba" })).await;
+        let locked = small_snapshot(&mut other, &etcd).await.number;
+        for name in names(&inner, "/keys").await {
+            if are_wraps_lost && !known.contains(&name) {
+                delete(&inner, &name).await;
+            }
+        }
+        let mut vault = open(&inner, keys("a")).await;
+        vault.prune(&crate::support::prune_all_but_newest(Duration::ZERO)).await.unwrap();
+        let left = Vec::from_iter(vault.snapshots().iter().map(|entry| entry.number));
+        assert_eq!(left, [readable, locked], "lost wraps: {are_wraps_lost}");
+    }
 }
 
 /// A KMS whose key has versions.

@@ -34,6 +34,7 @@ use crate::vaults::{KeyFileDigest, OpenError};
 use holdfast_vault::chain::ChainError;
 use holdfast_vault::clock::{Clock, SystemClock};
 
+use holdfast_vault::keys::ProviderKind;
 use holdfast_vault::vault::Vault;
 use keyless::Keyless;
 
@@ -189,6 +190,22 @@ impl Worker {
             }
         }
         Ok(self.vault.as_mut().expect("the vault was opened above"))
+    }
+
+    /// Fails if a changed key file has not opened the vault, and only the name of a KMS says that
+    /// it has the same key.
+    fn check_kms_of_key_file(&self) -> Result<(), OpenError> {
+        let config = &self.context.config.vault;
+        let first = self.vault.as_ref().map(|vault| vault.access().providers().first_name());
+        let is_kms = first.is_some_and(|first| first.kind == ProviderKind::Kms);
+        if !is_kms || self.key_file == KeyFileDigest::of(config) {
+            return Ok(());
+        }
+        let path = config.encryption_config.clone().unwrap_or_default();
+        let reason = "the key file was changed, and none of its keys has opened the vault since. \
+                      Check the endpoint of its KMS, and that the plugin runs"
+            .to_owned();
+        Err(OpenError::Keys { path, reason })
     }
 
     /// Opens the vault from the store and the key file. If the store has lost what that needs, the

@@ -17,6 +17,7 @@ use futures::future::join_all;
 use holdfast_policies::health::Check;
 use holdfast_restore::evidence;
 use holdfast_vault::agents::{self, AgentRecord};
+use holdfast_vault::chain::newest_listed;
 use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::copy::{CopyError, CopyMode, newest_may_need};
 use holdfast_vault::log::store_verified;
@@ -197,7 +198,7 @@ impl Replica<'_> {
         if place.address == config.address()? {
             return Err(ReplicaError::SameAddress);
         }
-        if place.is_unused_folder() {
+        if place.is_unused_folder() && !self.has_commits(place).await {
             return Err(ReplicaError::NoVault(place.first_copy_advice()));
         }
         let store = place.store(false)?;
@@ -256,6 +257,13 @@ impl Replica<'_> {
         self.remember(LastCopy { mark: report.mark, ..last });
         self.context.checked(Check::Replica, self.address(), None);
         Ok(())
+    }
+
+    /// Whether a store has commits of this cluster, so that it is no empty mount point.
+    async fn has_commits(&self, place: &VaultPlace) -> bool {
+        let cluster = self.context.witness().and_then(|known| known.cluster.parse().ok());
+        let Some((store, cluster)) = place.store(false).ok().zip(cluster) else { return false };
+        newest_listed(&store, cluster).await.is_ok_and(|newest| newest.is_some())
     }
 
     fn remember(&self, copy: LastCopy) {

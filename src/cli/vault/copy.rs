@@ -9,6 +9,7 @@ use holdfast_restore::text;
 use holdfast_vault::agents::recorded_damage;
 use holdfast_vault::copy::CopyMode;
 use holdfast_vault::hidden::LogSearch;
+use holdfast_vault::nodes;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -43,6 +44,13 @@ pub(super) async fn copy(arguments: &CopyArguments) -> anyhow::Result<ExitCode> 
     }
     let mode = if arguments.heal { CopyMode::Heal } else { CopyMode::Mirror };
     let report = vault.copy_to(&target, mode).await?;
+    // A backup in the copy must keep what every node keeps. A vault knows its nodes better.
+    if !source.is_past() {
+        match arguments.heal || vault.store().exists(&vault.access().names().replica()).await? {
+            true => nodes::copy_missing(vault.access(), &target).await?,
+            false => nodes::copy(vault.access(), &target).await?,
+        }
+    }
     drop(progress);
     if arguments.heal {
         let (era, number) = (vault.head().era, vault.head().number);

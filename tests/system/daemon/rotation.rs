@@ -73,6 +73,11 @@ async fn status_objects_until_a_backup_has_finished_the_rotation() {
     site.back_up().await;
     assert!(configured(&site, "status").await.succeeded);
     assert_eq!(told(), 1);
+    write_keys(&site, &[OLD, NEW]);
+    site.back_up().await;
+    assert_eq!(told(), 2, "the old key is the first again");
+    write_keys(&site, &[NEW, OLD]);
+    site.back_up().await;
     write_keys(&site, &[NEW]);
     State::of(&etcd).await.assert_restored(&site, &[]).await;
 }
@@ -114,9 +119,17 @@ async fn a_backup_writes_a_lost_root_again_but_not_into_an_empty_folder() {
     let (etcd, site) = super::running::cluster(3).await;
     site.init().await;
     site.back_up().await;
-    std::fs::remove_file(site.path("vault/vault")).unwrap();
+    let replica = Site::on_disk();
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    assert_eq!(files(&replica.path("vault"), "/agents/policy").len(), 2, "the node's policy");
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    for store in [&site, &replica] {
+        std::fs::remove_file(store.path("vault/vault")).unwrap();
+    }
     site.back_up().await;
-    State::of(&etcd).await.assert_restored(&site, &[]).await;
+    for store in [&site, &replica] {
+        State::of(&etcd).await.assert_restored(store, &[]).await;
+    }
     std::fs::rename(site.path("vault"), site.path("disk")).unwrap();
     std::fs::create_dir(site.path("vault")).unwrap();
     assert!(!configured(&site, "backup").await.succeeded);

@@ -12,7 +12,7 @@ mod replicas;
 
 pub use disagreement::Disagreement;
 pub use policy::{DEFAULT_WINDOW, Policy};
-pub use record::{copy, read, write};
+pub use record::{copy, copy_missing, read, write};
 
 use crate::store::ObjectInfo;
 use holdfast_policies::retention::RetentionPolicy;

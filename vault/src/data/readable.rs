@@ -34,6 +34,8 @@ pub struct KeyRepair {
     pub has_written_root: bool,
     /// The number of seeds with a new wrap.
     pub wrapped: usize,
+    /// The first key, unless a KMS has not told its key id.
+    pub first_key: Option<KeyName>,
     /// The first key, if it did not open the vault before.
     pub new_first_key: Option<KeyName>,
     /// Why the KMS of the first provider wraps nothing at the moment.
@@ -90,6 +92,7 @@ impl Vault {
                 Err(error) if error.is_key_service() => repair.kms_failure = Some(error),
                 Err(error) => return Err(error.into()),
             }
+            locked.extend(lack.is_unreadable.then(|| seed.seed_id.clone()));
             if let Some(error) = repair.kms_failure.take_if(|_| is_sealing && lack.is_unreadable) {
                 return Err(error.into());
             }
@@ -108,7 +111,8 @@ impl Vault {
             self.small_commit_in_round(round, draft).await?;
         }
         let is_new = repair.wrapped > 0 && !was_known && is_known_key(self.chain(), &first);
-        repair.new_first_key = is_new.then_some(first);
+        repair.new_first_key = is_new.then(|| first.clone());
+        repair.first_key = repair.kms_failure.is_none().then_some(first);
         if is_full && repair.kms_failure.is_none() {
             self.key_checks = KeyChecks { full_check_ms: Some(now_ms), locked };
         } else {
@@ -200,7 +204,8 @@ impl Vault {
             let id = SeedId::from_bytes(&seed.seed_id).ok();
             let Some(opener) = id.and_then(|id| self.access().opener(id)) else { continue };
             let is_listed = seed.wraps.iter().any(|wrap| first.has_made(wrap));
-            if !opener.is_recovery_key() && !(opener.is_first && is_listed) {
+            let is_by_first_key = opener.is_first && is_listed;
+            if !is_by_first_key && !opener.is_recovery_key() {
                 needed.insert(opener.key.to_string());
             }
         }
@@ -212,6 +217,28 @@ impl Vault {
                 Vec::from_iter(needed).join(" and ")
             )
         })
+    }
+
+    /// The snapshots that the configured keys do not open: by the head's list of wraps, by what
+    /// this process has found, and because the wraps of the seeds in `gone` are lost.
+    pub(crate) fn locked_snapshots(&self, gone: &BTreeSet<Bytes>) -> BTreeSet<u64> {
+        let keys = self.access().providers().names();
+        let is_locked = |seed: &&Seed| {
+            let mut wraps = seed.wraps.iter().chain(&seed.condemned_wraps);
+            gone.contains(&seed.seed_id)
+                || self.key_checks.locked.contains(&seed.seed_id)
+                || !wraps.any(|wrap| keys.iter().any(|key| key.has_made(wrap)))
+        };
+        let locked = self.head().seeds.iter().filter(is_locked).map(|seed| &seed.seed_id);
+        let locked = BTreeSet::from_iter(locked);
+        let sealed = self.chain().state().objects().values().filter(|stored| {
+            let object = &stored.object;
+            locked.contains(&object.data_seed_id) || locked.contains(&object.index_seed_id)
+        });
+        let sealed = Vec::from_iter(sealed);
+        let mut snapshots = self.chain().catalogue().numbers();
+        snapshots.retain(|number| sealed.iter().any(|stored| stored.is_part_of(*number)));
+        snapshots
     }
 
     /// The seeds in use that the first key does not open, by the wraps in the store. Seeds with no

@@ -221,7 +221,10 @@ impl Vault {
             }
             self.prepare_to_write().await?;
         }
-        self.access().repair_wraps(&self.head().seeds).await;
+        let gone = self.access().repair_wraps(&self.head().seeds).await;
+        let mut options = options.clone();
+        options.broken.extend(self.locked_snapshots(&gone));
+        let options = &options;
         // The chain may no longer name the objects and seeds of a spared snapshot.
         if report.spared.is_empty() {
             sweeper.wraps(self, options, clocks.now_ms()).await?;
@@ -299,6 +302,8 @@ impl Vault {
     ) -> Result<(PruneOptions, Vec<String>), ChainError> {
         let mut options = options.clone();
         let chain = self.chain();
+        // A snapshot that does not open must not take the place of one that does.
+        options.broken.extend(self.locked_snapshots(&BTreeSet::new()));
         chain.begin_look();
         chain.damage().report(std::mem::take(&mut options.suspects));
         chain.list_snapshots().await?;

@@ -140,7 +140,7 @@ async fn the_newest_policy_of_a_node_is_read_wherever_it_had_to_go() {
         }
         server.age(2 * DAY);
         read().await.sweep(vault.access()).await;
-        assert_eq!(server.keys("/agents/").len(), 1, "{service:?}");
+        assert_eq!(server.keys("/agents/policy-").len(), 1, "{service:?}");
         assert_eq!(read().await.policy(vault.head()).retention[0].1.last, 5, "{service:?}");
     }
 }

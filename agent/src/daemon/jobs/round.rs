@@ -78,6 +78,7 @@ impl Worker {
         if let Some(report) = self.left_to_active_agent().await? {
             return Ok(report);
         }
+        self.check_kms_of_key_file()?;
         let vault = self.vault.as_mut().expect("the vault was opened above");
         context.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
         let state = self.mark_unverified();

@@ -2,6 +2,9 @@
 //!
 //! Only that node writes it. Its time in the store is the node's last contact. Earlier versions
 //! neither read nor delete these names.
+//!
+//! A missing record would look like a node that is gone, and a prune would delete what only that
+//! node keeps. So `policy2-<id>` has a second copy, which counts while the first is missing.
 
 use super::{Node, Nodes, PRESENCE_MS, Settings, UnreadableNode};
 use crate::chain::ChainError;
@@ -14,7 +17,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_policies::duration::millis;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The most records that are read: twice what a new state directory every five minutes leaves in 14
@@ -29,6 +32,8 @@ const MAX_EQUAL_NODES: usize = 16;
 struct Listing {
     /// The newest record of each present node, the latest first.
     current: Vec<(u64, ObjectInfo)>,
+    /// The second copies of those, by node.
+    spares: BTreeMap<u64, ObjectInfo>,
     /// The records of absent nodes, and those that a newer one replaces.
     obsolete: Vec<ObjectInfo>,
 }
@@ -37,24 +42,32 @@ fn prefix(access: &Access) -> String {
     format!("{}/policy-", access.names().agents())
 }
 
+fn spare_prefix(access: &Access) -> String {
+    format!("{}/policy2-", access.names().agents())
+}
+
 async fn list(access: &Access, store: &Store, now_ms: i64) -> Result<Listing, StoreError> {
-    let prefix = prefix(access);
     let mut objects = store.list_all(&access.names().agents(), MAX_LISTED).await?;
     // A bucket's clock has whole seconds. An added name follows the plain one, and counts down.
     objects.sort_by_key(|one| (Reverse((one.modified_ms, one.name.len())), one.name.clone()));
     let mut listing = Listing::default();
     let mut seen = BTreeSet::new();
-    for object in objects {
-        let digits = object.name.strip_prefix(&prefix).and_then(|rest| rest.get(..16));
-        let Some(id) = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()) else {
-            continue;
-        };
-        if seen.insert(id) && now_ms.saturating_sub(object.modified_ms) <= PRESENCE_MS {
-            listing.current.push((id, object));
-        } else {
-            listing.obsolete.push(object);
+    for (prefix, is_spare) in [(prefix(access), false), (spare_prefix(access), true)] {
+        for object in &objects {
+            let digits = object.name.strip_prefix(&prefix).and_then(|rest| rest.get(..16));
+            let Some(id) = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()) else {
+                continue;
+            };
+            if seen.insert(id) && now_ms.saturating_sub(object.modified_ms) <= PRESENCE_MS {
+                listing.current.push((id, object.clone()));
+            } else if is_spare && listing.current.iter().any(|(present, _)| *present == id) {
+                listing.spares.insert(id, object.clone());
+            } else {
+                listing.obsolete.push(object.clone());
+            }
         }
     }
+    listing.current.sort_by_key(|(_, object)| Reverse(object.modified_ms));
     Ok(listing)
 }
 
@@ -69,7 +82,8 @@ pub async fn read(access: &Access, now_ms: i64) -> Result<Nodes, StoreError> {
     if access.store().past_ms().is_some() {
         return Ok(nodes);
     }
-    let Listing { mut current, obsolete } = list(access, access.store(), now_ms).await?;
+    let Listing { mut current, mut spares, obsolete } =
+        list(access, access.store(), now_ms).await?;
     nodes.obsolete = obsolete;
     if let Some((id, object)) = current.get(MAX_NODES) {
         let reason = format!("{} is beyond the {MAX_NODES} records that are read", object.name);
@@ -83,7 +97,7 @@ pub async fn read(access: &Access, now_ms: i64) -> Result<Nodes, StoreError> {
     let mut reads = futures::stream::iter(Vec::from_iter(reads)).buffered(16);
     while let Some((id, object, node)) = reads.try_next().await? {
         match node {
-            Record::Read(node) => nodes.add(*node, object),
+            Record::Read(node) => nodes.add(*node, [object].into_iter().chain(spares.remove(&id))),
             Record::Deleted => {}
             Record::Unusable(error) => {
                 let reason = format!("{} cannot be read ({error})", object.name);
@@ -127,7 +141,30 @@ pub async fn write(access: &Access, node: &Node) -> Result<(), ChainError> {
 
 async fn put(access: &Access, store: &Store, id: u64, bytes: Bytes) -> Result<(), StoreError> {
     let name = format!("{}{id:016x}", prefix(access));
-    put_or_add(access, store, &name, &format!("{name}-"), bytes).await
+    put_or_add(access, store, &name, &format!("{name}-"), bytes.clone()).await?;
+    match store.put(&format!("{}{id:016x}", spare_prefix(access)), bytes).await {
+        // Such a store loses no record either.
+        Err(StoreError::Retained { .. }) => Ok(()),
+        stored => stored,
+    }
+}
+
+/// Gives `target` the records of the nodes that it does not know. For a store in which nodes may
+/// have written newer ones.
+///
+/// # Errors
+/// One of the stores fails.
+#[crate::boxed]
+pub async fn copy_missing(access: &Access, target: &Store) -> Result<(), StoreError> {
+    let now_ms = access.clock().now_ms();
+    let theirs = list(access, target, now_ms).await?;
+    for (id, object) in list(access, access.store(), now_ms).await?.current.iter().take(MAX_NODES) {
+        if theirs.current.iter().all(|(known, _)| known != id) {
+            let bytes = access.store().get(&object.name, STATUS_LIMIT_BYTES).await?;
+            put(access, target, *id, bytes).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Brings the records in a replica up to date, so that all policies hold after its promotion.
@@ -148,8 +185,9 @@ pub async fn copy(access: &Access, replica: &Store) -> Result<(), StoreError> {
     }
     // A record that the vault lacks may be lost there, so only those beyond a limit go early.
     theirs.current.retain(|(id, _)| own.current.iter().all(|(known, _)| known != id));
-    let surplus = theirs.current.into_iter().skip(MAX_EQUAL_NODES).map(|(_, object)| object);
-    theirs.obsolete.extend(surplus);
+    for (id, object) in theirs.current.into_iter().skip(MAX_EQUAL_NODES) {
+        theirs.obsolete.extend([object].into_iter().chain(theirs.spares.remove(&id)));
+    }
     match delete(replica, theirs.obsolete).await {
         Err(StoreError::Denied { .. }) => Ok(()),
         deleted => deleted,
@@ -163,19 +201,33 @@ async fn delete(store: &Store, mut objects: Vec<ObjectInfo>) -> Result<(), Store
 
 impl Nodes {
     /// Adds a node whose contact is older than that of all others.
-    fn add(&mut self, node: Node, object: ObjectInfo) {
+    fn add(&mut self, node: Node, copies: impl IntoIterator<Item = ObjectInfo>) {
         let equal = self.present.iter().filter(|known| known.settings == node.settings);
         if equal.count() < MAX_EQUAL_NODES {
             self.present.push(node);
         } else {
-            self.obsolete.push(object);
+            self.obsolete.extend(copies);
         }
     }
 
     /// Deletes the records that no reader needs. Call it only after a prune that the clocks have
     /// not stopped.
     pub async fn sweep(&self, access: &Access) {
-        if let Err(error) = delete(access.store(), self.obsolete.clone()).await {
+        if self.obsolete.is_empty() {
+            return;
+        }
+        // A node may have come back during the prune.
+        let deleting = async {
+            let mut listed = access.store().list_all(&access.names().agents(), MAX_LISTED).await?;
+            listed.retain(|object| {
+                let is_same = |old: &ObjectInfo| {
+                    old.name == object.name && old.modified_ms == object.modified_ms
+                };
+                self.obsolete.iter().any(is_same)
+            });
+            delete(access.store(), listed).await
+        };
+        if let Err(error) = deleting.await {
             tracing::warn!(%error, "Cannot delete the policies of nodes that are gone.");
         }
     }
