@@ -282,21 +282,23 @@ impl State {
             _ if request.has("versions") => ok("<R/>".to_owned()),
             _ if key.is_empty() => ok(self.list(request)),
             _ => match self.objects.get(&key) {
-                Some(_) if request.method == "GET" && self.archived.get(&key) == Some(&false) => {
-                    match request.is_azure() {
-                        true => refused(409, "BlobArchived"),
-                        false => refused(403, "InvalidObjectState"),
-                    }
-                }
-                Some(bytes) => {
-                    let (status, headers, body) = read(bytes, self.written[&key], request);
-                    let name =
-                        if request.is_azure() { "x-ms-access-tier" } else { "x-amz-storage-class" };
-                    (status, format!("{headers}{name}: {}\r\n", self.class(&key, request)), body)
-                }
+                Some(bytes) => self.download(&key, bytes, request),
                 None => refused(404, "NoSuchKey"),
             },
         }
+    }
+
+    fn download(&self, key: &str, bytes: &[u8], request: &Request) -> Answer {
+        let (status, code, header) = match request.is_azure() {
+            true => (409, "BlobArchived", "x-ms-access-tier"),
+            false => (403, "InvalidObjectState", "x-amz-storage-class"),
+        };
+        if request.method == "GET" && self.archived.get(key) == Some(&false) {
+            let (status, text) = refusal(status, code).unwrap();
+            return (status, String::new(), text.into_bytes());
+        }
+        let (status, headers, body) = read(bytes, self.written[key], request);
+        (status, format!("{headers}{header}: {}\r\n", self.class(key, request)), body)
     }
 
     /// A restored object keeps its class in S3, and leaves the archive tier in Azure.
