@@ -221,10 +221,7 @@ impl Vault {
             }
             self.prepare_to_write().await?;
         }
-        let gone = self.access().repair_wraps(&self.head().seeds).await;
-        let mut options = options.clone();
-        options.broken.extend(self.locked_snapshots(&gone));
-        let options = &options;
+        let options = &self.repairing_wraps(options).await;
         // The chain may no longer name the objects and seeds of a spared snapshot.
         if report.spared.is_empty() {
             sweeper.wraps(self, options, clocks.now_ms()).await?;
@@ -265,6 +262,14 @@ impl Vault {
         };
         (report.forgotten, report.condemned) = done;
         Ok(sweeper.added_to(report))
+    }
+
+    /// Repairs the copies of wraps, and adds the snapshots whose wraps are lost to the broken ones.
+    async fn repairing_wraps(&self, options: &PruneOptions) -> PruneOptions {
+        let gone = self.access().repair_wraps(&self.head().seeds).await;
+        let mut options = options.clone();
+        options.broken.extend(self.locked_snapshots(&gone));
+        options
     }
 
     /// What may be deleted before any snapshot is forgotten.
