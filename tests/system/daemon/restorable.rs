@@ -178,7 +178,8 @@ async fn snapshots_marks_a_snapshot_that_does_not_restore_until_its_object_is_ba
 
 #[tokio::test]
 async fn a_heal_fails_while_damage_remains_that_its_source_does_not_know() {
-    let (mut log, _, replica) = with_replica().await;
+    let ((mut log, _), replica) = (two_epochs().await, Site::on_disk());
+    copy(&log.site, &replica).await;
     let vault = log.site.path("vault");
     let copied = files(&vault, "/body/");
     log.write([put("key", "newer", 0)]).await;
