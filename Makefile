@@ -81,7 +81,7 @@ packages:
 
 peers:
 	tests/peers/build.sh
-	tests/peers/build.sh kube-apiserver
+	tests/peers/build.sh kube-apiserver kubectl
 
 lint:
 	$(CARGO) fmt --all --check
