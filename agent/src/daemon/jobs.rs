@@ -210,6 +210,7 @@ impl Worker {
 
     /// Opens the vault from the store and the key file. If the store has lost what that needs, the
     /// vault that is open already writes it first.
+    #[holdfast_vault::boxed(?Send)]
     async fn open_again(&mut self) -> Result<Vault, OpenError> {
         let opened = self.context.open_vault().await;
         let Some(vault) = &mut self.vault else { return opened };

@@ -208,6 +208,7 @@ pub async fn once(
     run_once(config, parts, terminate, RoundRequest::Plain).await
 }
 
+#[holdfast_vault::boxed(?Send)]
 async fn run_once(
     config: Config,
     parts: Parts,

@@ -39,6 +39,7 @@ impl Worker {
         Some(format!("cannot record this node's policy, so other nodes may keep less: {error}"))
     }
 
+    #[holdfast_vault::boxed(?Send)]
     pub(super) async fn prune(&mut self) -> JobResult {
         let now_ms = SystemClock.now_ms();
         let context = self.context.clone();
