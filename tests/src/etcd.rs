@@ -136,6 +136,15 @@ impl Etcd {
         }
     }
 
+    /// Starts it again if it has ended by itself, as a service manager would. Prints why it ended.
+    pub fn restart_if_ended(&mut self) {
+        if let Some(Err(ended)) = self.server.as_mut().map(Server::check_running) {
+            eprintln!("starting the member again: {ended}");
+            self.server = None;
+            self.spawn();
+        }
+    }
+
     /// Waits until it ends by itself. Returns its exit status and the end of its log.
     ///
     /// # Panics

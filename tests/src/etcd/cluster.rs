@@ -113,9 +113,14 @@ impl Cluster {
         (member.spec.joins, member.spec.program, member.version) =
             (true, program(version), version.to_owned());
         member.spawn();
-        eventually(async || match listed().await? {
+        let promoted = async || match listed().await? {
             Some(new) if !new.is_learner => Ok(()),
             _ => client.cluster().member_promote(pb::MemberPromoteRequest { id }).await.map(drop),
+        };
+        eventually(async || {
+            // On a busy machine a joiner may get no answer in time, and then it exits.
+            member.restart_if_ended();
+            promoted().await.map_err(|status| (status, member.log_tail()))
         })
         .await;
         eventually(async || contents::revision(&member.client()).await).await;
