@@ -26,7 +26,7 @@ pub use crate::store::digest::has_digest;
 use crate::store::{MAX_LISTED, ObjectInfo, Store, StoreError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use transfer::{Transfer, unless_unavailable};
+use transfer::Transfer;
 
 /// What a copy is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,8 +163,9 @@ impl Vault {
             // newest status.
             let marker = chain.access().names().replica();
             let is_copy_back = source.exists(&marker).await? && !target.exists(&marker).await?;
-            // Only a commit lets anything go.
-            if earlier.commit != mark.commit {
+            let lacks_needed = report.unavailable.iter().any(|name| needed.contains(name));
+            // Only a commit lets anything go, and only if what takes its place is there.
+            if earlier.commit != mark.commit && !lacks_needed {
                 match deletion::delete_pruned(chain, target, &listed, is_copy_back, &mut report)
                     .await
                 {
@@ -231,7 +232,8 @@ async fn missing_root(chain: &Chain, target: &Store) -> Result<Option<Bytes>, Co
     }
 }
 
-/// Compares the newest sound commit that both have; it names the digests of all before it.
+/// Compares the newest sound commit that both have; it names the digests of all before it. One that
+/// is unavailable fails the copy, because it may be a backup of the target's own.
 async fn check_same_chain(
     chain: &Chain,
     target: &Store,
@@ -247,8 +249,8 @@ async fn check_same_chain(
                 return Err(branch());
             }
         } else if number >= head.floor
-            && let Some(theirs) = unless_unavailable(target.get_sealed(&item.name).await)?
-            && let Some(ours) = unless_unavailable(access.store().get_sealed(&item.name).await)?
+            && let Some(theirs) = target.get_sealed(&item.name).await?
+            && let Some(ours) = access.store().get_sealed(&item.name).await?
         {
             return if ours == theirs { Ok(()) } else { Err(branch()) };
         }

@@ -126,11 +126,16 @@ async fn a_copy_writes_again_what_its_target_has_archived() {
     etcd.put_keys(1, 40);
     append(&vault, &mut writer, &etcd, etcd.revision).await.unwrap();
     vault.copy_to(&server.store(), CopyMode::Mirror).await.unwrap();
-    let parts = ["/seg/", "/log/", "/commit/"];
+    let parts = ["/seg/", "/log/"];
     let archived: usize = parts.map(|part| archive(&server, part, false)).iter().sum();
     let report = vault.copy_to(&server.store(), CopyMode::Mirror).await.unwrap();
     assert_eq!((report.copied, report.unavailable), (archived, Vec::new()));
     assert_eq!(look(server.store(), Scope::All).await.recovery_point().unwrap().revision, 6);
+
+    // The newest commit may be a backup that only the target has.
+    archive(&server, "/commit/", false);
+    vault.copy_to(&server.store(), CopyMode::Mirror).await.unwrap_err();
+    vault.copy_to(&server.store(), CopyMode::Heal).await.unwrap_err();
 }
 
 #[tokio::test]
