@@ -56,6 +56,8 @@ struct Found {
     broken: BTreeMap<u64, String>,
     /// Those of them that restore again when the store returns their objects.
     unavailable: BTreeSet<u64>,
+    /// Those of them that have all their objects, but that the keys do not open.
+    locked: BTreeSet<u64>,
     /// The revisions that restore, or why that is not known.
     intervals: Result<Vec<Interval>, String>,
     /// Whether all objects of the snapshots were looked for. A chain with a gap names no segments.
@@ -66,11 +68,13 @@ impl Found {
     async fn look(vault: &Vault) -> Found {
         let chain = vault.chain();
         let mut broken = BTreeMap::new();
+        let mut locked = BTreeMap::new();
         let look = async {
             // A view of the past would list every version of the findings.
             if vault.store().past_ms().is_none() {
                 broken = failed_snapshots(chain, super::now_ms()).await?;
             }
+            locked = vault.locked_snapshots().await?;
             let found = Restorable::of(chain, Scope::All).await?;
             let intervals = found.intervals();
             broken.extend(found.broken);
@@ -79,15 +83,19 @@ impl Found {
         let intervals = look.await.map_err(|error| error.to_string());
         // The account keeps what a look has found before it failed.
         for (number, condition) in chain.broken_snapshots() {
+            locked.remove(&number);
             broken.extend(condition.fault().map(|reason| (number, reason.to_owned())));
         }
         let is_complete = intervals.is_ok() && chain.gaps().is_empty();
-        Found { broken, unavailable: chain.unavailable_snapshots(), intervals, is_complete }
+        let unavailable = chain.unavailable_snapshots();
+        broken.extend(locked.clone());
+        Found { broken, unavailable, locked: locked.into_keys().collect(), intervals, is_complete }
     }
 
     fn condition(&self, number: u64) -> &'static str {
         match self.broken.contains_key(&number) {
             true if self.unavailable.contains(&number) => "unavailable",
+            true if self.locked.contains(&number) => "no_key",
             true => "broken",
             false if self.is_complete => "restorable",
             false => "unknown",
@@ -158,7 +166,7 @@ fn print(vault: &Vault, found: &Found) {
             text::bytes(entry.live_bytes),
             text::bytes(entry.uploaded_bytes),
             match found.broken.contains_key(&entry.number) {
-                true => found.condition(entry.number).to_uppercase(),
+                true => found.condition(entry.number).replace('_', " ").to_uppercase(),
                 false => proven(entry),
             },
             entry.source_version.clone(),

@@ -163,24 +163,48 @@ async fn records_under_a_removed_key_are_stored_again_and_do_not_count_as_lost()
     read_inline(&mut open(&inner, keys("b")).await, theirs).await.unwrap();
 }
 
+/// Why the key `a` does not open a seed.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Cause {
+    OtherKey,
+    WrapsLost,
+    WrapsDamaged,
+    OnlyWrapOfOtherKeyLeft,
+}
+
 #[tokio::test]
 async fn a_snapshot_that_does_not_open_neither_counts_for_retention_nor_goes_early() {
-    for are_wraps_lost in [false, true] {
+    use Cause::*;
+    for cause in [OtherKey, WrapsLost, WrapsDamaged, OnlyWrapOfOtherKeyLeft] {
         let (inner, first, mut etcd) = backed_up(keys("a")).await;
         let readable = first.snapshots()[0].number;
-        let known = names(&inner, "/keys").await;
+        let mut known = names(&inner, "/keys").await;
         etcd.put("under another seed", 300);
-        let mut other = open(&inner, keys(if are_wraps_lost { "a" } else { "ba" })).await;
+        let is_of_other_key = matches!(cause, OtherKey | OnlyWrapOfOtherKeyLeft);
+        let mut other = open(&inner, keys(if is_of_other_key { "ba" } else { "a" })).await;
         let locked = small_snapshot(&mut other, &etcd).await.number;
-        for name in names(&inner, "/keys").await {
-            if are_wraps_lost && !known.contains(&name) {
-                delete(&inner, &name).await;
+        if is_of_other_key {
+            known = names(&inner, "/keys").await;
+        }
+        // This one has the seed in memory, unless the cause is another key.
+        let mut running = open(&inner, keys("ab")).await;
+        if cause != OtherKey {
+            repair(&mut running).await;
+            read_inline(&mut running, locked).await.unwrap();
+        }
+        for name in names(&inner, "/keys").await.iter().filter(|name| !known.contains(name)) {
+            match cause {
+                WrapsDamaged => put(&inner, name, b"other bytes".to_vec()).await,
+                _ => delete(&inner, name).await,
             }
         }
-        let mut vault = open(&inner, keys("a")).await;
-        vault.prune(&crate::support::prune_all_but_newest(Duration::ZERO)).await.unwrap();
-        let left = Vec::from_iter(vault.snapshots().iter().map(|entry| entry.number));
-        assert_eq!(left, [readable, locked], "lost wraps: {are_wraps_lost}");
+        let mut vaults = vec![open(&inner, keys("a")).await];
+        vaults.extend((!is_of_other_key).then_some(running));
+        for mut vault in vaults {
+            vault.prune(&crate::support::prune_all_but_newest(Duration::ZERO)).await.unwrap();
+            let left = Vec::from_iter(vault.snapshots().iter().map(|entry| entry.number));
+            assert_eq!(left, [readable, locked], "{cause:?}");
+        }
     }
 }
 

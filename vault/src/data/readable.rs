@@ -16,7 +16,7 @@ use crate::proto::action::Kind;
 use crate::proto::{Seed, SeedKind};
 use crate::store::StoreError;
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use wraps::{Added, Depth, Lack};
 
@@ -219,26 +219,42 @@ impl Vault {
         })
     }
 
-    /// The snapshots that the configured keys do not open: by the head's list of wraps, by what
-    /// this process has found, and because the wraps of the seeds in `gone` are lost.
-    pub(crate) fn locked_snapshots(&self, gone: &BTreeSet<Bytes>) -> BTreeSet<u64> {
-        let keys = self.access().providers().names();
-        let is_locked = |seed: &&Seed| {
-            let mut wraps = seed.wraps.iter().chain(&seed.condemned_wraps);
-            gone.contains(&seed.seed_id)
-                || self.key_checks.locked.contains(&seed.seed_id)
-                || !wraps.any(|wrap| keys.iter().any(|key| key.has_made(wrap)))
-        };
-        let locked = self.head().seeds.iter().filter(is_locked).map(|seed| &seed.seed_id);
-        let locked = BTreeSet::from_iter(locked);
-        let sealed = self.chain().state().objects().values().filter(|stored| {
-            let object = &stored.object;
-            locked.contains(&object.data_seed_id) || locked.contains(&object.index_seed_id)
-        });
-        let sealed = Vec::from_iter(sealed);
-        let mut snapshots = self.chain().catalogue().numbers();
-        snapshots.retain(|number| sealed.iter().any(|stored| stored.is_part_of(*number)));
-        snapshots
+    /// The snapshots that another process with these keys could not open, each with the reason.
+    /// The seeds in this one's memory do not count.
+    ///
+    /// # Errors
+    /// The store fails.
+    #[doc(hidden)]
+    #[crate::boxed]
+    pub async fn locked_snapshots(&self) -> Result<BTreeMap<u64, String>, StoreError> {
+        let snapshots = self.chain().catalogue().numbers();
+        let mut needed_by = BTreeMap::<SeedId, BTreeSet<u64>>::new();
+        for stored in self.chain().state().objects().values() {
+            let numbers = stored.needed_by(&snapshots);
+            let seeds = [&stored.object.data_seed_id, &stored.object.index_seed_id];
+            for seed in seeds.into_iter().flat_map(|seed| SeedId::from_bytes(seed)) {
+                needed_by.entry(seed).or_default().extend(&numbers);
+            }
+        }
+        let needed = Vec::from_iter(needed_by.iter().filter(|(_, numbers)| !numbers.is_empty()));
+        let mut locked = BTreeMap::new();
+        for chunk in needed.chunks(WINDOW) {
+            let tries = Vec::from_iter(chunk.iter().map(|(id, _)| self.access().try_seed(**id)));
+            for ((_, numbers), tried) in chunk.iter().zip(join_all(tries).await) {
+                let reason = match tried {
+                    Ok(()) => continue,
+                    Err(AccessError::Store(error)) if !error.is_lost_or_unavailable() => {
+                        return Err(error);
+                    }
+                    Err(error @ AccessError::Locked { .. }) if !error.is_key_service() => {
+                        "none of the given keys opens it; see `holdfast vault keys`".to_owned()
+                    }
+                    Err(error) => error.to_string(),
+                };
+                locked.extend(numbers.iter().map(|number| (*number, reason.clone())));
+            }
+        }
+        Ok(locked)
     }
 
     /// The seeds in use that the first key does not open, by the wraps in the store. Seeds with no

@@ -169,6 +169,7 @@ impl Restorable {
             log.find_listed(latest).await?;
         }
         let mut spans: Vec<Span> = Vec::new();
+        let mut checked = BTreeMap::new();
         for base in entries {
             let is_reached = spans.last().is_some_and(|span| {
                 span.base.lineage_id == base.lineage_id
@@ -178,8 +179,19 @@ impl Restorable {
             if broken.contains_key(&base.number) || is_reached && Some(base) != latest {
                 continue;
             }
-            match log.route(chain, base).await {
-                Ok(route) => spans.push(Span { base: base.clone(), route }),
+            let route = async {
+                let fault = match chain.gaps() {
+                    [] => None,
+                    _ => chain.fault_by_body(base, &mut checked).await?,
+                };
+                Ok::<_, SnapshotError>(match fault {
+                    Some(reason) => Err(reason),
+                    None => Ok(log.route(chain, base).await?),
+                })
+            };
+            match route.await {
+                Ok(Ok(route)) => spans.push(Span { base: base.clone(), route }),
+                Ok(Err(reason)) => drop(broken.insert(base.number, reason)),
                 Err(error) if error.is_lost_or_unavailable() => {
                     drop(broken.insert(base.number, error.to_string()));
                 }
@@ -311,6 +323,11 @@ pub(crate) fn latest(chain: &Chain) -> Option<&CatalogueEntry> {
 async fn sound_span(chain: &Chain, log: &Log, base: &CatalogueEntry) -> Option<Span> {
     chain.verify_doubted(&[base.number].into()).await.ok()?;
     if chain.broken_snapshots().contains_key(&base.number) {
+        return None;
+    }
+    if !chain.gaps().is_empty()
+        && chain.fault_by_body(base, &mut BTreeMap::new()).await.ok()?.is_some()
+    {
         return None;
     }
     let has_log = log.runs().iter().any(|run| run.listed.lineage_id == base.lineage_id);

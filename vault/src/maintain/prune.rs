@@ -221,7 +221,7 @@ impl Vault {
             }
             self.prepare_to_write().await?;
         }
-        let options = &self.repairing_wraps(options).await;
+        self.access().repair_wraps(&self.head().seeds).await;
         // The chain may no longer name the objects and seeds of a spared snapshot.
         if report.spared.is_empty() {
             sweeper.wraps(self, options, clocks.now_ms()).await?;
@@ -264,14 +264,6 @@ impl Vault {
         Ok(sweeper.added_to(report))
     }
 
-    /// Repairs the copies of wraps, and adds the snapshots whose wraps are lost to the broken ones.
-    async fn repairing_wraps(&self, options: &PruneOptions) -> PruneOptions {
-        let gone = self.access().repair_wraps(&self.head().seeds).await;
-        let mut options = options.clone();
-        options.broken.extend(self.locked_snapshots(&gone));
-        options
-    }
-
     /// What may be deleted before any snapshot is forgotten.
     fn due(
         &self,
@@ -308,7 +300,7 @@ impl Vault {
         let mut options = options.clone();
         let chain = self.chain();
         // A snapshot that does not open must not take the place of one that does.
-        options.broken.extend(self.locked_snapshots(&BTreeSet::new()));
+        options.broken.extend(self.locked_snapshots().await?.into_keys());
         chain.begin_look();
         chain.damage().report(std::mem::take(&mut options.suspects));
         chain.list_snapshots().await?;

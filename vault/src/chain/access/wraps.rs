@@ -98,6 +98,11 @@ impl Access {
         })
     }
 
+    /// Fails unless a stored wrap opens the seed, even if this process has it in memory.
+    pub(crate) async fn try_seed(&self, seed: SeedId) -> Result<(), AccessError> {
+        self.open_wraps(seed).await.map(drop)
+    }
+
     fn known_wraps(&self, seed: SeedId) -> Vec<(WrapId, Bytes)> {
         let known = self.known_wraps.read().unwrap_or_else(PoisonError::into_inner);
         known.get(&seed).cloned().unwrap_or_default()
@@ -137,7 +142,16 @@ impl Access {
     async fn list_wraps(&self, seed: SeedId) -> Result<BTreeSet<WrapId>, StoreError> {
         let [first, second] = self.names.seed(seed);
         let list = |folder| self.store.list_all(folder, LIST_LIMIT);
-        let (first, second) = futures::try_join!(list(&first), list(&second))?;
+        let (first, second) = match futures::join!(list(&first), list(&second)) {
+            // One folder is enough if the other is forbidden.
+            (Ok(listed), Err(StoreError::Denied { .. }))
+            | (Err(StoreError::Denied { .. }), Ok(listed))
+                if !listed.is_empty() =>
+            {
+                (listed, Vec::new())
+            }
+            (first, second) => (first?, second?),
+        };
         let id = |name: &str| name.rsplit('/').next()?.parse::<WrapId>().ok();
         Ok(first.iter().chain(&second).filter_map(|item| id(&item.name)).collect())
     }

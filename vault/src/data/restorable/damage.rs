@@ -7,8 +7,10 @@ use crate::chain::access::Access;
 use crate::chain::state::StoredObject;
 use crate::chain::{Chain, ChainError};
 use crate::data::agents;
+use crate::data::snapshot::{SnapshotError, read_body};
 use crate::format::ObjectId;
-use crate::proto::{ObjectKind, ObjectRef};
+use crate::proto::segment_ref::Class;
+use crate::proto::{CatalogueEntry, ObjectKind, ObjectRef};
 use crate::store::{Condition, Damage, MAX_LISTED, StoreError};
 use futures::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +39,7 @@ impl StoredObject {
     }
 
     /// Those of the `snapshots` that it is a part of.
-    fn needed_by(&self, snapshots: &BTreeSet<u64>) -> Vec<u64> {
+    pub(crate) fn needed_by(&self, snapshots: &BTreeSet<u64>) -> Vec<u64> {
         let during = snapshots.range(self.added..self.removed.unwrap_or(u64::MAX));
         during.copied().filter(|number| self.is_part_of(*number)).collect()
     }
@@ -157,6 +159,30 @@ impl Chain {
         }
         list_objects(self.access(), &objects).await?;
         Ok(())
+    }
+
+    /// Why a snapshot of a chain with a gap does not restore. Such a chain names no segments, so
+    /// those in the snapshot's body are looked for. `known` keeps the objects that were checked.
+    #[crate::boxed]
+    pub(crate) async fn fault_by_body(
+        &self,
+        entry: &CatalogueEntry,
+        known: &mut BTreeMap<String, Condition>,
+    ) -> Result<Option<String>, SnapshotError> {
+        let body = read_body(self, entry).await?.body;
+        let restored = body.segments.iter().filter(|segment| segment.class() != Class::Contested);
+        let segments = restored.filter_map(|segment| segment.object.as_ref());
+        let spills = body.buckets.iter().filter_map(|bucket| bucket.spill.as_ref());
+        let named = segments.chain(spills).filter_map(|object| {
+            let id = ObjectId::from_bytes(&object.object_id).ok()?;
+            Some((self.access().names().object(object.kind(), id), object))
+        });
+        let objects = Objects::from_iter(named);
+        let mut new = objects.clone();
+        new.retain(|name, _| !known.contains_key(name));
+        known.extend(new.keys().map(|name| (name.clone(), Condition::Readable)));
+        known.extend(list_objects(self.access(), &new).await.map_err(ChainError::from)?);
+        Ok(objects.keys().find_map(|name| known[name].fault().map(str::to_owned)))
     }
 
     /// Reads the doubted objects of these snapshots, unless only lost snapshots need them.
