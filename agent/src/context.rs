@@ -56,7 +56,7 @@ impl Context {
     pub(crate) async fn reopen_vault(&self, known: Option<Chain>) -> Result<Vault, OpenError> {
         let witness = self.witness();
         let vault =
-            vaults::open_knowing(&self.config, &self.connect, witness.as_ref(), known).await?;
+            vaults::open_or_repair(&self.config, &self.connect, witness.as_ref(), known).await?;
         // The status is written from now on, also before the first round.
         self.shared.lock().access.get_or_insert_with(|| vault.access().clone());
         Ok(vault)

@@ -9,9 +9,13 @@ pub mod findings;
 pub mod keys;
 pub mod manual_prune;
 pub mod packing;
+mod repair;
 pub mod verify;
 
 pub use findings as drills;
+pub(crate) use repair::REPLICA_TIMEOUT;
+#[doc(hidden)]
+pub use repair::open_or_repair;
 
 use crate::config::credentials::Credentials;
 use crate::config::{Config, Sealing as ConfiguredSealing, Size, VaultConfig};
@@ -376,24 +380,14 @@ pub(crate) async fn open_knowing(
              even if data was lost between them. Add `last: 24` to keep the newest ones."
         );
     }
-    let options = |known| {
-        Ok::<_, OpenError>(VaultOptions {
-            agent_policy: config.has_file().then(|| policy.clone()),
-            inherited: config.inherited,
-            known,
-            ..with_witness(place.options(), witness)?
-        })
+    let options = VaultOptions {
+        agent_policy: config.has_file().then_some(policy),
+        inherited: config.inherited,
+        known,
+        ..with_witness(place.options(), witness)?
     };
     let address = place.address.to_string();
-    let mut opened = place.open(options(known)?).await;
-    if matches!(&opened, Err(OpenError::Vault(error)) if error.is_root_lost()) {
-        match Vault::rebuild_root(place.store(false)?, options(None)?).await {
-            Ok(_) => tracing::warn!("The vault's root object was lost or damaged; wrote it again."),
-            Err(error) => tracing::info!(%error, "Cannot write the vault's root object again."),
-        }
-        opened = place.open(options(None)?).await;
-    }
-    let vault = match (opened, witness) {
+    let vault = match (place.open(options).await, witness) {
         (Err(OpenError::Vault(VaultError::Chain(ChainError::Empty { .. }))), Some(witness)) => {
             return Err(OpenError::ClusterGone { address, remembered: witness.cluster.clone() });
         }

@@ -97,13 +97,9 @@ impl BackupArguments {
     /// Opens the vault, or with `--init` creates it.
     async fn open(&self, config: &Config) -> anyhow::Result<Vault> {
         let address = config.vault.address()?;
-        let mut lacks_vault = creation::lacks_vault(config).await;
-        // If only its root object is lost, opening the vault writes that again.
-        if !matches!(lacks_vault, Ok(false)) && vaults::open(config, &connect(), None).await.is_ok()
-        {
-            lacks_vault = Ok(false);
-        }
-        if lacks_vault? {
+        let lacks_vault = creation::lacks_vault(config).await;
+        let opened = vaults::open_or_repair(config, &connect(), None, None).await;
+        if opened.is_err() && lacks_vault? {
             let was_used = !config.has_file() && config.state_directory.exists();
             let loss = format!("the vault that earlier backups used is no longer at {address}");
             match (self.init, was_used) {
@@ -125,7 +121,7 @@ impl BackupArguments {
                 file.display()
             );
         }
-        let vault = match vaults::open(config, &connect(), None).await {
+        let vault = match opened {
             // An interrupted --init leaves a vault without a cluster, which a second one completes.
             Err(OpenError::Vault(
                 error @ (VaultError::Cluster { .. } | VaultError::Chain(ChainError::Empty { .. })),

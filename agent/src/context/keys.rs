@@ -26,7 +26,9 @@ impl Context {
             vault.ensure_readable(&held).await.map_err(holdfast_vault::VaultError::from)?;
         let in_use = vault.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
         let in_use = Vec::from_iter(in_use.flat_map(|seed| SeedId::from_bytes(&seed.seed_id)));
-        self.shared.lock().seeds.retain(|id| in_use.contains(id));
+        // A seed that another thread has added meanwhile may be newer than this head.
+        let is_new = |id: &SeedId| held.data(id).is_none() && held.index(id).is_none();
+        self.shared.lock().seeds.retain(|id| in_use.contains(id) || is_new(id));
         if let Some(key) = self.note_first_key(&repair, is_first_in_file) {
             let text = format!(
                 "the first key is now {key}, and opens the vault from now on. If nobody has \

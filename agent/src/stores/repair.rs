@@ -7,10 +7,6 @@ use holdfast_restore::evidence::object_name;
 use holdfast_vault::Vault;
 use holdfast_vault::log::Log;
 use std::error::Error;
-use std::time::Duration;
-
-/// A replica that is away must not hold up the alarm.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of asking all replicas.
 #[derive(Debug, Default)]
@@ -55,7 +51,7 @@ async fn from_replica(
 ) -> Result<Vec<String>, Box<dyn Error>> {
     let which = (store_number, vault.access().cluster());
     let opening = vaults::open_cluster(&context.config, &context.connect, which);
-    let replica = tokio::time::timeout(OPEN_TIMEOUT, opening).await??;
+    let replica = tokio::time::timeout(vaults::REPLICA_TIMEOUT, opening).await??;
     Ok(vault.repair_from(&replica, log).await?)
 }
 

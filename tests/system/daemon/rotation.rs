@@ -3,7 +3,7 @@
 
 use super::logged::*;
 use super::recorded::*;
-use super::running::configure;
+use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::{Provider, Site};
@@ -134,4 +134,54 @@ async fn a_backup_writes_a_lost_root_again_but_not_into_an_empty_folder() {
     std::fs::create_dir(site.path("vault")).unwrap();
     assert!(!configured(&site, "backup").await.succeeded);
     assert_eq!(site.path("vault").read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_backup_gets_the_lost_wrapped_keys_of_a_vault_from_its_replica() {
+    let (etcd, site) = super::running::cluster(3).await;
+    site.init().await;
+    site.back_up().await;
+    let replica = Site::on_disk();
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    files(&site.path("vault"), "/keys").into_keys().try_for_each(std::fs::remove_file).unwrap();
+    std::fs::remove_file(site.path("vault/vault")).unwrap();
+    let first = site.path("first disk");
+    std::fs::rename(site.path("vault"), &first).unwrap();
+    std::fs::create_dir(site.path("vault")).unwrap();
+    assert!(!configured(&site, "backup").await.succeeded);
+    assert_eq!(site.path("vault").read_dir().unwrap().count(), 0, "an empty mount point");
+    std::fs::rename(first, site.path("vault")).unwrap();
+    site.back_up().await;
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+    assert!(on_vault(&site, "vault check").await.succeeded);
+}
+
+#[tokio::test]
+async fn snapshots_marks_a_snapshot_that_needs_a_removed_key() {
+    let (etcd, site) = super::running::cluster(3).await;
+    site.init().await;
+    site.back_up().await;
+    write_keys(&site, &[NEW, OLD]);
+    write(&etcd.client(), [put("new key", "", 0)]).await;
+    site.back_up().await;
+    write_keys(&site, &[OLD]);
+    let snapshots = site.snapshots().await;
+    let conditions = Vec::from_iter(snapshots.iter().map(|entry| &entry["condition"]));
+    assert_eq!(conditions, ["restorable", "no_key"]);
+    assert!(printed(&site, "snapshots").await.contains("NO KEY"));
+}
+
+#[tokio::test]
+async fn an_agent_on_standby_makes_its_own_first_key_open_the_vault() {
+    let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    let _writer = active(&site).await;
+    let other = site.neighbour();
+    write_keys(&other, &[NEW, OLD]);
+    let mut standby = Agent::start(&other, &[]);
+    standby.logged("the first key is now").await;
+    let reader = site.neighbour();
+    write_keys(&reader, &[NEW]);
+    assert_eq!(reader.snapshots().await[0]["condition"], "restorable");
 }

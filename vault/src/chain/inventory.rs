@@ -1,9 +1,10 @@
 //! The objects that a chain names, for copying, locking and searching them.
 
+use crate::chain::access::Access;
 use crate::chain::names::RANDOM_KINDS;
 use crate::chain::{Chain, Names};
 use crate::format::ROOT_NAME;
-use crate::proto::ObjectKind;
+use crate::proto::{ObjectKind, Seed};
 use crate::store::{MAX_LISTED, ObjectInfo, ObjectVersion, Store, StoreError};
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -33,19 +34,25 @@ impl Item {
     }
 }
 
-/// The wraps and the objects that the chain names. `sizes`: those of wraps, by name.
-pub(crate) fn objects(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
-    let (access, mut items) = (chain.access(), Vec::new());
-    for seed in &chain.head().seeds {
-        for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
-            for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
-                let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
-                let (proof, size_bytes) =
-                    (Proof::Digest(wrap.sha256.clone()), sizes.get(&name).copied());
-                items.push(Item { name, proof, size_bytes, needed });
-            }
+/// Both copies of each wrap of a seed. `sizes`: their lengths, by name.
+pub(crate) fn wraps(access: &Access, seed: &Seed, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
+    let mut items = Vec::new();
+    for wrap in seed.wraps.iter().chain(&seed.condemned_wraps) {
+        for (copy, name) in (0..).zip(access.wrap_names(seed, wrap)) {
+            let needed = wrap.condemned_ms == 0 && copy < wrap.copies.max(1);
+            let (proof, size_bytes) =
+                (Proof::Digest(wrap.sha256.clone()), sizes.get(&name).copied());
+            items.push(Item { name, proof, size_bytes, needed });
         }
     }
+    items
+}
+
+/// The wraps and the objects that the chain names. `sizes`: those of wraps, by name.
+pub(crate) fn objects(chain: &Chain, sizes: &BTreeMap<String, u64>) -> Vec<Item> {
+    let access = chain.access();
+    let seeds = chain.head().seeds.iter();
+    let mut items = Vec::from_iter(seeds.flat_map(|seed| wraps(access, seed, sizes)));
     items.extend(chain.state().objects().iter().map(|(id, stored)| Item {
         name: access.names().object(stored.object.kind(), *id),
         proof: Proof::Digest(stored.object.sha256.clone()),

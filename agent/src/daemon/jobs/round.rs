@@ -19,6 +19,7 @@ use holdfast_vault::vault::Vault;
 use jiff::Timestamp;
 
 impl Worker {
+    #[holdfast_vault::boxed(?Send)]
     pub(super) async fn round(&mut self) -> JobResult {
         let now_ms = SystemClock.now_ms();
         self.context.shared.lock().state.last_started_ms = now_ms;
@@ -66,6 +67,7 @@ impl Worker {
 
     /// Runs a round into the cluster's own chain. Then adds the wraps that are missing since the
     /// key service was away, and checks the relief chains of earlier processes.
+    #[holdfast_vault::boxed(?Send)]
     pub(super) async fn round_with_keys(&mut self, now_ms: i64) -> Result<RoundReport, RoundError> {
         let context = self.context.clone();
         let vault = self.opened().await?;
@@ -75,12 +77,13 @@ impl Worker {
             // A snapshot is worth more. The prune fails until they can be read.
             tracing::warn!(%error, "Cannot read what drills and other agents have found.");
         }
-        if let Some(report) = self.left_to_active_agent().await? {
-            return Ok(report);
-        }
+        // Also on standby, because a prune or a pack may follow.
         self.check_kms_of_key_file()?;
         let vault = self.vault.as_mut().expect("the vault was opened above");
         context.ensure_readable(vault).await.map_err(RoundError::of_opening)?;
+        if let Some(report) = self.left_to_active_agent().await? {
+            return Ok(report);
+        }
         let state = self.mark_unverified();
         let Worker { context, vault, keyless, link, checksums, request, .. } = self;
         let vault = vault.as_mut().expect("the vault was opened above");

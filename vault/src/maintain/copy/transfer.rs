@@ -59,7 +59,7 @@ enum Transferred {
 
 impl Item {
     /// Whether a store with these names and lengths seems to have it.
-    fn is_in(&self, present: &BTreeMap<&str, u64>) -> bool {
+    pub(super) fn is_in(&self, present: &BTreeMap<&str, u64>) -> bool {
         present
             .get(self.name.as_str())
             .is_some_and(|size| self.size_bytes.map_or(*size > 0, |own| own == *size))
