@@ -1,6 +1,8 @@
 //! Compares what a vault can restore with what its policy promises: the window has no hole that the
 //! store has caused, each replica is current, and the log has a living writer.
 
+use crate::clocks::RESTORE_FUTURE_MS;
+
 /// What the policy promises.
 #[non_exhaustive]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub struct Promise {
 pub struct Found {
     /// The times for which the store has lost or withholds data.
     pub holes: Vec<Hole>,
+    /// Why the window could not be searched for holes.
+    pub window_error: Option<String>,
     /// The time of the vault's newest state; `None`: it is not known.
     pub newest_ms: Option<i64>,
     /// Until when the log itself is complete. A snapshot does not move this.
@@ -45,16 +49,18 @@ pub struct Hole {
 pub enum Shortfall {
     /// A hole in the window.
     Window(Hole),
+    /// The window could not be searched for holes, for this reason.
+    UnknownWindow(String),
     /// A replica is behind the vault.
     Replica {
         /// Its address.
         address: String,
-        /// The age of its newest state.
+        /// The age of its newest state; negative if that is in the future.
         age_ms: i64,
     },
     /// Nobody writes the log.
     LogWriter {
-        /// The age of its end; `None`: nothing is left of it.
+        /// The age of its end, negative if that is in the future; `None`: nothing is left of it.
         age_ms: Option<i64>,
     },
 }
@@ -73,7 +79,7 @@ impl Shortfall {
     /// Its kind, as JSON and metrics name it.
     pub fn kind(&self) -> &'static str {
         match self {
-            Shortfall::Window(_) => Shortfall::KINDS[0],
+            Shortfall::Window(_) | Shortfall::UnknownWindow(_) => Shortfall::KINDS[0],
             Shortfall::Replica { .. } => Shortfall::KINDS[1],
             Shortfall::LogWriter { .. } => Shortfall::KINDS[2],
         }
@@ -84,22 +90,28 @@ impl Shortfall {
 pub fn shortfalls(promise: &Promise, found: &Found, now_ms: i64) -> Vec<Shortfall> {
     let mut all = Vec::new();
     let age = |time_ms: i64| now_ms.saturating_sub(time_ms);
+    let is_future = |time_ms: i64| age(time_ms) < -RESTORE_FUTURE_MS;
     if let Some(window_ms) = promise.window_ms {
         // A reader whose clock is ahead must not take a hole for expired.
         let start_ms = now_ms.min(found.newest_ms.unwrap_or(now_ms)).saturating_sub(window_ms);
         let in_window = found.holes.iter().filter(|hole| hole.until_ms >= start_ms);
         all.extend(in_window.cloned().map(Shortfall::Window));
     }
+    all.extend(found.window_error.clone().map(Shortfall::UnknownWindow));
     let Some(newest_ms) = found.newest_ms else { return all };
     if let Some(limit_ms) = promise.log_age_ms {
-        let age_ms = found.log_end_ms.map(|end_ms| age(end_ms.min(newest_ms)));
-        if age_ms.is_none_or(|age_ms| age_ms > limit_ms) {
+        // An end in the future would hide a dead writer until that time.
+        let end_ms = |end_ms| if is_future(end_ms) { end_ms } else { newest_ms.min(end_ms) };
+        let age_ms = found.log_end_ms.map(end_ms).map(age);
+        if age_ms.is_none_or(|age_ms| age_ms > limit_ms) || found.log_end_ms.is_some_and(is_future)
+        {
             all.push(Shortfall::LogWriter { age_ms });
         }
     }
     if let Some(limit_ms) = promise.log_age_ms.or(promise.snapshot_age_ms) {
         for (address, time_ms) in &found.replicas {
-            if *time_ms < newest_ms && age(*time_ms) > limit_ms {
+            let is_old = *time_ms < newest_ms && age(*time_ms) > limit_ms;
+            if is_old || is_future(*time_ms) && !is_future(newest_ms) {
                 all.push(Shortfall::Replica { address: address.clone(), age_ms: age(*time_ms) });
             }
         }
@@ -117,7 +129,7 @@ mod tests {
 
     fn sound() -> Found {
         let replicas = vec![("copy".to_owned(), NOW - 10)];
-        Found { holes: Vec::new(), newest_ms: Some(NOW), log_end_ms: Some(NOW - 10), replicas }
+        Found { newest_ms: Some(NOW), log_end_ms: Some(NOW - 10), replicas, ..Found::default() }
     }
 
     fn kinds(promise: &Promise, found: &Found, now_ms: i64) -> Vec<&'static str> {
@@ -140,6 +152,16 @@ mod tests {
             let found = Found { log_end_ms, ..sound() };
             assert_eq!(kinds(&PROMISE, &found, NOW), ["log_writer"]);
             assert!(kinds(&Promise { log_age_ms: None, ..PROMISE }, &found, NOW).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_time_in_the_future_proves_neither_a_writer_nor_a_current_replica() {
+        for (ahead_ms, expected) in [(0, &[][..]), (1, &["log_writer", "replica"])] {
+            let time_ms = NOW + RESTORE_FUTURE_MS + ahead_ms;
+            let replicas = vec![("copy".to_owned(), time_ms)];
+            let found = Found { log_end_ms: Some(time_ms), replicas, ..sound() };
+            assert_eq!(kinds(&PROMISE, &found, NOW), expected);
         }
     }
 

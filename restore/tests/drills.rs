@@ -348,5 +348,12 @@ async fn a_drill_records_the_age_of_its_data() {
         assert_eq!(listed["data_age_ms"], report.started_ms - taken_ms);
         assert_eq!(listed["data_age_limit_ms"], limit_hours.unwrap_or(25) * HOUR_MS);
         assert_eq!(listed["is_data_age_estimated"], false);
+
+        let mut earlier = fixture.request(number, &server);
+        earlier.selected.trim_to = Some(vault.snapshots()[0].revision - 1);
+        earlier.is_of_older_state = true;
+        let report = drill(&mut vault, &earlier).await.unwrap();
+        let says_overdue = report.to_string().contains("BUT the restored data is overdue");
+        assert!(report.passed() && says_overdue == is_overdue, "{report}");
     }
 }

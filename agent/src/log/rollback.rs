@@ -38,8 +38,9 @@ impl Log<'_> {
     async fn is_any_lost(&self, places: &[Place]) -> bool {
         for &(epoch, number) in places {
             let name = self.access.names().log(epoch, number);
-            if self.access.store().head(&name).await.is_err_and(|error| error.is_loss()) {
-                tracing::warn!(name, "A log object that was stored is gone.");
+            let found = self.access.store().head(&name).await;
+            if found.map_or_else(|error| error.is_loss(), |object| object.size_bytes == 0) {
+                tracing::warn!(name, "A log object that was stored is gone or empty.");
                 return true;
             }
         }

@@ -14,6 +14,7 @@ use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::clock::{Clock, SystemClock};
+use holdfast_vault::format::ROOT_NAME;
 use holdfast_vault::init::{VaultError, VaultOptions};
 use holdfast_vault::log::Log;
 use holdfast_vault::restorable::{Restorable, Scope};
@@ -67,19 +68,29 @@ enum CheckError {
 }
 
 impl CheckError {
-    fn is_temporary(&self) -> bool {
-        let of_store = |error: &StoreError| !error.is_lost_or_unavailable();
+    fn of_chain(&self) -> Option<&ChainError> {
         match self {
-            Self::Open(OpenError::Store(error)) => of_store(error),
             Self::Open(OpenError::Vault(VaultError::Chain(error)))
             | Self::Chain(error)
-            | Self::Snapshot(SnapshotError::Chain(error)) => match error {
-                ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)) => {
-                    of_store(error)
-                }
-                ChainError::Keys(error) => error.is_key_service(),
-                _ => false,
-            },
+            | Self::Snapshot(SnapshotError::Chain(error)) => Some(error),
+            _ => None,
+        }
+    }
+
+    fn of_store(&self) -> Option<&StoreError> {
+        match (self, self.of_chain()) {
+            (Self::Open(OpenError::Store(error)), _)
+            | (_, Some(ChainError::Store(error) | ChainError::Keys(AccessError::Store(error)))) => {
+                Some(error)
+            }
+            _ => None,
+        }
+    }
+
+    fn is_temporary(&self) -> bool {
+        match (self.of_store(), self.of_chain()) {
+            (Some(error), _) => !error.is_lost_or_unavailable(),
+            (None, Some(ChainError::Keys(error))) => error.is_key_service(),
             _ => false,
         }
     }
@@ -115,15 +126,33 @@ impl<'a> Monitor<'a> {
     pub(super) async fn check(&mut self, newest: Option<(u64, i64)>) -> Verdict {
         let verdict = match self.look(newest).await {
             Ok(verdict) => verdict,
-            Err(error) if error.is_temporary() => Verdict::Unknown,
+            Err(error) if error.is_temporary() && !self.is_partly_forbidden(&error).await => {
+                Verdict::Unknown
+            }
             Err(error) => Verdict::Problem(error.to_string()),
         };
         let usual = interval(self.context);
-        let has_passed = verdict == Verdict::Sound && self.gap.lasted().is_zero();
+        let has_passed =
+            verdict == Verdict::Sound && self.gap.lasted().is_zero() && !self.window.has_failed();
         let pause = if has_passed { usual } else { self.pause.min(usual) };
         self.pause = if has_passed { FIRST_PAUSE } else { pause * 2 };
         self.due = Instant::now() + pause;
         verdict
+    }
+
+    /// Whether the store refuses a part of the vault, such as a folder, although the credentials
+    /// work. No upload may ever show that.
+    async fn is_partly_forbidden(&self, error: &CheckError) -> bool {
+        let Context { config, connect, .. } = self.context;
+        let cluster = self.context.witness().and_then(|known| known.cluster.parse().ok());
+        let (Some(StoreError::Denied { .. }), Some(cluster)) = (error.of_store(), cluster) else {
+            return false;
+        };
+        let place = vaults::cluster_place(config, connect, (self.store_number, cluster));
+        match place.map(|place| place.store(false)) {
+            Ok(Ok(store)) => store.exists(ROOT_NAME).await.unwrap_or(false),
+            _ => false,
+        }
     }
 
     async fn look(&mut self, newest: Option<(u64, i64)>) -> Result<Verdict, CheckError> {
@@ -138,7 +167,11 @@ impl<'a> Monitor<'a> {
         let place = vaults::cluster_place(config, connect, (self.store_number, cluster))?;
         let mut vault = place.open(VaultOptions { known, ..place.options() }).await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
-        let mut log = Log::list_ends_after(vault.chain(), &latest).await?;
+        // A restore lists the older epochs too, so what has failed the window may fail a restore.
+        let mut log = match self.window.has_failed() {
+            true => Log::list_ends(vault.chain()).await?,
+            false => Log::list_ends_after(vault.chain(), &latest).await?,
+        };
         if let Some(earlier) = &self.log {
             log = log.knowing(earlier);
         }
@@ -175,10 +208,8 @@ impl<'a> Monitor<'a> {
                 Some(text) => self.recovery_key.raise(&text),
                 None => self.recovery_key.ended(),
             }
-            if problem.is_none()
-                && let Err(error) = self.window.check(self.context, &vault, &found).await
-            {
-                tracing::warn!(%error, "Cannot compare the vault with its policy.");
+            if problem.is_none() {
+                self.window.check(self.context, &vault, &found).await;
             }
         }
         if problem.is_none() {
@@ -256,6 +287,7 @@ pub(crate) async fn watch_vault(context: &Context, link: &LogLink) {
         }
         drop(link.is_in_round.subscribe().wait_for(|is_in_round| !is_in_round).await);
         commits.mark_unchanged();
+        monitor.window.note_role(link.role());
         // Only this node knows what a command on it has found.
         let is_left_to_others = link.role() == Role::Standby && !is_asked && !is_open;
         // An incident has its own alarm and its own rounds.

@@ -1,10 +1,12 @@
 //! Compares the vault with its policy's promise, repairs what it can, and reports the shortfalls.
 //!
-//! All of the window is looked at once a day, and whenever the known damage changes. A shortfall is
-//! a metric. The hooks are told once of those that are no alarm of this agent already.
+//! All of the window is looked at once a day, when the known damage changes, and when a prune or a
+//! pack fails. A shortfall is a metric. The hooks are told once of those that are no alarm of this
+//! agent already.
 
 use super::{is_daily_check_due, repair};
 use crate::context::Context;
+use crate::log::Role;
 use crate::report::{hooks, notes};
 use crate::vaults::damage;
 use holdfast_policies::duration::millis;
@@ -13,6 +15,7 @@ use holdfast_restore::evidence::object_name;
 use holdfast_restore::promise::{describe, holes, log_end_ms, of_policy};
 use holdfast_vault::Vault;
 use holdfast_vault::chain::Chain;
+use holdfast_vault::clock::{Clock, SystemClock};
 use holdfast_vault::log::Log;
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::snapshot::SnapshotError;
@@ -30,6 +33,11 @@ pub(super) struct Window {
     /// The damaged objects that were known at the last look; `None`: another look is due.
     examined: Option<BTreeSet<String>>,
     retry: Option<Instant>,
+    has_failed: bool,
+    /// Whether the last prune or pack had failed at the last check.
+    knows_failed_job: bool,
+    /// `None`: the agent is on standby.
+    keeps_replicas_since_ms: Option<i64>,
 }
 
 impl Window {
@@ -44,38 +52,49 @@ impl Window {
         self.examined = None;
     }
 
+    /// Notes whether this agent is on standby, and leaves the replicas to another.
+    pub(super) fn note_role(&mut self, role: Role) {
+        let since_ms = self.keeps_replicas_since_ms.unwrap_or_else(|| SystemClock.now_ms());
+        self.keeps_replicas_since_ms = (role != Role::Standby).then_some(since_ms);
+    }
+
+    /// Whether the last check could not read what it needs.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     /// Looks at the window if that is due, and reports the shortfalls. `newest` is sound.
     #[holdfast_vault::boxed(?Send)]
-    pub(super) async fn check(
-        &mut self,
-        context: &Context,
-        vault: &Vault,
-        newest: &Restorable,
-    ) -> Result<(), SnapshotError> {
+    pub(super) async fn check(&mut self, context: &Context, vault: &Vault, newest: &Restorable) {
         let chain = vault.chain();
         let now_ms = chain.access().clock().now_ms();
-        let last_ms = context.shared.lock().state.last_log_check_ms;
-        if is_daily_check_due(last_ms, now_ms)
-            || self.examined.as_ref() != Some(&known_damage(context, chain))
-            || self.retry.is_some_and(|due| due <= Instant::now())
-        {
-            self.look(context, vault).await?;
-            context.shared.lock().state.last_log_check_ms = now_ms;
+        let mut found = Found::default();
+        found.newest_ms = newest.recovery_point().map(|point| point.time_ms);
+        let read = async {
+            self.look_if_due(context, vault, now_ms).await?;
+            Ok::<_, SnapshotError>(log_end_ms(chain, newest).await?)
+        };
+        let read = read.await;
+        let has_failed_before = std::mem::replace(&mut self.has_failed, read.is_err());
+        match read {
+            Ok(end_ms) => found.log_end_ms = end_ms,
+            // A prune at the same moment may be the cause.
+            Err(error) if !has_failed_before => {
+                tracing::warn!(%error, "Cannot compare the vault with its policy; trying again.");
+                return;
+            }
+            Err(error) => {
+                found.window_error = Some(error.to_string());
+                found.log_end_ms = found.newest_ms;
+            }
         }
+        found.holes.clone_from(&self.holes);
+        found.replicas = self.replica_times(context);
         let own_log = context.config.revision_log;
         let log_age_ms = own_log.filter(|_| !chain.head().log_epochs().is_empty());
         let log_age_ms = log_age_ms.map(|log| millis(log.overdue()));
         let mut promise = of_policy(chain, &context.known_policy(chain), log_age_ms);
         promise.snapshot_age_ms = snapshot_age_ms(context);
-        let mut found = Found::default();
-        found.holes.clone_from(&self.holes);
-        found.newest_ms = newest.recovery_point().map(|point| point.time_ms);
-        found.log_end_ms = log_end_ms(chain, newest).await?;
-        for address in context.config.vault.replica_addresses().unwrap_or_default() {
-            let address = address.to_string();
-            let time_ms = context.metrics.log.recovery_point_ms(&address);
-            found.replicas.extend(time_ms.map(|time_ms| (address, time_ms)));
-        }
         let all = shortfalls(&promise, &found, now_ms);
         let grown = context.metrics.log.shortfalls.show(&all);
         for (kind, text) in describe(vault.store().address(), &all) {
@@ -87,6 +106,42 @@ impl Window {
             }
         }
         context.shared.changed.notify_one();
+    }
+
+    /// The time of each replica's newest state. One that this agent keeps and has never read has
+    /// got nothing since the agent began to keep it.
+    fn replica_times(&self, context: &Context) -> Vec<(String, i64)> {
+        let addresses = context.config.vault.replica_addresses().unwrap_or_default();
+        let with_time = |address: String| {
+            let time_ms = context.metrics.log.recovery_point_ms(&address);
+            Some((address, time_ms.or(self.keeps_replicas_since_ms)?))
+        };
+        addresses.iter().map(ToString::to_string).filter_map(with_time).collect()
+    }
+
+    async fn look_if_due(
+        &mut self,
+        context: &Context,
+        vault: &Vault,
+        now_ms: i64,
+    ) -> Result<(), SnapshotError> {
+        let (last_ms, has_failed_job) = {
+            let state = &context.shared.lock().state;
+            let failures = [&state.prune_failure, &state.pack_failure];
+            (state.last_log_check_ms, failures.iter().any(|failure| !failure.is_empty()))
+        };
+        // A prune and a pack read the older parts of the log, so they may have met what no other check does.
+        let is_new_failure = has_failed_job && !self.knows_failed_job;
+        if is_daily_check_due(last_ms, now_ms)
+            || is_new_failure
+            || self.has_failed
+            || self.examined.as_ref() != Some(&damage_and_gaps(context, vault.chain()))
+            || self.retry.is_some_and(|due| due <= Instant::now())
+        {
+            self.look(context, vault).await?;
+            context.shared.lock().state.last_log_check_ms = now_ms;
+        }
+        self.knows_failed_job = has_failed_job;
         Ok(())
     }
 
@@ -111,7 +166,7 @@ impl Window {
         current.update_damage(chain);
         drop(current);
         self.holes = holes(chain, &found);
-        self.examined = Some(known_damage(context, chain));
+        self.examined = Some(damage_and_gaps(context, chain));
         let has_loss = !self.holes.is_empty() || !found.broken.is_empty();
         self.retry = (has_loss && repair.is_incomplete).then(|| Instant::now() + REPAIR_RETRY);
         Ok(())
@@ -134,6 +189,13 @@ pub(super) fn known_damage(context: &Context, chain: &Chain) -> BTreeSet<String>
     let mut names = BTreeSet::from_iter(notes::suspects(&context.config.state_directory, chain));
     let current = context.shared.lock();
     names.extend(current.state.damaged.iter().filter_map(|known| object_name(chain, &known.id)));
+    names
+}
+
+/// The names of the damaged objects and of the chain's gaps, which may hide packs.
+fn damage_and_gaps(context: &Context, chain: &Chain) -> BTreeSet<String> {
+    let mut names = known_damage(context, chain);
+    names.extend(chain.gaps().iter().map(|gap| gap.name.clone()));
     names
 }
 

@@ -1,6 +1,7 @@
 //! Gathers the facts for [`holdfast_policies::promise`] from a store, and words its shortfalls.
 
 use crate::support::text;
+use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_policies::promise::{Hole, Promise, Shortfall};
 use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::log::Obstacle;
@@ -21,7 +22,7 @@ pub fn of_policy(chain: &Chain, policy: &Policy, log_age_ms: Option<i64>) -> Pro
 }
 
 /// The times before the newest state that cannot be restored because of the store, oldest first: a
-/// lost part of the log, and a broken snapshot whose revision nothing else has.
+/// lost part of the log, and a broken snapshot whose revision and time nothing else has.
 pub fn holes(chain: &Chain, found: &Restorable) -> Vec<Hole> {
     let intervals = found.intervals();
     let mut holes = Vec::new();
@@ -35,6 +36,7 @@ pub fn holes(chain: &Chain, found: &Restorable) -> Vec<Hole> {
         let time_ms = entry.moment_ms();
         let covers = |interval: &Interval| {
             interval.lineage == entry.lineage_id
+                && interval.first_ms <= time_ms
                 && (interval.first..=interval.last).contains(&entry.revision)
         };
         let next = intervals.iter().find(|interval| interval.first_ms > time_ms);
@@ -56,7 +58,10 @@ pub async fn log_end_ms(chain: &Chain, found: &Restorable) -> Result<Option<i64>
         Some(span) => span.route.complete_ms,
         None => found.log.newest().await?.map_or(0, |last| last.message.complete_ms),
     };
-    Ok(Some(complete_ms.max(epoch.begun_ms)))
+    // The writer's clock may have been corrected since it began.
+    let is_begun =
+        epoch.begun_ms <= chain.access().clock().now_ms().saturating_add(RESTORE_FUTURE_MS);
+    Ok(Some(if is_begun { complete_ms.max(epoch.begun_ms) } else { complete_ms }))
 }
 
 /// The kind and the message of each shortfall of the vault at `address`. All holes share one.
@@ -68,15 +73,18 @@ pub fn describe(address: &str, shortfalls: &[Shortfall]) -> Vec<(&'static str, S
     for shortfall in newest_hole.into_iter().chain(shortfalls.iter().filter(|one| !is_hole(one))) {
         let message = match shortfall {
             Shortfall::Window(hole) => describe_hole(address, hole, holes - 1),
+            Shortfall::UnknownWindow(error) => {
+                format!("it is not known whether {address} can restore its window: {error}")
+            }
             Shortfall::Replica { address, age_ms, .. } => format!(
-                "the replica {address} ends {} ago, and the vault has newer data: no agent copies \
-                 to it, or a clock is wrong",
-                text::span(*age_ms)
+                "the replica {address} ends {}, and the vault has newer data: no agent copies to \
+                 it, or a clock is wrong",
+                when(*age_ms)
             ),
             Shortfall::LogWriter { age_ms: Some(age_ms), .. } => format!(
-                "the revision log in {address} ends {} ago: its agent does not write it, or a \
-                 clock is wrong",
-                text::span(*age_ms)
+                "the revision log in {address} ends {}: its agent does not write it, or a clock is \
+                 wrong",
+                when(*age_ms)
             ),
             _ => format!(
                 "{address} has no revision log: its agent does not write it. Start the agent, or \
@@ -86,6 +94,11 @@ pub fn describe(address: &str, shortfalls: &[Shortfall]) -> Vec<(&'static str, S
         messages.push((shortfall.kind(), message));
     }
     messages
+}
+
+fn when(age_ms: i64) -> String {
+    let direction = if age_ms < 0 { "in the future" } else { "ago" };
+    format!("{} {direction}", text::span(age_ms.saturating_abs()))
 }
 
 fn describe_hole(address: &str, hole: &Hole, older: usize) -> String {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use holdfast_core::versions::too_old_warning;
+use holdfast_policies::clocks::RESTORE_FUTURE_MS;
 use holdfast_policies::duration;
 use holdfast_policies::health::{
     Check, Inventory, Observation, Outcome, Stamp, Subject, Verdict, assess,
@@ -44,6 +45,15 @@ pub fn verdict_name(outcome: Outcome) -> &'static str {
         Outcome::Passed => "good",
         Outcome::Failed => "bad",
         Outcome::Unknown => "unknown",
+    }
+}
+
+/// A status from the future does not tell when the next backup is overdue: its clock was wrong, or
+/// this machine's is.
+pub(super) fn without_future_deadline(status: Status, now_ms: i64) -> Status {
+    match status.written_ms > now_ms.saturating_add(RESTORE_FUTURE_MS) {
+        true => Status { overdue_ms: 0, ..status },
+        false => status,
     }
 }
 
@@ -324,7 +334,7 @@ impl Findings {
         self.inventory = inventory(chain, &self.observations);
         let mut errors = evidence.records.iter().filter_map(|record| record.content.as_ref().err());
         self.unreadable_record = errors.next().cloned();
-        self.status.clone_from(&evidence.status);
+        self.status = evidence.status.clone().map(|status| without_future_deadline(status, now_ms));
         if let Some(status) = &self.status {
             for seen in &mut self.observations {
                 // Nobody has taken the place of the last writer, so its silence solves nothing.

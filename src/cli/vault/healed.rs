@@ -4,7 +4,7 @@
 use crate::cli::{intervals, replicas};
 use holdfast_agent::vaults::VaultPlace;
 use holdfast_vault::Vault;
-use holdfast_vault::log::Obstacle;
+use holdfast_vault::log::{Log, Obstacle};
 use holdfast_vault::restorable::{Restorable, Scope};
 use holdfast_vault::store::Condition;
 use std::collections::BTreeSet;
@@ -31,8 +31,9 @@ async fn remaining_damage(
 ) -> anyhow::Result<BTreeSet<String>> {
     let vault = replicas::open(source, healed).await?;
     let chain = vault.chain();
-    let found = Restorable::of(chain, Scope::All).await?;
-    for line in intervals::lines(&found.intervals()) {
+    let found = Restorable::with_listing(chain, Scope::All, Log::list(chain)).await?;
+    let restorable = found.intervals();
+    for line in intervals::lines(&restorable) {
         outln!("Restorable: {line}");
     }
     let mut remaining = BTreeSet::from_iter(chain.gaps().iter().map(ToString::to_string));
@@ -40,8 +41,11 @@ async fn remaining_damage(
     remaining.extend(found.broken.values().cloned());
     let faults = chain.damage().faults();
     remaining.extend(faults.values().filter_map(Condition::fault).map(str::to_owned));
-    if let Some(Obstacle::Lost(reason)) = found.newest.and_then(|span| span.route.obstacle) {
-        remaining.insert(reason);
+    let newest = found.newest.and_then(|span| span.route.obstacle);
+    for obstacle in restorable.into_iter().filter_map(|interval| interval.obstacle).chain(newest) {
+        if let Obstacle::Lost(reason) = obstacle {
+            remaining.insert(reason);
+        }
     }
     remaining.retain(|reason| !named.iter().any(|name| reason.contains(name)));
     Ok(remaining)

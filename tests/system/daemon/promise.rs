@@ -4,12 +4,15 @@
 use super::logged::*;
 use super::packs::pack_and_prune;
 use super::recorded::*;
+use super::restorable::passed_without_privileges;
 use super::running::{Agent, configure};
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::Site;
 use holdfast_tests::workload::until;
 use serde_json::Value;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 const HOLES: &str = "holdfast_shortfalls{kind=\"window\"}";
@@ -87,8 +90,7 @@ async fn the_agent_repairs_a_lost_pack_a_damaged_segment_and_a_lost_commit_from_
     assert!(configured(site, "vault check --level 2").await.succeeded);
 }
 
-#[tokio::test]
-async fn the_next_upload_shows_that_the_store_has_lost_the_end_of_the_log() {
+async fn assert_noticed_at_the_end_of_the_log(damage: Damage) {
     let (etcd, site) = (Etcd::start(any_etcd()).await, Site::on_disk());
     prepare(&site, &etcd).await;
     // The monitor's own timer then outlasts the test.
@@ -98,10 +100,20 @@ async fn the_next_upload_shows_that_the_store_has_lost_the_end_of_the_log() {
     // An upload has a `#` until it is done.
     let mut objects = files(&site.path("vault"), "/log/").into_keys();
     let last = objects.rfind(|path| !path.to_string_lossy().contains('#')).unwrap();
-    std::fs::remove_file(last).unwrap();
+    std::mem::forget(damage.to(&last));
     let revision = write(&etcd.client(), [put("after", "", 0)]).await;
     agent.until("holdfast_snapshot_revision", |newest| newest == revision as f64).await;
     State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
+async fn the_next_upload_shows_that_the_store_has_lost_the_end_of_the_log() {
+    assert_noticed_at_the_end_of_the_log(Damage::Lost).await;
+}
+
+#[tokio::test]
+async fn the_next_upload_shows_that_the_end_of_the_log_is_empty() {
+    assert_noticed_at_the_end_of_the_log(Damage::Emptied).await;
 }
 
 #[tokio::test]
@@ -116,4 +128,39 @@ async fn a_backup_does_not_hide_that_nobody_writes_the_log() {
     reconfigure(&log.site, "revisionLog:\n  recoveryPoint: 1s\n", "");
     log.site.back_up().await;
     assert!(on_vault(&log.site, "status").await.succeeded, "the log was switched off");
+}
+
+#[tokio::test]
+async fn a_window_that_cannot_be_examined_is_a_shortfall() {
+    if passed_without_privileges() {
+        return;
+    }
+    let (log, pack) = packed().await;
+    let folder = pack.parent().unwrap();
+    // The packs can be read, but not listed.
+    std::fs::set_permissions(folder, Permissions::from_mode(0o300)).unwrap();
+    let mut agent = Agent::start(&log.site, &[]);
+    agent.logged("it is not known whether").await;
+    agent.until(HOLES, |holes| holes == 1.0).await;
+    std::fs::set_permissions(folder, Permissions::from_mode(0o700)).unwrap();
+    agent.until(HOLES, |holes| holes == 0.0).await;
+}
+
+#[tokio::test]
+async fn the_times_before_an_uncompacted_snapshot_are_a_hole_if_the_one_before_is_lost() {
+    let mut log = Recorded::start().await;
+    let body = files(&log.site.path("vault"), "/body/").pop_first().unwrap().0;
+    log.write([put("key", "in the log", 0)]).await;
+    log.site.back_up().await;
+    let _lost = Damage::Lost.to(&body);
+    assert_eq!(kinds(&json(&log.site, "status").await), ["window"]);
+}
+
+#[tokio::test]
+async fn a_log_that_ends_in_the_future_proves_no_writer() {
+    let mut log = Recorded::start().await;
+    let revision = write(&log.client, [put("key", "tomorrow", 0)]).await;
+    log.recorder.record_at(revision, between_ms().await + 86_400_000).await;
+    let status = json(&log.site, "status").await;
+    assert!(status["ok"] == false && kinds(&status) == ["log_writer"], "{status:#}");
 }

@@ -6,6 +6,8 @@ use super::running::configure;
 use holdfast_peers::any_etcd;
 use holdfast_tests::etcd::Etcd;
 use holdfast_tests::site::Site;
+use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Revisions 3 to 5 in one epoch and 6 to 8 in the next, each in an object of its own.
@@ -193,16 +195,22 @@ async fn a_heal_fails_while_damage_remains_that_its_source_does_not_know() {
     }
 }
 
-#[tokio::test]
-async fn a_file_without_read_permission_is_unavailable_and_the_next_backup_stores_it_again() {
-    use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
-    use std::os::unix::fs::PermissionsExt;
+/// Like `passed_in_child`. The child's commands cannot read a file that its mode forbids.
+pub(super) fn passed_without_privileges() -> bool {
     if holdfast_peers::passed_in_child(&[]) {
-        return;
+        return true;
     }
     // Root reads every file. Other users may not drop these capabilities, and do not have them.
     for capability in [CapabilitySet::DAC_OVERRIDE, CapabilitySet::DAC_READ_SEARCH] {
         let _ = remove_capability_from_bounding_set(capability);
+    }
+    false
+}
+
+#[tokio::test]
+async fn a_file_without_read_permission_is_unavailable_and_the_next_backup_stores_it_again() {
+    if passed_without_privileges() {
+        return;
     }
     let log = Recorded::start().await;
     for file in files(&log.site.path("vault"), "/seg/").keys() {
@@ -214,4 +222,55 @@ async fn a_file_without_read_permission_is_unavailable_and_the_next_backup_store
     configured(&log.site, "backup").await;
     assert_eq!(conditions(&log.site).await, ["unavailable", "restorable"]);
     State::of(&log.etcd).await.assert_restored(&log.site, &[]).await;
+}
+
+#[tokio::test]
+async fn a_lost_segment_is_noticed_although_the_chain_has_lost_a_commit() {
+    let mut log = Recorded::start().await;
+    let vault = log.site.path("vault");
+    let old = files(&vault, "/seg/");
+    let newer = log.write([put("key", "newer", 0)]).await.0;
+    log.site.back_up().await;
+    let commit = files(&vault, "/commit/").into_keys().nth(1).unwrap();
+    let new = files(&vault, "/seg/").into_keys().filter(|file| !old.contains_key(file));
+    let lost = new.chain(files(&vault, "/log/").into_keys()).chain([commit]);
+    let _damaged = Vec::from_iter(lost.map(|file| Damage::Lost.to(&file)));
+    assert_eq!(conditions(&log.site).await, ["unknown", "broken"]);
+    let status = json(&log.site, "status").await;
+    let intervals = status["stores"][0]["restorable"].as_array().unwrap();
+    assert_eq!(intervals.last().unwrap()["last_revision"], newer - 1, "{status:#}");
+}
+
+#[tokio::test]
+async fn a_heal_fails_while_an_older_part_of_the_log_stays_lost() {
+    let (mut log, replica) = (Recorded::start().await, Site::on_disk());
+    copy(&log.site, &replica).await;
+    let mut objects = Vec::new();
+    for value in ["3", "4", "5"] {
+        objects.push(log.write([put("key", value, 0)]).await.1);
+    }
+    log.recorder.compact().await;
+    log.site.back_up().await;
+    let heal = format!("vault copy --heal --to {}", log.site.url());
+    assert!(on_vault(&replica, &heal).await.succeeded);
+    let _damaged = Damage::Lost.to(&objects[1]);
+    let healed = on_vault(&replica, &heal).await;
+    assert!(!healed.succeeded && healed.out.contains("NOT HEALED"), "{}", healed.out);
+}
+
+#[tokio::test]
+async fn a_forbidden_folder_of_the_log_is_an_alarm_although_the_uploads_succeed() {
+    if passed_without_privileges() {
+        return;
+    }
+    let (log, objects) = two_epochs().await;
+    let mut agent = active(&log.site).await;
+    agent.stored(write(&log.client, [put("key", "newer", 0)]).await).await;
+    let folder = objects[0].1.parent().unwrap();
+    let snapshot = &log.site.snapshots().await[0]["number"];
+    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o000)).unwrap();
+    // Each commit makes the agent look.
+    on_vault(&log.site, &format!("vault pin {snapshot} --reason look")).await;
+    agent.says(503, "cannot restore its newest state").await;
+    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700)).unwrap();
 }

@@ -11,7 +11,7 @@ use holdfast_vault::proto::{CatalogueEntry, Report, Step};
 
 use crate::read::select::Selected;
 use crate::support::text;
-use crate::verify::readiness::Findings;
+use crate::verify::readiness::{Findings, without_future_deadline};
 
 /// What a list says of a drill that has passed on overdue data.
 pub(super) const OVERDUE: &str = "the restored data was overdue";
@@ -49,13 +49,13 @@ impl DataAge {
         limit_ms: Option<i64>,
         now_ms: i64,
     ) -> Option<DataAge> {
-        // A snapshot does not record when its earlier revisions were written.
+        // A snapshot does not record when its earlier revisions were written. Its own age is a lower
+        // bound, which is enough to show that they are overdue.
         let entry = vault.chain().catalogue().get(selected.number)?;
-        if selected.trim_to.is_some_and(|revision| revision < entry.revision) {
-            return None;
-        }
         let logged_ms = selected.log.as_ref().map_or(0, |tail| tail.time_ms.max(tail.complete_ms));
-        DataAge::between(entry.moment_ms().max(logged_ms), now_ms, limit_ms)
+        let age = DataAge::between(entry.moment_ms().max(logged_ms), now_ms, limit_ms)?;
+        let is_earlier = selected.trim_to.is_some_and(|revision| revision < entry.revision);
+        (!is_earlier || age.is_overdue()).then_some(age)
     }
 
     /// The age that a report records; `None` for those of release 2dcb2fdb and earlier.
@@ -106,7 +106,9 @@ impl fmt::Display for DataAge {
 pub(super) async fn limit_ms(vault: &Vault) -> Option<i64> {
     let newest = vault.chain().catalogue().latest()?.clone();
     let taken_ms = newest.moment_ms();
+    let now_ms = vault.access().clock().now_ms();
     let status = vault.read_status().await.known().cloned();
+    let status = status.map(|status| without_future_deadline(status, now_ms));
     let findings = Findings { newest: Some(newest), status, ..Findings::default() };
     let overdue_ms = findings.overdue_ms(None)?;
     Some(overdue_ms.saturating_sub(taken_ms).max(SHORTEST_LIMIT_MS))
