@@ -130,7 +130,7 @@ impl Window {
             let failures = [&state.prune_failure, &state.pack_failure];
             (state.last_log_check_ms, failures.iter().any(|failure| !failure.is_empty()))
         };
-        // A prune and a pack read the older parts of the log, so they may have met what no other check does.
+        // A prune and a pack read older parts of the log, which no other check does.
         let is_new_failure = has_failed_job && !self.knows_failed_job;
         if is_daily_check_due(last_ms, now_ms)
             || is_new_failure

@@ -49,8 +49,8 @@ impl DataAge {
         limit_ms: Option<i64>,
         now_ms: i64,
     ) -> Option<DataAge> {
-        // A snapshot does not record when its earlier revisions were written. Its own age is a lower
-        // bound, which is enough to show that they are overdue.
+        // A snapshot does not record when its earlier revisions were written. Its own age is a
+        // lower bound, which is enough to show that they are overdue.
         let entry = vault.chain().catalogue().get(selected.number)?;
         let logged_ms = selected.log.as_ref().map_or(0, |tail| tail.time_ms.max(tail.complete_ms));
         let age = DataAge::between(entry.moment_ms().max(logged_ms), now_ms, limit_ms)?;

@@ -52,9 +52,9 @@ impl Vault {
         Ok(names.filter(|name| !unavailable.contains(name)).collect())
     }
 
-    /// Copies this replica's wraps of the index seeds of which `vault` has no wrap at all, so that it
-    /// opens again. A seed that still has one gets none, because an old replica must not bring back
-    /// a retired key. Gives the number of copied objects.
+    /// Copies this replica's wraps of the index seeds of which `vault` has no wrap at all, so that
+    /// it opens again. A seed that still has one gets none, because an old replica must not bring
+    /// back a retired key. Gives the number of copied objects.
     ///
     /// # Errors
     /// A store fails.
