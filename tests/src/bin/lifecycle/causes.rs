@@ -59,7 +59,7 @@ const WORDS: &[(Cause, &[&str])] = &[
     (Cause::Outage, &["check that the member runs", "had no quorum"]),
     (Cause::Rotation, &["the first key"]),
     (Cause::ForeignKeys, &["none of its keys", "Configured keys:", "keys do not open"]),
-    (Cause::Disagreement, &["is not kept current"]),
+    (Cause::Disagreement, &["is not kept current", "no agent copies to it"]),
     (Cause::NoWriter, &["its agent does not write it"]),
 ];
 
