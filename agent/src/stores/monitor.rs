@@ -9,7 +9,7 @@ use super::{is_daily_check_due, repair};
 use crate::context::Context;
 use crate::log::{LogLink, Role};
 use crate::report::outage::{Outage, Part};
-use crate::vaults::{self, OpenError, damage};
+use crate::vaults::{self, OpenError, VaultPlace, damage};
 use holdfast_restore::readiness::RECOVERY_KEY;
 use holdfast_vault::access::AccessError;
 use holdfast_vault::chain::{Chain, ChainError};
@@ -86,14 +86,6 @@ impl CheckError {
             _ => None,
         }
     }
-
-    fn is_temporary(&self) -> bool {
-        match (self.of_store(), self.of_chain()) {
-            (Some(error), _) => !error.is_lost_or_unavailable(),
-            (None, Some(ChainError::Keys(error))) => error.is_key_service(),
-            _ => false,
-        }
-    }
 }
 
 /// The time between two checks. They cost a small part of the log's own requests.
@@ -126,9 +118,7 @@ impl<'a> Monitor<'a> {
     pub(super) async fn check(&mut self, newest: Option<(u64, i64)>) -> Verdict {
         let verdict = match self.look(newest).await {
             Ok(verdict) => verdict,
-            Err(error) if error.is_temporary() && !self.is_partly_forbidden(&error).await => {
-                Verdict::Unknown
-            }
+            Err(error) if self.is_outage(&error).await => Verdict::Unknown,
             Err(error) => Verdict::Problem(error.to_string()),
         };
         let usual = interval(self.context);
@@ -140,31 +130,36 @@ impl<'a> Monitor<'a> {
         verdict
     }
 
-    /// Whether the store refuses a part of the vault, such as a folder, although the credentials
-    /// work. No upload may ever show that.
-    async fn is_partly_forbidden(&self, error: &CheckError) -> bool {
-        let Context { config, connect, .. } = self.context;
-        let cluster = self.context.witness().and_then(|known| known.cluster.parse().ok());
-        let (Some(StoreError::Denied { .. }), Some(cluster)) = (error.of_store(), cluster) else {
-            return false;
-        };
-        let place = vaults::cluster_place(config, connect, (self.store_number, cluster));
-        match place.map(|place| place.store(false)) {
-            Ok(Ok(store)) => store.exists(ROOT_NAME).await.unwrap_or(false),
+    /// Whether the key service or all of the store is away. A store that fails only for a part of
+    /// the vault, such as a folder, is not: no upload may ever show that.
+    async fn is_outage(&self, error: &CheckError) -> bool {
+        match (error.of_store(), error.of_chain()) {
+            (Some(error), _) => !error.is_lost_or_unavailable() && !self.has_root().await,
+            (None, Some(ChainError::Keys(error))) => error.is_key_service(),
             _ => false,
         }
     }
 
+    async fn has_root(&self) -> bool {
+        match self.place().and_then(|place| place.ok()?.store(false).ok()) {
+            Some(store) => store.exists(ROOT_NAME).await.unwrap_or(false),
+            None => false,
+        }
+    }
+
+    /// `None`: this agent has not opened its vault yet.
+    fn place(&self) -> Option<Result<VaultPlace, OpenError>> {
+        let Context { config, connect, .. } = self.context;
+        let cluster = self.context.witness()?.cluster.parse().ok()?;
+        Some(vaults::cluster_place(config, connect, (self.store_number, cluster)))
+    }
+
     async fn look(&mut self, newest: Option<(u64, i64)>) -> Result<Verdict, CheckError> {
-        let Context { config, connect, metrics, .. } = self.context;
-        let Some(cluster) = self.context.witness().and_then(|known| known.cluster.parse().ok())
-        else {
-            return Ok(Verdict::Unknown);
-        };
+        let Context { config, metrics, .. } = self.context;
+        let Some(place) = self.place().transpose()? else { return Ok(Verdict::Unknown) };
         let now_ms = SystemClock.now_ms();
         let known = self.chain.take().filter(|(_, read_ms)| !is_daily_check_due(*read_ms, now_ms));
         let (known, read_ms) = known.unzip();
-        let place = vaults::cluster_place(config, connect, (self.store_number, cluster))?;
         let mut vault = place.open(VaultOptions { known, ..place.options() }).await?;
         let latest = vault.chain().catalogue().latest().cloned().unwrap_or_default();
         // A restore lists the older epochs too, so what has failed the window may fail a restore.

@@ -49,7 +49,9 @@ async fn repair(
         // A replica may be behind what this node has seen.
         match return_wraps(&replica, VaultOptions { witness: None, ..options()? }, &store).await {
             Ok(source) => sources.extend(source),
-            Err(error) => tracing::info!(replica = %replica.address, %error, "Cannot read it."),
+            Err(error) => {
+                tracing::info!(replica = %replica.address, %error, "Cannot read this replica.");
+            }
         }
     }
     if error.is_root_lost() {
@@ -62,7 +64,9 @@ async fn repair(
         let replica = source.store().address();
         match return_rest(source, &place, options()?).await {
             Ok(objects) => tracing::warn!(replica, objects, "Repaired the vault from a replica."),
-            Err(error) => tracing::warn!(replica, %error, "Cannot repair the vault from it."),
+            Err(error) => {
+                tracing::warn!(replica, %error, "Cannot repair the vault from this replica.")
+            }
         }
     }
     // Another thread may have written the root.

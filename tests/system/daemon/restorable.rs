@@ -258,19 +258,39 @@ async fn a_heal_fails_while_an_older_part_of_the_log_stays_lost() {
     assert!(!healed.succeeded && healed.out.contains("NOT HEALED"), "{}", healed.out);
 }
 
-#[tokio::test]
-async fn a_forbidden_folder_of_the_log_is_an_alarm_although_the_uploads_succeed() {
-    if passed_without_privileges() {
-        return;
-    }
+/// Breaks the folder of an older epoch. Gives that folder, and what keeps it.
+async fn assert_alarm_for_folder(break_folder: impl Fn(&Path)) -> (Recorded, PathBuf) {
     let (log, objects) = two_epochs().await;
     let mut agent = active(&log.site).await;
     agent.stored(write(&log.client, [put("key", "newer", 0)]).await).await;
     let folder = objects[0].1.parent().unwrap();
     let snapshot = &log.site.snapshots().await[0]["number"];
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o000)).unwrap();
+    break_folder(folder);
     // Each commit makes the agent look.
     on_vault(&log.site, &format!("vault pin {snapshot} --reason look")).await;
     agent.says(503, "cannot restore its newest state").await;
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700)).unwrap();
+    drop(agent);
+    (log, folder.to_owned())
+}
+
+#[tokio::test]
+async fn a_forbidden_folder_of_the_log_is_an_alarm_although_the_uploads_succeed() {
+    if passed_without_privileges() {
+        return;
+    }
+    let set_mode = |folder: &Path, mode| {
+        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode)).unwrap();
+    };
+    let (_log, folder) = assert_alarm_for_folder(|folder| set_mode(folder, 0o000)).await;
+    set_mode(&folder, 0o700);
+}
+
+#[tokio::test]
+async fn a_folder_of_the_log_that_keeps_failing_is_an_alarm_although_the_uploads_succeed() {
+    // A link to itself gives an error that is worth another attempt, as a bad disk does.
+    assert_alarm_for_folder(|folder| {
+        std::fs::remove_dir_all(folder).unwrap();
+        std::os::unix::fs::symlink(folder, folder).unwrap();
+    })
+    .await;
 }
