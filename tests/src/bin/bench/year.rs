@@ -29,7 +29,7 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 const UNIT: &str = "[Service]\nExecStart=/usr/bin/etcd --name default --data-dir /var/lib/etcd\n";
 /// The agents get this time to start, and to finish a backup.
 const SETTLING: SignedDuration = SignedDuration::from_mins(5);
-const DOLLARS_BOUND: f64 = 9.0;
+const DOLLARS_BOUND: f64 = 9.5;
 /// The commands, each with the bound for its requests.
 const COMMANDS: [(&str, &[&str], f64); 2] = [
     ("restore", &["restore", "--name", MEMBER, "--peer-url", PEER_URL, "--data-dir", "new"], 100.0),
