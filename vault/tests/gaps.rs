@@ -6,13 +6,15 @@ use crate::support::{
     Etcd, Inner, check_all, delete, get, memory, names, options, over, put, read_inline, small,
 };
 use holdfast_policies::retention::RetentionPolicy;
-use holdfast_vault::chain::ChainError;
 use holdfast_vault::chain::rules::ChainLimits;
+use holdfast_vault::chain::{Chain, ChainError};
 use holdfast_vault::init::VaultOptions;
 use holdfast_vault::prune::PruneOptions;
 use holdfast_vault::snapshot::SnapshotError;
+use holdfast_vault::store::faults::{Fault, Faulty};
 use holdfast_vault::vault::Vault;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Options with which ledgers and pages are written soon.
 fn short_chain(seed: u64) -> VaultOptions {
@@ -159,4 +161,21 @@ async fn check_damaged(inner: &Inner, name: &str, all: &BTreeSet<u64>, newest: &
         assert_eq!(names_without_hint(inner).await, before, "nothing was written or deleted");
     }
     gap
+}
+
+#[tokio::test]
+async fn a_chain_opens_whole_if_a_damaged_object_is_repaired_while_it_is_read() {
+    let store = Arc::new(Faulty::new(memory()));
+    let mut vault = Vault::init(over(store.clone()), short_chain(1)).await.unwrap();
+    let mut etcd = Etcd::new();
+    for _ in 0..10 {
+        round(&mut vault, &mut etcd).await.unwrap();
+    }
+    let before = store.calls();
+    Chain::open(vault.access().clone()).await.unwrap();
+    for call in 1..=store.calls() - before {
+        store.at_call(store.calls() + call, Fault::Flip(-20));
+        let chain = Chain::open(vault.access().clone()).await.unwrap();
+        assert_eq!((chain.head().number, chain.gaps()), (vault.head().number, &[][..]), "{call}");
+    }
 }

@@ -63,7 +63,13 @@ impl Chain {
     #[crate::boxed]
     pub async fn open(access: Arc<Access>) -> Result<Chain, ChainError> {
         match Chain::load(access.clone()).await {
-            Err(error) if error.is_lost_or_unavailable() => gap::open(access).await?.ok_or(error),
+            Err(error) if error.is_lost_or_unavailable() => {
+                match gap::open(access.clone()).await? {
+                    Some(chain) => Ok(chain),
+                    // A repair may have brought the object back meanwhile.
+                    None => Chain::load(access).await,
+                }
+            }
             loaded => loaded,
         }
     }
