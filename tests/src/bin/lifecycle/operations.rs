@@ -254,7 +254,8 @@ impl Life {
         self.site.unarchive();
         self.holes.retain(|hole| !hole.starts_with(&folder));
         self.promised = Promised { has_had_retention: true, ..Promised::default() };
-        self.causes.insert(Cause::Promotion);
+        // The vault knows a node's old list of replicas until that node runs again.
+        self.causes.extend([Cause::Promotion, Cause::Disagreement]);
         self.is_logging = false;
         self.production.configure(&self.site);
         if self.succeed(&["vault", "copy", "--to", &emptied]).await? {
