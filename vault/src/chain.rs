@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod catalogue;
+mod clock_lag;
 mod commit;
 pub mod draft;
 mod gap;

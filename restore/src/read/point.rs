@@ -84,7 +84,25 @@ pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selecte
         return select_known(chain, selector).await;
     }
     let (selected, lost) = futures::join!(select_known(chain, selector), chain.lost_head());
-    Ok(selected?.with_lost_head(lost))
+    let selected = selected?.with_lost_head(lost);
+    let doubt = match selector {
+        Some(Selector::Time(_)) => clock_doubt(chain, selected.number).await,
+        _ => None,
+    };
+    Ok(selected.with_warnings(Vec::from_iter(doubt)))
+}
+
+/// Says so if a snapshot may be newer than its date. No other date has to contradict it.
+async fn clock_doubt(chain: &Chain, number: u64) -> Option<String> {
+    Some(match chain.clock_lag_ms(chain.catalogue().get(number)?).await.transpose()? {
+        Ok(lag_ms) => format!(
+            "snapshot {number} was dated by a clock that was {} behind the store's, so this state \
+             may have changes from after the requested time; check the result, or choose by \
+             `--revision`",
+            text::span(lag_ms)
+        ),
+        Err(error) => format!("cannot check the clock that dated snapshot {number}: {error}"),
+    })
 }
 
 #[holdfast_vault::boxed]

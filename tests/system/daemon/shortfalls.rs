@@ -125,6 +125,33 @@ async fn a_clock_that_went_back_right_after_the_snapshot_gets_a_warning() {
 }
 
 #[tokio::test]
+#[ignore = "needs faketime"]
+async fn a_snapshot_that_a_slow_clock_has_dated_gets_a_warning() {
+    let (etcd, mut site) = super::running::cluster(3).await;
+    let set_clock = |site: &mut Site, offset: &str| {
+        site.set_environment(&[
+            ("LD_PRELOAD", faketime()),
+            ("FAKETIME", offset.into()),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            // A directory's clock is that of its files.
+            ("NO_FAKE_STAT", "1".into()),
+        ]);
+    };
+    // First the clock has always been behind. Then it is set back after a commit at the right time.
+    set_clock(&mut site, "-7200");
+    site.init().await;
+    for (offset, is_behind) in [("-7200", true), ("+0", false), ("-3600", true)] {
+        set_clock(&mut site, offset);
+        write(&etcd.client(), [put("key", offset, 0)]).await;
+        site.back_up().await;
+        set_clock(&mut site, "+0");
+        let (value, warning) = value_at(&site, between_ms().await).await;
+        assert_eq!(value, offset);
+        assert_eq!(warning.contains("behind the store's"), is_behind, "{offset}: {warning}");
+    }
+}
+
+#[tokio::test]
 async fn a_newer_state_in_another_store_is_named() {
     let (mut log, replica) = (Recorded::start().await, Site::on_disk());
     configure(&log.site, "", &format!("  replicas: {}\n", replica.url()));

@@ -236,8 +236,13 @@ impl Restorable {
             && let Some(obstacle) = &route.obstacle
         {
             let through = route.through;
-            self.problem =
-                Some(format!("the revision log leads only to revision {through}: {obstacle}"));
+            let skipped = chain.catalogue().latest().filter(|last| last.number > latest.number);
+            let cause = skipped.map_or(String::new(), |last| {
+                format!("; snapshot {} is dated in the future: check the clocks", last.number)
+            });
+            self.problem = Some(format!(
+                "the revision log leads only to revision {through}: {obstacle}{cause}"
+            ));
         }
         self.newest = newest;
         Ok(())
