@@ -65,7 +65,7 @@ async fn repair(
         match return_rest(source, &place, options()?).await {
             Ok(objects) => tracing::warn!(replica, objects, "Repaired the vault from a replica."),
             Err(error) => {
-                tracing::warn!(replica, %error, "Cannot repair the vault from this replica.")
+                tracing::warn!(replica, %error, "Cannot repair the vault from this replica.");
             }
         }
     }
