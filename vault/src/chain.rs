@@ -10,7 +10,7 @@
 
 pub mod access;
 pub mod catalogue;
-mod clock_lag;
+mod clock_skew;
 mod commit;
 pub mod draft;
 mod gap;

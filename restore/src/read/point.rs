@@ -86,23 +86,33 @@ pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selecte
     let (selected, lost) = futures::join!(select_known(chain, selector), chain.lost_head());
     let selected = selected?.with_lost_head(lost);
     let doubt = match selector {
-        Some(Selector::Time(_)) => clock_doubt(chain, selected.number).await,
+        Some(Selector::Time(time_ms)) => clock_doubt(chain, selected.number, time_ms).await,
         _ => None,
     };
     Ok(selected.with_warnings(Vec::from_iter(doubt)))
 }
 
-/// Says so if a snapshot may be newer than its date. No other date has to contradict it.
-async fn clock_doubt(chain: &Chain, number: u64) -> Option<String> {
-    Some(match chain.clock_lag_ms(chain.catalogue().get(number)?).await.transpose()? {
-        Ok(lag_ms) => format!(
-            "snapshot {number} was dated by a clock that was {} behind the store's, so this state \
-             may have changes from after the requested time; check the result, or choose by \
-             `--revision`",
-            text::span(lag_ms)
-        ),
-        Err(error) => format!("cannot check the clock that dated snapshot {number}: {error}"),
-    })
+/// Warns if the choice for a time depends on a clock that disagreed with the store's. That is the
+/// clock of the chosen snapshot, or of a later one that the store's clock would have chosen.
+async fn clock_doubt(chain: &Chain, chosen: u64, time_ms: i64) -> Option<String> {
+    let skew_of_later = |entry: &CatalogueEntry| {
+        let skew = entry.clock_skew().filter(|_| entry.number > chosen)?;
+        (entry.moment_ms().saturating_sub(skew.ahead_ms) <= time_ms).then_some((entry.number, skew))
+    };
+    let (number, skew) = match chain.clock_skew(chain.catalogue().get(chosen)?).await {
+        Ok(Some(skew)) => (chosen, skew),
+        Ok(None) => chain.catalogue().entries().find_map(skew_of_later)?,
+        Err(error) => {
+            return Some(format!("cannot check the clock that dated snapshot {chosen}: {error}"));
+        }
+    };
+    let side = if skew.ahead_ms < 0 { "behind" } else { "ahead of" };
+    Some(format!(
+        "snapshot {number} was dated by a clock that was {} {side} the store's. Unless the store's \
+         was wrong, this is not the state of the requested time; check the result, or choose by \
+         `--revision`",
+        text::span(skew.ahead_ms.saturating_abs())
+    ))
 }
 
 #[holdfast_vault::boxed]

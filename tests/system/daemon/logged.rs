@@ -146,6 +146,26 @@ pub(crate) async fn printed(site: &Site, line: &str) -> String {
     site.run(&site.on_vault(&line.split(' ').collect::<Vec<_>>())).await.out
 }
 
+/// Moves the clock of the site's programs by this many seconds.
+pub(crate) fn shift_clock(site: &mut Site, seconds: i64, store: StoreClock) {
+    let mut variables = vec![
+        ("LD_PRELOAD", faketime()),
+        ("FAKETIME", format!("{seconds:+}")),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+    ];
+    if matches!(store, StoreClock::Right) {
+        variables.push(("NO_FAKE_STAT", "1".into()));
+    }
+    site.set_environment(&variables);
+}
+
+/// The clock of a vault in a directory, which is that of its files.
+#[derive(Clone, Copy)]
+pub(crate) enum StoreClock {
+    Right,
+    Shifted,
+}
+
 /// The path of libfaketime.
 pub(crate) fn faketime() -> String {
     let find = ["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"];

@@ -153,11 +153,7 @@ async fn a_snapshot_that_has_a_revision_takes_the_place_of_a_damaged_pack() {
 async fn four_snapshots(seconds_ago: i64) -> (Recorded, Vec<PathBuf>) {
     let set_hour = |site: &mut Site, hour: i64| {
         if seconds_ago > 0 {
-            site.set_environment(&[
-                ("LD_PRELOAD", faketime()),
-                ("FAKETIME", format!("-{}", seconds_ago - 3600 * hour)),
-                ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            ]);
+            shift_clock(site, 3600 * hour - seconds_ago, StoreClock::Shifted);
         }
     };
     let mut site = Site::on_disk();

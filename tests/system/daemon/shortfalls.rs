@@ -126,28 +126,33 @@ async fn a_clock_that_went_back_right_after_the_snapshot_gets_a_warning() {
 
 #[tokio::test]
 #[ignore = "needs faketime"]
-async fn a_snapshot_that_a_slow_clock_has_dated_gets_a_warning() {
+async fn a_snapshot_that_a_wrong_clock_has_dated_gets_a_warning() {
     let (etcd, mut site) = super::running::cluster(3).await;
-    let set_clock = |site: &mut Site, offset: &str| {
-        site.set_environment(&[
-            ("LD_PRELOAD", faketime()),
-            ("FAKETIME", offset.into()),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            // A directory's clock is that of its files.
-            ("NO_FAKE_STAT", "1".into()),
-        ]);
-    };
     // First the clock has always been behind. Then it is set back after a commit at the right time.
-    set_clock(&mut site, "-7200");
+    shift_clock(&mut site, -7200, StoreClock::Right);
     site.init().await;
-    for (offset, is_behind) in [("-7200", true), ("+0", false), ("-3600", true)] {
-        set_clock(&mut site, offset);
-        write(&etcd.client(), [put("key", offset, 0)]).await;
+    let (behind, ahead) = ("behind the store's", "ahead of the store's");
+    for (seconds, expected, side) in [
+        (-7200, "-7200", behind),
+        (0, "0", ""),
+        (-3600, "-3600", behind),
+        (0, "0", ""),
+        (3600, "0", ahead),
+    ] {
+        shift_clock(&mut site, seconds, StoreClock::Right);
+        write(&etcd.client(), [put("key", &seconds.to_string(), 0)]).await;
         site.back_up().await;
-        set_clock(&mut site, "+0");
+        shift_clock(&mut site, 0, StoreClock::Right);
+        // A prune deletes the snapshot's commit sooner than the snapshot.
+        let number = site.snapshots().await.last().unwrap()["number"].as_u64().unwrap();
+        on_vault(&site, &format!("vault pin {number} --reason later")).await;
+        let commits = files(&site.path("vault"), "/commit/");
+        let own = Damage::Lost.to(commits.keys().rev().nth(1).unwrap());
         let (value, warning) = value_at(&site, between_ms().await).await;
-        assert_eq!(value, offset);
-        assert_eq!(warning.contains("behind the store's"), is_behind, "{offset}: {warning}");
+        drop(own);
+        assert_eq!(value, expected);
+        assert_eq!(warning.contains("the store's"), !side.is_empty(), "{seconds}: {warning}");
+        assert!(warning.contains(side), "{seconds}: {warning}");
     }
 }
 

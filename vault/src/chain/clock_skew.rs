@@ -1,19 +1,33 @@
-//! Finds out whether a snapshot was dated by a clock that was behind the store's.
+//! Finds the snapshots that were dated by a clock that disagreed with the store's.
 
 use super::load::read;
 use super::{Chain, ChainError};
 use crate::proto::{CatalogueEntry, Commit};
-use holdfast_policies::clocks::STOP_MS;
+use holdfast_policies::clocks::{Agreement, Clocks, STOP_MS, Skew};
+
+impl CatalogueEntry {
+    /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
+    #[doc(hidden)]
+    pub fn clock_skew(&self) -> Option<Skew> {
+        match (Clocks { own_ms: self.clock_ahead_ms?, store_ms: Some(0) }).agreement() {
+            Agreement::Stop(skew) => Some(skew),
+            Agreement::Agree | Agreement::Warn(_) => None,
+        }
+    }
+}
 
 impl Chain {
-    /// How far the clock that dated a snapshot was behind the store's. `None`: by ten minutes at
-    /// most, or the commits that show it are gone.
+    /// Like [`CatalogueEntry::clock_skew`]. An earlier version records no skew, and drops those of
+    /// the catalogue when it commits. The snapshot's commit then shows a clock that was behind.
     ///
     /// # Errors
     /// The store fails.
     #[doc(hidden)]
     #[crate::boxed]
-    pub async fn clock_lag_ms(&self, snapshot: &CatalogueEntry) -> Result<Option<i64>, ChainError> {
+    pub async fn clock_skew(&self, snapshot: &CatalogueEntry) -> Result<Option<Skew>, ChainError> {
+        if snapshot.clock_ahead_ms.is_some() {
+            return Ok(snapshot.clock_skew());
+        }
         let Some(commit) = self.kept_commit(snapshot.number).await? else { return Ok(None) };
         let lag_ms = |time_ms: i64| commit.store_time_ms.saturating_sub(time_ms);
         if lag_ms(snapshot.moment_ms()) <= STOP_MS {
@@ -25,7 +39,7 @@ impl Chain {
             let previous = self.kept_commit(snapshot.number - 1).await?;
             previous.is_some_and(|previous| commit.time_ms == previous.time_ms + 1)
         };
-        Ok(is_behind.then(|| lag_ms(snapshot.moment_ms())))
+        Ok(is_behind.then(|| Skew { ahead_ms: -lag_ms(snapshot.moment_ms()) }))
     }
 
     async fn kept_commit(&self, number: u64) -> Result<Option<Commit>, ChainError> {
