@@ -66,6 +66,7 @@ impl Gap {
 }
 
 /// Opens a chain by its head alone. `None`: what was found doesn't look like a chain with a gap.
+/// A chain in which no gap was found this time is not for use, and must be loaded as a whole.
 ///
 /// # Errors
 /// The store or the key service doesn't answer.
@@ -85,10 +86,7 @@ pub(super) async fn open(access: Arc<Access>) -> Result<Option<Chain>, ChainErro
         add_gap(&mut gaps, Gap::of(name, error)?);
     }
     let (state, recent, catalogue) = read_head_only(&access, head, &mut gaps).await?;
-    // No gap was found this time, so the chain must be read as a whole again.
-    let whole = gaps.is_empty();
-    let chain = Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags };
-    Ok((!whole).then_some(chain))
+    Ok(Some(Chain { access, state, catalogue, read_boot_ms, recent, write_guard, gaps, etags }))
 }
 
 /// The newest readable commit. Damaged ones above it are added to `gaps`. `None`: a listed commit

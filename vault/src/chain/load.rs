@@ -65,9 +65,10 @@ impl Chain {
         match Chain::load(access.clone()).await {
             Err(error) if error.is_lost_or_unavailable() => {
                 match gap::open(access.clone()).await? {
+                    // A repair has brought the object back meanwhile.
+                    Some(chain) if chain.gaps.is_empty() => Chain::load(access).await,
                     Some(chain) => Ok(chain),
-                    // A repair may have brought the object back meanwhile.
-                    None => Chain::load(access).await,
+                    None => Err(error),
                 }
             }
             loaded => loaded,
