@@ -351,7 +351,8 @@ impl Metrics {
     pub fn written(&self) -> BTreeMap<String, i64> {
         let known =
             |(name, value): (&str, &dyn Persistent)| Some((name.to_owned(), value.written()?));
-        self.persistent().into_iter().filter_map(known).collect()
+        let values = self.persistent().into_iter().filter_map(known);
+        values.chain(self.log.shortfalls.written_holes()).collect()
     }
 
     /// Takes over the values of the last process.
@@ -361,6 +362,7 @@ impl Metrics {
                 value.read(*written);
             }
         }
+        self.log.shortfalls.read_holes(written);
     }
 
     /// Shows the values of the state file.
