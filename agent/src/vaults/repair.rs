@@ -44,52 +44,51 @@ async fn repair(
     let place = VaultPlace::configured(&config.vault, connect)?;
     let store = place.store(false)?;
     let options = || with_witness(place.options(), witness);
-    let mut sources = Vec::new();
+    let mut is_changed = false;
     for replica in place.replicas(&config.vault)? {
         // A replica may be behind what this node has seen.
-        match return_wraps(&replica, VaultOptions { witness: None, ..options()? }, &store).await {
-            Ok(source) => sources.extend(source),
+        let opening = replica.open(VaultOptions { witness: None, ..options()? });
+        let opened = tokio::time::timeout(REPLICA_TIMEOUT, opening).await;
+        let replica = &replica.address;
+        let source = match opened.map_err(Box::<dyn Error>::from).and_then(|opened| Ok(opened?)) {
+            Ok(source) => source,
             Err(error) => {
-                tracing::info!(replica = %replica.address, %error, "Cannot read this replica.");
+                tracing::info!(%replica, %error, "Cannot read this replica.");
+                continue;
+            }
+        };
+        match repair_from(&source, store.clone(), options()?).await {
+            Ok(None) => continue,
+            Ok(Some(objects)) => {
+                tracing::warn!(%replica, objects, "Repaired the vault from a replica.");
+            }
+            Err(error) => {
+                tracing::warn!(%replica, %error, "Cannot repair the vault from this replica.");
             }
         }
+        is_changed = true;
     }
     if error.is_root_lost() {
         match Vault::rebuild_root(store, options()?).await {
             Ok(_) => tracing::warn!("The vault's root object was lost or damaged; wrote it again."),
+            Err(VaultError::RootIntact { .. }) => {}
             Err(error) => tracing::info!(%error, "Cannot write the vault's root object again."),
         }
     }
-    for source in &sources {
-        let replica = source.store().address();
-        match return_rest(source, &place, options()?).await {
-            Ok(objects) => tracing::warn!(replica, objects, "Repaired the vault from a replica."),
-            Err(error) => {
-                tracing::warn!(replica, %error, "Cannot repair the vault from this replica.");
-            }
-        }
-    }
     // Another thread may have written the root.
-    Ok(error.is_root_lost() || !sources.is_empty())
+    Ok(error.is_root_lost() || is_changed)
 }
 
-/// Gives the replica if it had wraps that the vault lacked.
-async fn return_wraps(
-    replica: &VaultPlace,
-    options: VaultOptions,
-    vault: &Store,
-) -> Result<Option<Vault>, Box<dyn Error>> {
-    let replica = tokio::time::timeout(REPLICA_TIMEOUT, replica.open(options)).await??;
-    Ok((replica.return_wraps_to(vault).await? > 0).then_some(replica))
-}
-
-/// Copies what else the vault's own chain needs. Gives the number of objects.
-async fn return_rest(
+/// Copies what the vault's own chain needs, and wraps its seeds anew if the replica is too old to
+/// have their wraps. Gives the number of copied objects; `None`: no lost wrap is the cause.
+async fn repair_from(
     replica: &Vault,
-    vault: &VaultPlace,
+    store: Store,
     options: VaultOptions,
-) -> Result<usize, Box<dyn Error>> {
-    let vault = vault.open(options).await?;
+) -> Result<Option<usize>, Box<dyn Error>> {
+    let Some(mut vault) = replica.lend_seeds(store, options).await? else { return Ok(None) };
     let log = Log::list_ends(vault.chain()).await?;
-    Ok(vault.repair_from(replica, &log).await?.len())
+    let copied = vault.repair_from(replica, &log).await?;
+    vault.replace_lost_wraps().await?;
+    Ok(Some(copied.len()))
 }

@@ -258,7 +258,8 @@ async fn a_heal_fails_while_an_older_part_of_the_log_stays_lost() {
     assert!(!healed.succeeded && healed.out.contains("NOT HEALED"), "{}", healed.out);
 }
 
-/// Breaks the folder of an older epoch. Gives that folder, and what keeps it.
+/// Breaks the folder of an older epoch and waits for the alarm. Returns the folder with the test's
+/// cluster, whose temporary directory holds it.
 async fn assert_alarm_for_folder(break_folder: impl Fn(&Path)) -> (Recorded, PathBuf) {
     let (log, objects) = two_epochs().await;
     let mut agent = active(&log.site).await;

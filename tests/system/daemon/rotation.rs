@@ -158,6 +158,34 @@ async fn a_backup_gets_the_lost_wrapped_keys_of_a_vault_from_its_replica() {
 }
 
 #[tokio::test]
+async fn an_old_replica_replaces_lost_wrapped_keys_without_bringing_back_a_retired_key() {
+    let (etcd, site) = super::running::cluster(3).await;
+    site.init().await;
+    site.back_up().await;
+    let before = State::of(&etcd).await;
+    let replica = Site::on_disk();
+    site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    write_keys(&site, &[NEW, OLD]);
+    site.succeed(&site.on_vault(&["vault", "rewrap"])).await;
+    configure(&site, "", &format!("  replicas: {}\n", replica.url()));
+    files(&site.path("vault"), "/keys").into_keys().try_for_each(std::fs::remove_file).unwrap();
+    let opens_with = async |key| {
+        write_keys(&site, &[key]);
+        on_vault(&site, "snapshots").await.succeeded
+    };
+    write_keys(&site, &[OLD]);
+    assert!(!configured(&site, "backup").await.succeeded, "a node with only the retired key");
+    assert!(!opens_with(OLD).await);
+    write_keys(&site, &[NEW, OLD]);
+    write(&etcd.client(), [put("later", "", 0)]).await;
+    site.back_up().await;
+    assert!(!opens_with(OLD).await);
+    assert!(opens_with(NEW).await);
+    before.assert_restored_by_revision(&site).await;
+    assert!(site.snapshots().await.iter().all(|entry| entry["condition"] == "restorable"));
+}
+
+#[tokio::test]
 async fn snapshots_marks_a_snapshot_that_needs_a_removed_key() {
     let (etcd, site) = super::running::cluster(3).await;
     site.init().await;

@@ -51,6 +51,8 @@ pub struct Access {
     limits: ChainLimits,
     agent_policy: Option<AgentPolicy>,
     pub(crate) inherited: Inherited,
+    /// A replica's seeds, for those that have no wrap left in this store.
+    pub(crate) borrowed: Keyring,
 }
 
 impl std::fmt::Debug for Access {
@@ -104,6 +106,7 @@ impl Access {
             limits: parts.limits,
             agent_policy: parts.agent_policy,
             inherited: Inherited::default(),
+            borrowed: Keyring::new(),
         }
     }
 
@@ -241,7 +244,10 @@ impl Access {
                 return Ok(());
             }
         }
-        let seed = self.open_wraps(id).await?;
+        let seed = match self.borrowed.seed(&id) {
+            Some(seed) => seed,
+            None => self.open_wraps(id).await?,
+        };
         let first = self.sealing_seed().is_none();
         if first {
             self.add_seed(seed);

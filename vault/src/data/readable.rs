@@ -122,6 +122,21 @@ impl Vault {
         Ok(repair)
     }
 
+    /// Like [`Vault::ensure_readable`], but does nothing unless the vault lists the first key. A
+    /// node that has only a retired key must not bring it back.
+    ///
+    /// # Errors
+    /// The store or the first key fails.
+    #[doc(hidden)]
+    #[crate::boxed]
+    pub async fn replace_lost_wraps(&mut self) -> Result<(), ChainError> {
+        let first = self.access().providers().first_key().await;
+        if first.is_ok_and(|first| is_known_key(self.chain(), &first)) {
+            self.ensure_readable(&Keyring::new()).await?;
+        }
+        Ok(())
+    }
+
     /// The seeds that lack a wrap. Those that were found locked count only in a full check, or if
     /// they are `held` or another writer has wrapped them by now.
     async fn lacking_seeds(

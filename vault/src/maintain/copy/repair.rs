@@ -5,14 +5,16 @@
 
 use super::transfer::Transfer;
 use super::{CopyError, CopyReport};
-use crate::chain::inventory::{Item, commits, list_outside_log, objects, wraps};
-use crate::chain::newest_listed;
+use crate::chain::inventory::{Item, commits, list_outside_log, objects};
+use crate::chain::{Chain, newest_listed};
 use crate::data::log::Log;
 use crate::data::vault::Vault;
 use crate::format::SeedId;
-use crate::proto::SeedKind;
+use crate::open::init::{VaultError, VaultOptions, make_access};
+use crate::proto::{Seed, SeedKind};
 use crate::store::{MAX_LISTED, Store};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The log objects that one repair asks a replica for, the newest first.
 const MOST_LOG_OBJECTS: usize = 20_000;
@@ -52,37 +54,52 @@ impl Vault {
         Ok(names.filter(|name| !unavailable.contains(name)).collect())
     }
 
-    /// Copies this replica's wraps of the index seeds of which `vault` has no wrap at all, so that
-    /// it opens again. A seed that still has one gets none, because an old replica must not bring
-    /// back a retired key. Gives the number of copied objects.
+    /// Opens the vault in `store` with this replica's seeds in place of those that have lost all
+    /// their wraps. No wrap is copied, because an old replica must not bring back a retired key.
+    /// `None`: each index seed still has a wrap there.
     ///
     /// # Errors
-    /// A store fails.
+    /// A store fails, or the vault does not open with these seeds either.
     #[doc(hidden)]
     #[crate::boxed(?Send)]
-    pub async fn return_wraps_to(&self, vault: &Store) -> Result<usize, CopyError> {
-        let names = self.access().names();
+    pub async fn lend_seeds(
+        &self,
+        store: Store,
+        options: VaultOptions,
+    ) -> Result<Option<Vault>, VaultError> {
+        let (own, cluster) = (self.access(), self.access().cluster());
         // An empty path may be a disk that is not mounted.
-        if newest_listed(vault, self.access().cluster()).await?.is_none() {
-            return Ok(0);
+        if newest_listed(&store, cluster).await?.is_none() {
+            return Ok(None);
         }
         let mut listed = Vec::new();
-        for folder in names.keys() {
-            listed.extend(vault.list_all(&folder, MAX_LISTED).await?);
+        for folder in own.names().keys() {
+            listed.extend(store.list_all(&folder, MAX_LISTED).await?);
         }
-        let mut items = Vec::new();
-        for seed in self.head().seeds.iter().filter(|seed| seed.kind() == SeedKind::Index) {
-            let Ok(id) = SeedId::from_bytes(&seed.seed_id) else { continue };
-            let folders = names.seed(id);
-            let is_of_seed = |name: &str| folders.iter().any(|folder| name.starts_with(folder));
-            if !listed.iter().any(|found| is_of_seed(&found.name)) {
-                items.extend(wraps(self.access(), seed, &BTreeMap::new()));
+        let has_no_wrap = |id: &SeedId| {
+            let folders = own.names().seed(*id);
+            !listed.iter().any(|found| folders.iter().any(|folder| found.name.starts_with(folder)))
+        };
+        let in_use = || self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
+        let lacking = |seed: &Seed| SeedId::from_bytes(&seed.seed_id).ok().filter(has_no_wrap);
+        if !in_use().any(|seed| seed.kind() == SeedKind::Index && lacking(seed).is_some()) {
+            return Ok(None);
+        }
+        for id in in_use().filter_map(lacking) {
+            if let Err(error) = own.ensure_seed(id).await {
+                tracing::warn!(%error, "Cannot open a data key of the replica.");
             }
         }
-        items.retain(|item| item.needed);
-        let transfer = Transfer { source: self.store(), target: vault, is_doubted: &|_| false };
-        let mut report = CopyReport::default();
-        transfer.all(&items, &listed, 4, &mut report).await?;
-        Ok(report.copied)
+        let (witness, fingerprint) = (options.witness.clone(), options.fingerprint.clone());
+        let mut access = make_access(store, self.root(), cluster, options)?;
+        access.borrowed = own.keyring();
+        access.borrowed.retain(has_no_wrap);
+        let chain = Chain::open(Arc::new(access)).await?;
+        if let Some(witness) = witness {
+            chain.check_witness(&witness).await?;
+        }
+        let vault = Vault::from_chain(chain, self.root().clone());
+        vault.check_fingerprint(fingerprint.as_deref())?;
+        Ok(Some(vault))
     }
 }
