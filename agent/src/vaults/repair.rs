@@ -80,7 +80,7 @@ async fn repair(
 }
 
 /// Copies what the vault's own chain needs, and wraps its seeds anew if the replica is too old to
-/// have their wraps. Gives the number of copied objects; `None`: no lost wrap is the cause.
+/// have their wraps. Gives the number of copied objects; `None`: there is no vault to repair.
 async fn repair_from(
     replica: &Vault,
     store: Store,
@@ -89,6 +89,8 @@ async fn repair_from(
     let Some(mut vault) = replica.lend_seeds(store, options).await? else { return Ok(None) };
     let log = Log::list_ends(vault.chain()).await?;
     let copied = vault.repair_from(replica, &log).await?;
-    vault.replace_lost_wraps().await?;
+    if !vault.replace_lost_wraps().await? {
+        return Err("the vault has retired all keys in this node's key file".into());
+    }
     Ok(Some(copied.len()))
 }

@@ -9,7 +9,7 @@ mod deletion;
 use holdfast_vault::Vault;
 use holdfast_vault::chain::{Chain, Gap};
 use holdfast_vault::log::{Log, LogTail, Obstacle, TimeDoubt, Until};
-use holdfast_vault::proto::{CatalogueEntry, HighWater};
+use holdfast_vault::proto::{CatalogueEntry, HighWater, LogEpoch};
 use holdfast_vault::restorable::{Restorable, Scope, Span, open_newest_seeds};
 use holdfast_vault::snapshot::{SnapshotError, SnapshotReader};
 
@@ -86,31 +86,41 @@ pub async fn select(chain: &Chain, selector: Option<Selector>) -> Result<Selecte
     let (selected, lost) = futures::join!(select_known(chain, selector), chain.lost_head());
     let selected = selected?.with_lost_head(lost);
     let doubt = match selector {
-        Some(Selector::Time(time_ms)) => clock_doubt(chain, selected.number, time_ms).await,
+        Some(Selector::Time(time_ms)) => clock_doubt(chain, &selected, time_ms).await,
         _ => None,
     };
     Ok(selected.with_warnings(Vec::from_iter(doubt)))
 }
 
-/// Warns if the choice for a time depends on a clock that disagreed with the store's. That is the
-/// clock of the chosen snapshot, or of a later one that the store's clock would have chosen.
-async fn clock_doubt(chain: &Chain, chosen: u64, time_ms: i64) -> Option<String> {
-    let skew_of_later = |entry: &CatalogueEntry| {
-        let skew = entry.clock_skew().filter(|_| entry.number > chosen)?;
-        (entry.moment_ms().saturating_sub(skew.ahead_ms) <= time_ms).then_some((entry.number, skew))
-    };
-    let (number, skew) = match chain.clock_skew(chain.catalogue().get(chosen)?).await {
-        Ok(Some(skew)) => (chosen, skew),
-        Ok(None) => chain.catalogue().entries().find_map(skew_of_later)?,
+/// Warns if the choice for a time depends on a clock that disagreed with the store's: that of the
+/// chosen snapshot, of the log after it, or of a later snapshot that the store's would have chosen.
+async fn clock_doubt(chain: &Chain, selected: &Selected, time_ms: i64) -> Option<String> {
+    let base = chain.catalogue().get(selected.number)?;
+    let own = match chain.clock_skew(base).await {
+        Ok(skew) => skew.map(|skew| (format!("snapshot {}", base.number), skew)),
         Err(error) => {
-            return Some(format!("cannot check the clock that dated snapshot {chosen}: {error}"));
+            return Some(format!("cannot check the clock of snapshot {}: {error}", base.number));
         }
     };
+    // The epochs that have dated the chosen revisions, and the one after them.
+    let epochs = chain.head().log_epochs().iter().rev();
+    let epochs = epochs.filter(|epoch| {
+        epoch.lineage_id == base.lineage_id
+            && epoch.after_revision <= selected.revision(base.revision)
+    });
+    let first = epochs.clone().find(|epoch| epoch.after_revision < base.revision);
+    let mut epochs = epochs.filter(|epoch| first.is_none_or(|first| first.epoch <= epoch.epoch));
+    let of_log = epochs.find_map(LogEpoch::clock_skew).map(|skew| ("the log".to_owned(), skew));
+    let of_later = chain.catalogue().entries().find_map(|entry| {
+        let skew = entry.clock_skew().filter(|_| entry.number > base.number)?;
+        let is_before = entry.moment_ms().saturating_sub(skew.ahead_ms) <= time_ms;
+        is_before.then(|| (format!("snapshot {}", entry.number), skew))
+    });
+    let (what, skew) = own.or(of_log).or(of_later)?;
     let side = if skew.ahead_ms < 0 { "behind" } else { "ahead of" };
     Some(format!(
-        "snapshot {number} was dated by a clock that was {} {side} the store's. Unless the store's \
-         was wrong, this is not the state of the requested time; check the result, or choose by \
-         `--revision`",
+        "{what} was dated by a clock that was {} {side} the store's. Unless the store's was wrong, \
+         this is not the state of the requested time; check the result, or choose by `--revision`",
         text::span(skew.ahead_ms.saturating_abs())
     ))
 }

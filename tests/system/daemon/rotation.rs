@@ -186,6 +186,35 @@ async fn an_old_replica_replaces_lost_wrapped_keys_without_bringing_back_a_retir
 }
 
 #[tokio::test]
+async fn an_old_replica_does_not_hide_the_wrapped_keys_of_a_current_one() {
+    let (etcd, site) = super::running::cluster(3).await;
+    site.init().await;
+    let replicas = [Site::on_disk(), Site::on_disk()];
+    for replica in &replicas {
+        write(&etcd.client(), [put(replica.url(), "", 0)]).await;
+        site.back_up().await;
+        site.succeed(&site.on_vault(&["vault", "copy", "--to", replica.url()])).await;
+    }
+    configure(&site, "", &format!("  replicas: [{}, {}]\n", replicas[0].url(), replicas[1].url()));
+    files(&site.path("vault"), "/keys").into_keys().try_for_each(std::fs::remove_file).unwrap();
+    site.back_up().await;
+    assert!(site.snapshots().await.iter().all(|entry| entry["condition"] == "restorable"));
+}
+
+#[tokio::test]
+async fn one_folder_of_wrapped_keys_is_enough_if_the_other_keeps_failing() {
+    let (etcd, site) = super::running::cluster(3).await;
+    site.init().await;
+    site.back_up().await;
+    let wrap = files(&site.path("vault"), "/keys/").into_keys().next().unwrap();
+    let folder = wrap.ancestors().find(|folder| folder.ends_with("keys")).unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
+    // A link to itself gives an error that is worth another attempt, as a bad disk does.
+    std::os::unix::fs::symlink(folder, folder).unwrap();
+    State::of(&etcd).await.assert_restored(&site, &[]).await;
+}
+
+#[tokio::test]
 async fn snapshots_marks_a_snapshot_that_needs_a_removed_key() {
     let (etcd, site) = super::running::cluster(3).await;
     site.init().await;

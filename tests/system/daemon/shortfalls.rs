@@ -157,6 +157,21 @@ async fn a_snapshot_that_a_wrong_clock_has_dated_gets_a_warning() {
 }
 
 #[tokio::test]
+#[ignore = "needs faketime"]
+async fn a_log_that_a_wrong_clock_has_dated_gets_a_warning() {
+    let (etcd, mut site) = (Etcd::start(any_etcd()).await, Site::on_disk());
+    prepare(&site, &etcd).await;
+    shift_clock(&mut site, 3600, StoreClock::Right);
+    let mut agent = active(&site).await;
+    agent.stored(write(&etcd.client(), [put("key", "logged", 0)]).await).await;
+    drop(agent);
+    shift_clock(&mut site, 0, StoreClock::Right);
+    let now = jiff::Timestamp::from_millisecond(between_ms().await).unwrap();
+    let warned = warnings(&configured(&site, &plan(&site, &format!("--time {now}"))).await);
+    assert!(warned.contains("the log was dated by a clock that was"), "{warned}");
+}
+
+#[tokio::test]
 async fn a_newer_state_in_another_store_is_named() {
     let (mut log, replica) = (Recorded::start().await, Site::on_disk());
     configure(&log.site, "", &format!("  replicas: {}\n", replica.url()));

@@ -51,7 +51,7 @@ pub struct Access {
     limits: ChainLimits,
     agent_policy: Option<AgentPolicy>,
     pub(crate) inherited: Inherited,
-    /// A replica's seeds, for those that have no wrap left in this store.
+    /// A replica's seeds, for those that no wrap in this store opens.
     pub(crate) borrowed: Keyring,
 }
 
@@ -244,10 +244,8 @@ impl Access {
                 return Ok(());
             }
         }
-        let seed = match self.borrowed.seed(&id) {
-            Some(seed) => seed,
-            None => self.open_wraps(id).await?,
-        };
+        let seed =
+            self.open_wraps(id).await.or_else(|error| self.borrowed.seed(&id).ok_or(error))?;
         let first = self.sealing_seed().is_none();
         if first {
             self.add_seed(seed);

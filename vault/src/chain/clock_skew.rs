@@ -1,18 +1,41 @@
-//! Finds the snapshots that were dated by a clock that disagreed with the store's.
+//! Finds the snapshots and the parts of the log that were dated by a clock that disagreed with the
+//! store's.
 
+use super::access::Access;
 use super::load::read;
 use super::{Chain, ChainError};
-use crate::proto::{CatalogueEntry, Commit};
+use crate::proto::{CatalogueEntry, Commit, LogEpoch, Seed};
 use holdfast_policies::clocks::{Agreement, Clocks, STOP_MS, Skew};
+
+fn large_skew(ahead_ms: Option<i64>) -> Option<Skew> {
+    match (Clocks { own_ms: ahead_ms?, store_ms: Some(0) }).agreement() {
+        Agreement::Stop(skew) => Some(skew),
+        Agreement::Agree | Agreement::Warn(_) => None,
+    }
+}
 
 impl CatalogueEntry {
     /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
     #[doc(hidden)]
     pub fn clock_skew(&self) -> Option<Skew> {
-        match (Clocks { own_ms: self.clock_ahead_ms?, store_ms: Some(0) }).agreement() {
-            Agreement::Stop(skew) => Some(skew),
-            Agreement::Agree | Agreement::Warn(_) => None,
-        }
+        large_skew(self.clock_ahead_ms)
+    }
+}
+
+impl LogEpoch {
+    /// How far the writer's clock was from the store's, if that is recorded and over ten minutes.
+    #[doc(hidden)]
+    pub fn clock_skew(&self) -> Option<Skew> {
+        large_skew(self.clock_ahead_ms)
+    }
+}
+
+impl Access {
+    /// This machine's clock minus the store's, by the wrap of a seed that was just stored.
+    pub(crate) async fn clock_ahead_ms(&self, seed: &Seed) -> Option<i64> {
+        let [name, _] = self.wrap_names(seed, seed.wraps.first()?);
+        let stored = self.store().head(&name).await.ok()?;
+        Some(self.clock().now_ms().saturating_sub(stored.modified_ms))
     }
 }
 

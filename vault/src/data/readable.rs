@@ -122,19 +122,21 @@ impl Vault {
         Ok(repair)
     }
 
-    /// Like [`Vault::ensure_readable`], but does nothing unless the vault lists the first key. A
-    /// node that has only a retired key must not bring it back.
+    /// Like [`Vault::ensure_readable`], but does nothing unless the vault lists a configured key. A
+    /// node that has only a retired key must not bring it back. `false`: nothing was done.
     ///
     /// # Errors
     /// The store or the first key fails.
     #[doc(hidden)]
     #[crate::boxed]
-    pub async fn replace_lost_wraps(&mut self) -> Result<(), ChainError> {
-        let first = self.access().providers().first_key().await;
-        if first.is_ok_and(|first| is_known_key(self.chain(), &first)) {
+    pub async fn replace_lost_wraps(&mut self) -> Result<bool, ChainError> {
+        let providers = self.access().providers();
+        let mut keys = providers.first_key().await.into_iter().chain(providers.names());
+        let is_known = keys.any(|key| is_known_key(self.chain(), &key));
+        if is_known {
             self.ensure_readable(&Keyring::new()).await?;
         }
-        Ok(())
+        Ok(is_known)
     }
 
     /// The seeds that lack a wrap. Those that were found locked count only in a full check, or if

@@ -45,7 +45,7 @@ impl Shortfalls {
         Shortfall::KINDS.into_iter().filter(has_new).collect()
     }
 
-    /// `true`: a hole overlaps none of those before. A prune may move the ends of a known one.
+    /// `true`: a hole is new, or has grown.
     fn replace_holes(&self, shortfalls: &[Shortfall]) -> bool {
         let mut holes = Vec::from_iter(shortfalls.iter().filter_map(|shortfall| match shortfall {
             Shortfall::Window(hole) => Some((hole.from_ms, hole.until_ms)),
@@ -53,9 +53,8 @@ impl Shortfalls {
         }));
         holes.sort_unstable();
         let mut known = self.holes();
-        let is_known = |hole: &(i64, i64)| {
-            known.iter().any(|known| known == hole || known.0 < hole.1 && hole.0 < known.1)
-        };
+        let is_known =
+            |hole: &(i64, i64)| known.iter().any(|known| known.0 <= hole.0 && hole.1 <= known.1);
         let has_new = !holes.iter().all(is_known);
         if holes.len() > MAX_HOLES {
             holes.drain(..holes.len() - MAX_HOLES);
@@ -122,7 +121,8 @@ mod tests {
         let metric = restarted(&metric);
         assert_eq!(metric.show(&[hole(1, 2)]), ["window"]);
         assert!(metric.show(&[hole(1, 2)]).is_empty());
-        assert!(restarted(&metric).show(&[hole(1, 3)]).is_empty(), "a prune has widened it");
+        assert!(restarted(&metric).show(&[hole(1, 2)]).is_empty());
+        assert_eq!(metric.show(&[hole(1, 3)]), ["window"], "it has grown");
     }
 
     #[test]

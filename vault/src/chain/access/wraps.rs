@@ -143,11 +143,8 @@ impl Access {
         let [first, second] = self.names.seed(seed);
         let list = |folder| self.store.list_all(folder, LIST_LIMIT);
         let (first, second) = match futures::join!(list(&first), list(&second)) {
-            // One folder is enough if the other is forbidden.
-            (Ok(listed), Err(StoreError::Denied { .. }))
-            | (Err(StoreError::Denied { .. }), Ok(listed))
-                if !listed.is_empty() =>
-            {
+            // Each folder has all wraps.
+            (Ok(listed), Err(_)) | (Err(_), Ok(listed)) if !listed.is_empty() => {
                 (listed, Vec::new())
             }
             (first, second) => (first?, second?),

@@ -65,6 +65,7 @@ impl Vault {
         self.prepare_to_write().await?;
         let (round, access) = (self.round(), self.access().clone());
         let keys = WriterKeys::create(&access).await?;
+        let clock_ahead_ms = access.clock_ahead_ms(keys.seed()).await;
         // A store that was rolled back may have objects of epochs that its chain does not know.
         let mut folders = access.epoch_folders(access.store()).await?;
         folders.retain(|epoch| u32::try_from(*epoch).is_ok());
@@ -95,6 +96,7 @@ impl Vault {
                 begun_ms: time_ms,
                 host: new.host.clone(),
                 after_revision: new.after_revision,
+                clock_ahead_ms,
             });
             Ok(Some(Draft {
                 new_epoch: Some(epoch),

@@ -11,8 +11,7 @@ use crate::data::log::Log;
 use crate::data::vault::Vault;
 use crate::format::SeedId;
 use crate::open::init::{VaultError, VaultOptions, make_access};
-use crate::proto::{Seed, SeedKind};
-use crate::store::{MAX_LISTED, Store};
+use crate::store::Store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -54,9 +53,9 @@ impl Vault {
         Ok(names.filter(|name| !unavailable.contains(name)).collect())
     }
 
-    /// Opens the vault in `store` with this replica's seeds in place of those that have lost all
-    /// their wraps. No wrap is copied, because an old replica must not bring back a retired key.
-    /// `None`: each index seed still has a wrap there.
+    /// Opens the vault in `store` with this replica's seeds in place of those that no wrap there
+    /// opens. They stay in memory, because an old replica must not bring back a retired key.
+    /// `None`: the store has no commit of this cluster.
     ///
     /// # Errors
     /// A store fails, or the vault does not open with these seeds either.
@@ -72,20 +71,8 @@ impl Vault {
         if newest_listed(&store, cluster).await?.is_none() {
             return Ok(None);
         }
-        let mut listed = Vec::new();
-        for folder in own.names().keys() {
-            listed.extend(store.list_all(&folder, MAX_LISTED).await?);
-        }
-        let has_no_wrap = |id: &SeedId| {
-            let folders = own.names().seed(*id);
-            !listed.iter().any(|found| folders.iter().any(|folder| found.name.starts_with(folder)))
-        };
-        let in_use = || self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
-        let lacking = |seed: &Seed| SeedId::from_bytes(&seed.seed_id).ok().filter(has_no_wrap);
-        if !in_use().any(|seed| seed.kind() == SeedKind::Index && lacking(seed).is_some()) {
-            return Ok(None);
-        }
-        for id in in_use().filter_map(lacking) {
+        let in_use = self.head().seeds.iter().filter(|seed| !seed.wraps.is_empty());
+        for id in Vec::from_iter(in_use.flat_map(|seed| SeedId::from_bytes(&seed.seed_id))) {
             if let Err(error) = own.ensure_seed(id).await {
                 tracing::warn!(%error, "Cannot open a data key of the replica.");
             }
@@ -93,7 +80,6 @@ impl Vault {
         let (witness, fingerprint) = (options.witness.clone(), options.fingerprint.clone());
         let mut access = make_access(store, self.root(), cluster, options)?;
         access.borrowed = own.keyring();
-        access.borrowed.retain(has_no_wrap);
         let chain = Chain::open(Arc::new(access)).await?;
         if let Some(witness) = witness {
             chain.check_witness(&witness).await?;
