@@ -20,7 +20,7 @@
 #   make soak    the revision log at 500 writes a second while agents, store and etcd fail; 30 minutes, or SOAK_SECONDS
 #   make revert  `holdfast revert` of 100,000 keys, with time and memory, and 200 rounds against a model; SEED
 #   make lifecycle   300 seeded sequences of what operators do, compared with a model; SEQUENCES, SEED, or SEED and STEPS
-#   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`; CUTS, SEED
+#   make salvage     500 seeded power cuts and 24 kinds of damage on etcd 3.4 to 3.7, beside `bbolt surgery`, and 500 histories with two faults; CUTS, HISTORIES, SEED
 #   make appliance   `holdfast run`: 100,000 simulated schedules, then real members with `kill -9` at each step; SCHEDULES
 #   make races   100,000 seeded schedules of the vault's races
 #   make differ  1,000 seeded sequences of calls on our server, in mixed clusters and on upstream's; SEQUENCES and SEED
@@ -171,7 +171,8 @@ revert:
 salvage:
 	tests/peers/build.sh
 	$(CARGO) build --release --locked -p holdfast
-	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --peers --cuts $(or $(CUTS),500) --seed $(or $(SEED),1)
+	HOLDFAST_BIN=$(TARGET)/release/holdfast tests/salvage.py --peers --cuts $(or $(CUTS),500) \
+		--histories $(or $(HISTORIES),500) --seed $(or $(SEED),1)
 
 appliance: development-binary
 	tests/peers/build.sh docker-compose

@@ -4,6 +4,9 @@
 Each version gets the 24 kinds of damage in salvage/damage.py, and its share of the power cuts. A cut falls on any
 commit with the same chance. A fifth as many are aimed at compactions and defragmentations, and counted apart.
 
+Then come histories with a second act (salvage/acts.py), after which `salvage` and `recover` are judged (salvage/judge.py).
+A failure names the options that repeat its history.
+
 The seed gives the writes and the cuts, but bbolt chooses free pages at random. So --keep saves what has failed.
 HOLDFAST_BIN names the binary. Exit code 77: this machine has no network namespaces.
 """
@@ -24,11 +27,12 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).with_suffix("")))
 import damage
 import formats
+import judge
 from etcd import PEERS, Etcd, restore
 from history import History
 
 REPOSITORY = pathlib.Path(__file__).resolve().parent.parent
-HOLDFAST = os.environ.get("HOLDFAST_BIN", REPOSITORY / "target/debug/holdfast")
+HOLDFAST = os.path.abspath(os.environ.get("HOLDFAST_BIN", REPOSITORY / "target/debug/holdfast"))
 CODES = {"exact": 0, "partial": 3, "nothing": 4}
 ANY = "at any commit"
 COLUMNS = ["cuts", "etcd alone", "bbolt surgery", "salvage", "called exact", "still on the disk", "with a backup",
@@ -85,8 +89,9 @@ class Trial:
         self.expect(not revived, f"{revived} came back unnamed in {report}")
         return report, values(found) == values(last)
 
-    def salvage_with_backup(self, commit):
+    def salvage_with_backup(self, commit, is_unproven=False):
         report, is_last = self.salvage(commit, "--file", self.history.backup)
+        self.expect(not is_unproven or report["verdict"] == "partial" and report["consistent"], f"with a backup: {report}")
         self.expect(is_last and report["revision"] == commit.revision, f"with a backup: {report}")
         return is_last
 
@@ -101,7 +106,9 @@ class Trial:
         self.name, commit = f"{self.history.version}-{kind}", self.history.commits[-1]
         damage.make(self.history, kind, self.directory, random.Random(self.options.seed))
         before, (words, verdicts) = self.checksums(), damage.KINDS[kind]
-        report, _ = self.salvage(commit)
+        report, is_last = self.salvage(commit)
+        if is_unproven := kind in damage.UNPROVEN:
+            self.expect(report["consistent"] and is_last and report["revision"] == commit.revision, f"not the last state: {report}")
         self.expect(before == self.checksums(), "the input has changed")
         is_diagnosed = not report["damage"] if words is None else words in " ".join(report["damage"])
         self.expect(is_diagnosed and report["verdict"] in verdicts, report)
@@ -112,7 +119,7 @@ class Trial:
             again = subprocess.run([HOLDFAST, "salvage", self.result, "-o", "json"], capture_output=True, check=False)
             self.expect(not json.loads(again.stdout)["lost_revisions"], f"the result is damaged itself: {again.stdout}")
         if report["verdict"] != "exact":
-            self.salvage_with_backup(commit)
+            self.salvage_with_backup(commit, is_unproven)
         print(f"{self.name:26}{report['verdict']:9}{'; '.join(report['damage'])[:120]}", flush=True)
 
     def cut(self, row, number):
@@ -162,7 +169,7 @@ class Trial:
         return self.served(self.directory, 5)
 
 
-def run(options, folder):
+def run_cuts(options, folder):
     snapshot, failures, table = folder / "objects.db", [], collections.defaultdict(collections.Counter)
     subprocess.run([HOLDFAST, "vault", "export", "--file", REPOSITORY / "tests/data/k8s/k8s.db.zst", "--to", snapshot],
                    check=True, capture_output=True)
@@ -183,12 +190,21 @@ def run(options, folder):
         print(f"| {row} | {' | '.join(str(counts[column]) for column in columns)} |")
     if cuts >= 500 and table[ANY]["salvage"] < 0.95 * cuts:
         failures.append("fewer than 95 % have the last state")
+    return failures
+
+
+def run(options, folder):
+    failures = run_cuts(options, folder) if options.cuts and not options.history else []
+    if options.histories or options.history:
+        failures += judge.run(options, folder / "history", HOLDFAST)
     return f"FAILED: {', '.join(failures)}" if failures else 0
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--cuts", type=int, default=500)
+    parser.add_argument("--cuts", type=int, default=500, help="0 also leaves out the kinds of damage")
+    parser.add_argument("--histories", type=int, default=0, help="how many histories with a second act")
+    parser.add_argument("--history", type=int, nargs="+", help="run only the histories with these numbers")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--versions", nargs="+", default=["3.4", "3.5", "3.6", "3.7"])
     parser.add_argument("--periods", type=int, default=4, help="compactions in the recorded part of a history")

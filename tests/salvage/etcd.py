@@ -17,9 +17,35 @@ class Refused(Exception):
     pass
 
 
-class Etcd:
+class Client:
+    token = None
+
+    def log_in(self, user):
+        return self.call("auth/authenticate", name=user, password=user)["token"]
+
+    def call(self, path, seconds=120, token=None, **body):
+        link = http.client.HTTPConnection("127.0.0.1", 2379, timeout=seconds)
+        try:
+            text = json.dumps(body, default=lambda raw: base64.b64encode(raw).decode())
+            link.request("POST", f"/v3/{path}", text, {"Authorization": token or self.token} if self.token else {})
+            answer = link.getresponse()
+            if answer.status != 200:
+                raise Refused(answer.read().decode())
+            return json.load(answer)
+        finally:
+            link.close()
+
+    def values(self):
+        """All keys with their values; None if it fails to read them."""
+        try:
+            found = self.call("kv/range", key=b"\0", range_end=b"\0").get("kvs", [])
+        except (Refused, OSError, http.client.HTTPException):
+            return None
+        return {base64.b64decode(kv.get("key", "")): base64.b64decode(kv.get("value", "")) for kv in found}
+
+
+class Etcd(Client):
     def __init__(self, version, directory, *flags):
-        self.token = None
         self.process = subprocess.Popen(
             [PEERS / f"etcd-{version}", f"--data-dir={directory}", *IDENTITY, f"--listen-peer-urls={PEER}",
              f"--listen-client-urls={CLIENT}", f"--advertise-client-urls={CLIENT}", "--heartbeat-interval=10",
@@ -46,31 +72,8 @@ class Etcd:
                 time.sleep(0.02)
         return False
 
-    def log_in(self, user):
-        return self.call("auth/authenticate", name=user, password=user)["token"]
 
-    def call(self, path, seconds=120, token=None, **body):
-        link = http.client.HTTPConnection("127.0.0.1", 2379, timeout=seconds)
-        try:
-            text = json.dumps(body, default=lambda raw: base64.b64encode(raw).decode())
-            link.request("POST", f"/v3/{path}", text, {"Authorization": token or self.token} if self.token else {})
-            answer = link.getresponse()
-            if answer.status != 200:
-                raise Refused(answer.read().decode())
-            return json.load(answer)
-        finally:
-            link.close()
-
-    def values(self):
-        """All keys with their values; None if it fails to read them."""
-        try:
-            found = self.call("kv/range", key=b"\0", range_end=b"\0").get("kvs", [])
-        except (Refused, OSError, http.client.HTTPException):
-            return None
-        return {base64.b64decode(kv.get("key", "")): base64.b64decode(kv.get("value", "")) for kv in found}
-
-
-def restore(version, snapshot, directory):
+def restore(version, snapshot, directory, *flags):
     tool = PEERS / ("etcdctl-3.4" if version == "3.4" else f"etcdutl-{version}")
-    subprocess.run([tool, "snapshot", "restore", snapshot, f"--data-dir={directory}", *IDENTITY], check=True,
+    subprocess.run([tool, "snapshot", "restore", snapshot, f"--data-dir={directory}", *IDENTITY, *flags], check=True,
                    capture_output=True)

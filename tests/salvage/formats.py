@@ -4,6 +4,7 @@ import struct
 
 PAGE = 4096
 BRANCH, LEAF = 1, 2
+ENTRY, HARD_STATE = 2, 3
 
 
 def varint(data, at):
@@ -71,6 +72,8 @@ def state(db):
     """Key: (value, create revision, mod revision, version, lease)."""
     keys = {}
     for revision, message in bucket(db, b"key").items():
+        if not message:  # the mark of a bump
+            continue
         record = fields(message)
         keys[record[1]] = (record.get(5, b""), *(record.get(number, 0) for number in (2, 3, 4, 6)))
         if len(revision) == 18:
@@ -91,3 +94,47 @@ def fnv(data):
     for byte in data:
         value = (value ^ byte) * 0x100000001b3 % 2**64
     return value
+
+
+def as_varint(value):
+    return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + as_varint(value >> 7)
+
+
+def as_field(number, value):
+    if isinstance(value, int):
+        return as_varint(number << 3) + as_varint(value)
+    return as_varint(number << 3 | 2) + as_varint(len(value)) + value
+
+
+def written(segment):
+    """A WAL file without the zeros at its end."""
+    log = bytearray()
+    with open(segment, "rb") as file:
+        while (block := file.read(1 << 18)) != bytes(len(block)):
+            log += block
+    return log
+
+
+def records(log):
+    """The start, the type and the content of each WAL record. etcd may be in the middle of the last."""
+    for start, end in frames(log):
+        try:
+            record = fields(log[start + 8:start + 8 + int.from_bytes(log[start:start + 7], "little")])
+            if end <= len(log):
+                yield start, record[1], fields(record[3]) if record[1] in (ENTRY, HARD_STATE) else {}
+        except (IndexError, KeyError):
+            return
+
+
+def raft_log(directory):
+    """The entries that no later one has replaced, by their index, and the last recorded commit."""
+    found, commit = {}, 0
+    for segment in sorted(directory.glob("member/wal/*.wal")):
+        for _, kind, content in records(written(segment)):
+            if kind == ENTRY:
+                while found and next(reversed(found)) >= content[3]:
+                    found.popitem()
+                found[content[3]] = content.get(4, b"")[:1000]
+            elif kind == HARD_STATE:
+                commit = content.get(3, 0)
+    return found, commit
